@@ -136,12 +136,17 @@ func releasedSettings(a state.Assignment, host ReleasedHost) map[string]string {
 	if dirs := a.Settings[SocketDirsSetting]; dirs != "" {
 		settings[SocketDirsSetting] = dirs
 	}
-	if settings["ssl_cert_file"] == host.OwnCertificate {
+	if host.HasOwnCertificate() {
 		for _, name := range []string{"ssl_cert_file", "ssl_key_file"} {
 			settings[name] = host.Certificate
 		}
 	}
 	return settings
+}
+
+// HasOwnCertificate reports whether the server has the certificate of ramd, so that it needs a copy.
+func (h ReleasedHost) HasOwnCertificate() bool {
+	return slices.ContainsFunc(h.Running, func(s pg.RunningSetting) bool { return s.Name == "ssl_cert_file" && s.Value == h.OwnCertificate })
 }
 
 func (h ReleasedHost) formerValue(name string) (value string, set bool) {

@@ -70,11 +70,12 @@ func (m *Manager) promotedByHand(ctx context.Context, inst *instance.Instance, a
 func (m *Manager) whyRetain(a state.Assignment) (why string, diverged *pg.DivergedWAL) {
 	m.mu.Lock()
 	diverged = m.lastObserved.PromotedByHand
+	halfRewound := m.lastObserved.Data.Rewinding // with the primary's ram.json, so that it looks like a copy that somebody has made
 	m.mu.Unlock()
 	switch {
 	case diverged != nil:
 		why = "it was promoted by hand, and then replaced by a new copy"
-	case a.ReplacesCopy:
+	case a.ReplacesCopy && !halfRewound:
 		why = "somebody had put it there, and it was replaced by a new copy"
 	case a.KeepOldCopy:
 		why = "the cluster was restored from a backup"

@@ -291,7 +291,7 @@ func (m *Manager) prepareRelease(ctx context.Context, inst *instance.Instance, a
 		}
 	}
 	files := pgconf.ReleasedFilesFor(a, c, host)
-	if strings.Contains(files.InForce, host.Certificate) {
+	if host.HasOwnCertificate() {
 		if err := copyCertificate(inst.SystemUser(), host.OwnCertificate, host.Certificate); err != nil {
 			return r, err
 		}
@@ -316,10 +316,17 @@ func copyCertificate(as sysuser.User, from, to string) error {
 	if err != nil {
 		return err
 	}
-	if there, _, err := as.ReadFile(to); err != nil || bytes.Equal(there, own) {
+	there, exists, err := as.ReadFile(to)
+	if err != nil || exists && bytes.Equal(there, own) {
 		return err
 	}
-	if err := as.Rename(to, to+".before-ram"); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	users := to + ".before-ram"
+	if _, err := as.Lstat(users); errors.Is(err, fs.ErrNotExist) {
+		err = as.Rename(to, users)
+	} else if err == nil {
+		err = as.Remove(to) // an older copy
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return as.CopyFile(from, to)

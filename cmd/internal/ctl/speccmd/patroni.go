@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/spec"
 )
@@ -43,13 +44,13 @@ func hasYetToRelease(c *spec.Cluster, n api.NodeInfo) bool {
 func releasedPrimary(nodes []api.NodeInfo) (string, error) {
 	var primaries []string
 	for _, n := range nodes {
-		if n.Report.ReleasedTo != "" && n.State != status.NodeUnreachable && !n.Report.Data.Standby {
+		if n.Report.ReleasedTo != "" && n.State != status.NodeUnreachable && n.Report.Data.State == pg.DirCluster && !n.Report.Data.Standby {
 			primaries = append(primaries, n.Name)
 		}
 	}
 	switch len(primaries) {
 	case 0:
-		return "", errors.New("no node that answers has the primary: start ramd on its host, or promote a standby with pg_ctl promote if that host is lost, and run ramctrl release --to patroni again")
+		return "", errors.New("no ramd that answers has the primary. If Patroni runs on its host already, go on with the commands that were printed before. Otherwise start ramd there, or promote a standby with pg_ctl promote if that host is lost, and run ramctrl release --to patroni again")
 	case 1:
 		return primaries[0], nil
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/spec"
@@ -48,13 +49,17 @@ func TestPatroniStartsOnThePrimaryFirst(t *testing.T) {
 func TestTheReleasedPrimaryIsTheOneOfNow(t *testing.T) {
 	node := func(name string, standby bool, is status.NodeState) api.NodeInfo {
 		n := api.NodeInfo{NodeStatus: status.NodeStatus{Name: name, State: is}, Report: state.Report{ReleasedTo: "/" + name + "/patroni.yml"}}
-		n.Report.Data.Standby = standby
+		n.Report.Data = pg.DataDirectory{State: pg.DirCluster, Standby: standby}
+		if is == status.NodeAbsent {
+			n.Report.Data = pg.DataDirectory{State: pg.DirAbsent}
+		}
 		return n
 	}
 	for _, test := range []struct{ nodes, want, refused string }{
 		{"a:primary b:standby", "a", ""},
 		{"a:standby b:primary", "b", ""}, // promoted by hand
 		{"a:lost b:primary", "b", ""},
+		{"a:primary b:empty", "a", ""},
 		{"a:lost b:standby", "", "promote a standby"},
 		{"a:primary b:primary", "", "a and b"},
 	} {
@@ -62,8 +67,11 @@ func TestTheReleasedPrimaryIsTheOneOfNow(t *testing.T) {
 		for _, text := range strings.Fields(test.nodes) {
 			name, role, _ := strings.Cut(text, ":")
 			is := status.NodeRunning
-			if role == "lost" {
+			switch role {
+			case "lost":
 				is = status.NodeUnreachable
+			case "empty":
+				is = status.NodeAbsent
 			}
 			nodes = append(nodes, node(name, role == "standby", is))
 		}
