@@ -321,7 +321,7 @@ func copyCertificate(as sysuser.User, from, to string) error {
 		return err
 	}
 	users := to + ".before-ram"
-	if _, err := as.Lstat(users); errors.Is(err, fs.ErrNotExist) {
+	if _, err = as.Lstat(users); errors.Is(err, fs.ErrNotExist) {
 		err = as.Rename(to, users)
 	} else if err == nil {
 		err = as.Remove(to) // an older copy

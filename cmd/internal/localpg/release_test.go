@@ -11,6 +11,7 @@ import (
 
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/outside"
+	"github.com/ramhq/ram/pg/sysuser"
 )
 
 func TestReleasedServerNeverStartsWithConfigurationOfRam(t *testing.T) {
@@ -67,5 +68,23 @@ func TestReleasedServerNeverStartsWithConfigurationOfRam(t *testing.T) {
 				t.Errorf("command: %q", r.Server.Args)
 			}
 		})
+	}
+}
+
+func TestCertificateOfTheOperatorOutlastsRepeatedReleases(t *testing.T) {
+	dir := t.TempDir()
+	own, to := filepath.Join(dir, "own.pem"), filepath.Join(dir, "server.pem")
+	if err := os.WriteFile(to, []byte("the operator's"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, text := range []string{"first", "first", "renewed"} {
+		if err := errors.Join(os.WriteFile(own, []byte(text), 0o600), copyCertificate(sysuser.User{}, own, to)); err != nil {
+			t.Fatal(err)
+		}
+		for path, want := range map[string]string{to: text, to + ".before-ram": "the operator's"} {
+			if got, err := os.ReadFile(path); err != nil || string(got) != want {
+				t.Errorf("%s is %q, want %q; %v", filepath.Base(path), got, want, err)
+			}
+		}
 	}
 }
