@@ -83,6 +83,7 @@ func TestAPlanIsStaleWhenAnyFieldOfAReportChanges(t *testing.T) {
 		"Report.Pooler.Waiting":            unread,
 		"Report.PoolerHook.Held":           unread,
 		"Report.PoolerHook.Problem":        unread,
+		"Report.SlowBalancers":             unread,
 		"Report.ReadPooler.Clients":        unread,
 		"Report.ReadPooler.Connections":    unread,
 		"Report.ReadPooler.Held":           unread,

@@ -90,6 +90,12 @@ func TestClusterUnderPatroniIsTakenOver(t *testing.T) {
 		t.Logf("writes stood still for %s\n%s", writer.longestPause.Round(time.Millisecond), c.CtlOK("explain"))
 		writer.checkLedger(t, c, three.Nodes...)
 	})
+	c.Await("status names the load balancer that asks as Patroni's documentation says", func(s status.Status) error {
+		if !strings.Contains(strings.Join(s.Warnings, "\n"), "asks only every 3s which node is the primary") {
+			return fmt.Errorf("warnings: %q", s.Warnings)
+		}
+		return nil
+	})
 	c.Part("Patroni has the servers back", func(t *testing.T) {
 		writer.start(t, "SELECT")
 		primary, before := "", map[string]int{}

@@ -48,6 +48,7 @@ func TestEveryFieldOfAReportWakesTheLeader(t *testing.T) {
 		"ReadPooler.LongestWait":   moves,
 		"ReadPooler.Server":        shown,
 		"ReadPooler.Version":       shown,
+		"SlowBalancers":            shown,
 		"FileSystems":              "counts only when a disk gets full or has room again",
 		"SinceArchiveFetch":        moves,
 		"Remains":                  together,

@@ -16,8 +16,18 @@ type HostCheck struct {
 	Keys map[string][]string `json:"keys,omitempty"`
 	// Existing is the running server that the spec says exists already; nil if there is none, or if it is ram's by now.
 	Existing *pg.ExistingServer `json:"existing,omitempty"`
+	// PgBouncer is the one that the spec's pooler block would run; nil if it runs none.
+	PgBouncer *InstalledPooler `json:"pgbouncer,omitempty"`
 	// Untried is why the host was not tried; empty if it was.
 	Untried string `json:"untried,omitempty"`
+}
+
+// InstalledPooler is what a host has of PgBouncer.
+type InstalledPooler struct {
+	// Problem says why it cannot run; empty if it can.
+	Problem string `json:"problem,omitempty"`
+	// KeepsPreparedStatements is set if clients can use prepared statements in transaction mode.
+	KeepsPreparedStatements bool `json:"keeps_prepared_statements,omitempty"`
 }
 
 // HostFinding is something in a spec that cannot work on a host.

@@ -107,6 +107,8 @@ type Report struct {
 	ReadPooler *PoolerReport `json:"read_pooler,omitempty"`
 	// PoolerHook says how the commands fare that hold the clients of the operator's own poolers; nil if the spec has none, and on a witness.
 	PoolerHook *HookReport `json:"pooler_hook,omitempty"`
+	// SlowBalancers has, by IP address, the interval of each load balancer that seldom asks whether this node is the primary.
+	SlowBalancers map[string]time.Duration `json:"slow_balancers_ns,omitempty"`
 
 	// Job is the latest job that this ramd was given.
 	Job *JobReport `json:"job,omitempty"`

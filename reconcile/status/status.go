@@ -158,7 +158,7 @@ func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftSta
 	if raft.HasQuorum {
 		s.WritesWait = whyWritesWait(rec, obs)
 	}
-	s.Warnings = slices.Concat(clusterWarnings(rec, obs, raft), keyWarnings(rec, obs), poolerWarnings(obs, s.Nodes), slotWarnings(rec, obs, s.Nodes), ProgramWarnings(obs), backupWarnings(rec, obs))
+	s.Warnings = slices.Concat(clusterWarnings(rec, obs, raft), keyWarnings(rec, obs), poolerWarnings(rec, obs, s.Nodes), balancerWarnings(obs), slotWarnings(rec, obs, s.Nodes), ProgramWarnings(obs), backupWarnings(rec, obs))
 	s.Converged = rec.Revision > 0 && rec.Failover == nil && plan.Empty() && len(plan.Blocked) == 0 && healthy
 	if rec.PendingSpec != nil {
 		s.Watch = append(s.Watch, "the changed spec file needs approval (ramctrl apply --allow-destroy): "+rec.PendingSpec.Reason)

@@ -60,10 +60,13 @@ type healthCheck struct {
 	when string
 }
 
+// primaryPaths are the paths by which load balancers find the primary.
+const primaryPaths = "/{$} /primary /leader /read-write /master"
+
 // healthChecks has the paths of Patroni's health checks, so that load balancers can keep their
 // configuration.
 var healthChecks = []healthCheck{
-	{"/{$} /primary /leader /read-write /master", Health.isPrimary, false, "The node is the primary."},
+	{primaryPaths, Health.isPrimary, false, "The node is the primary."},
 	{"/replica /standby", Health.isStandby, true, "The node is a standby."},
 	{"/read-only", Health.isPrimaryOrStandby, true, "The node is the primary or a standby."},
 	{"/synchronous /sync /quorum", func(h Health) bool { return h.isStandby() && h.Sync }, true, "The node is a synchronous standby."},
@@ -88,6 +91,9 @@ func (s *Server) addHealthChecks(mux *http.ServeMux) {
 }
 
 func (s *Server) answerHealth(w http.ResponseWriter, r *http.Request, check healthCheck) {
+	if check.paths == primaryPaths && s.AskedForPrimary != nil {
+		s.AskedForPrimary(r)
+	}
 	h := s.Backend.Health(r.Context())
 	passes := check.passes(h)
 	if check.conditions {

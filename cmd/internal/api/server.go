@@ -20,6 +20,8 @@ type Server struct {
 	Nodes func() []string
 	// Metrics answers Prometheus. It needs no token.
 	Metrics http.HandlerFunc
+	// AskedForPrimary is told of each health check that asks whether this node is the primary. It may be nil.
+	AskedForPrimary func(*http.Request)
 }
 
 // metricsPath is where metrics are on the API port, for programs that know only that one.

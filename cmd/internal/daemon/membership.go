@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/clients"
 	"github.com/ramhq/ram/cmd/internal/localpg"
 	"github.com/ramhq/ram/cmd/internal/logs"
 	"github.com/ramhq/ram/cmd/internal/notifier"
@@ -68,6 +69,7 @@ type membership struct {
 	operator    *operator.Backend
 	apiHandler  http.Handler // answers operators and load balancers
 	peerServer  *peer.Server // answers other ramds
+	balancers   clients.Balancers
 	assignments sync.WaitGroup
 	// notifying are calls of the Notifier. Only awaitNotifying waits for them.
 	notifying sync.WaitGroup
@@ -260,6 +262,7 @@ func (m *membership) addToReport(r *state.Report) {
 	leader, _, _ := m.raft.Leader()
 	m.lastLeader.update(leader, time.Now())
 	r.SinceFormerLeader = m.lastLeader.sinceFormer(time.Now())
+	r.SlowBalancers = m.balancers.Slow(time.Now())
 	if m.host != nil {
 		m.host.AddToReport(r)
 		m.pooler.AddToReport(r)

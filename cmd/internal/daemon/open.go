@@ -100,7 +100,8 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 	requests := localBackend{Backend: m.operator, membership: m, daemon: d}
 	m.apiHandler = (&api.Server{
 		Backend: requests, Access: requests, Forward: informedLink{m.link}, Audit: d.audit, Metrics: d.answerMetrics,
-		Nodes: m.addresses,
+		Nodes:           m.addresses,
+		AskedForPrimary: func(r *http.Request) { m.balancers.Add(r.RemoteAddr, time.Now()) },
 		InClearText: func(r *http.Request) bool {
 			return transport.InClearText(r.Context()) && !clients.IsLocal(r) && !m.identity.AcceptsPlain()
 		},
