@@ -55,6 +55,8 @@ func (s Status) MinorUpgrade() MinorUpgrade {
 		installed[release] = strings.TrimPrefix(installed[release]+", "+n.Name, ", ")
 		switch {
 		case !p.Outdated():
+		case n.Reason == state.ReplicationStopped: // its restart would not count as complete
+			u.Refusals = append(u.Refusals, fmt.Sprintf("node %s has to be restarted, and %s", n.Name, n.Reason))
 		case n.Name == s.Primary:
 			u.Primary = n.Name
 		default:

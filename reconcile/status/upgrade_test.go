@@ -68,6 +68,15 @@ func TestMinorUpgrade(t *testing.T) {
 	}
 }
 
+func TestMinorUpgradeDoesNotBeginWithAStoppedReplication(t *testing.T) {
+	s := servers("a:15.17/15.18 b:15.17/15.18 c:15.17/15.18")
+	s.Nodes[2].Reason = state.ReplicationStopped
+	want := []string{"node c has to be restarted, and its replication was stopped: ramctrl replication start starts it again"}
+	if diff := cmp.Diff(want, s.MinorUpgrade().Refusals); diff != "" {
+		t.Error(diff)
+	}
+}
+
 func TestServersThatWaitForARestartAreNamed(t *testing.T) {
 	obs := state.Observed{Nodes: map[string]state.NodeView{}}
 	for _, n := range servers("a:15.17/15.18 b:15.18/15.18 c:15.17/15.18 d:15.16/15.18 e:15.17/15.18").Nodes {
