@@ -9,6 +9,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -200,6 +201,9 @@ func (d *planner) refusedByHosts() (refused []Obstacle) {
 		for _, f := range check.Findings {
 			add(n.Name, f.Text, !n.Witness && hasNoData(d.rec, n.Name) || d.changes(f))
 		}
+		if found := check.PgBouncer; found != nil && found.Problem != "" {
+			add(n.Name, found.Problem, false) // it is started as soon as it is there
+		}
 		if text := d.endsArchiving(n); text != "" {
 			add(n.Name, text, true)
 		}
@@ -271,10 +275,25 @@ func (d *planner) placeRefused(n spec.Node, check state.HostCheck) Obstacle {
 		n.Name, check.FreeSpace.Human(), check.DataDir, size.Human())}
 }
 
-// addWarnings adds warnings about changed attributes that no step of the plan can put into effect.
+// withoutPreparedStatements returns the nodes whose PgBouncer is too old for prepared statements in transaction mode.
+func (d *planner) withoutPreparedStatements() (nodes []string) {
+	for _, n := range d.nodes {
+		if found := d.obs.HostChecks[n.Name].PgBouncer; found != nil && found.Problem == "" && !found.KeepsPreparedStatements {
+			nodes = append(nodes, n.Name)
+		}
+	}
+	return nodes
+}
+
+// addWarnings adds warnings about what a changed spec does that no step of the plan shows, and about changed attributes that no step
+// can put into effect.
 func (d *planner) addWarnings() {
 	before := d.rec.Spec
-	if before == nil || d.plan.Revision == d.rec.Revision {
+	if d.plan.Revision == d.rec.Revision {
+		return
+	}
+	d.plan.Warnings = append(d.plan.Warnings, pooling.Warnings(before, d.desired, d.withoutPreparedStatements())...)
+	if before == nil {
 		return
 	}
 	warn := func(format string, args ...any) {

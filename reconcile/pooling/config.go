@@ -59,6 +59,9 @@ func (v Version) AtLeast(major, minor int) bool {
 	return v.Major > major || v.Major == major && v.Minor >= minor
 }
 
+// KeepsPreparedStatements reports whether clients can use the prepared statements of PostgreSQL's protocol in transaction mode.
+func (v Version) KeepsPreparedStatements() bool { return v.AtLeast(1, 21) }
+
 // ParseVersion reads the first line that pgbouncer --version prints.
 func ParseVersion(text string) (v Version, err error) {
 	line, _, _ := strings.Cut(text, "\n")
@@ -123,7 +126,7 @@ func (c Config) Text(to Server, v Version) string {
 	for _, name := range []string{"log_connections", "log_disconnections", "log_stats"} {
 		set(name, "0")
 	}
-	if v.AtLeast(1, 21) && c.Pooler.Mode == spec.PoolTransactions {
+	if v.KeepsPreparedStatements() && c.Pooler.Mode == spec.PoolTransactions {
 		set("max_prepared_statements", strconv.Itoa(preparedStatements))
 	}
 	if c.Certificate != "" {

@@ -2,6 +2,8 @@ package pooling
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/ramhq/ram/spec"
 )
@@ -24,4 +26,45 @@ func ClientsNotice(c *spec.Cluster) string {
 		notice += fmt.Sprintf("; those of port %d that read at a standby go on", c.Pooler.ReadPort)
 	}
 	return notice
+}
+
+// Warnings says what clients of the poolers cannot do, and what ends their connections, when a spec takes the place of another. before
+// is nil for a new cluster. tooOld are the nodes whose PgBouncer does not keep prepared statements.
+func Warnings(before, after *spec.Cluster, tooOld []string) (warnings []string) {
+	was, will := ownPooler(before), ownPooler(after)
+	for _, port := range ports(was) {
+		if !slices.Contains(ports(will), port) {
+			warnings = append(warnings, fmt.Sprintf("pooler: the connections to port %d end, and nobody listens there any more: give its clients another address first", port))
+		}
+	}
+	if will == nil || was != nil && was.Mode == will.Mode {
+		return warnings
+	}
+	if will.Mode == spec.PoolSessions {
+		return append(warnings, `pooler: in session mode, a switchover or a restart of the primary ends the sessions of clients, and only new ones wait: with mode = "transaction" all wait`)
+	}
+	warnings = append(warnings, `pooler: in transaction mode, clients cannot use what lasts longer than a transaction (SET, LISTEN, advisory locks of a session, temporary tables), `+
+		`and get no error if they try: connect those that need it to PostgreSQL itself`)
+	if len(tooOld) > 0 {
+		warnings = append(warnings, fmt.Sprintf("pooler: prepared statements fail with the PgBouncer on %s: turn them off in the drivers, or install version 1.21 or later", strings.Join(tooOld, ", ")))
+	}
+	return warnings
+}
+
+// ownPooler returns the pooler block of a spec with which ramd runs PgBouncer, or nil.
+func ownPooler(c *spec.Cluster) *spec.Pooler {
+	if c == nil || c.Pooler == nil || c.Pooler.Hook != nil {
+		return nil
+	}
+	return c.Pooler
+}
+
+func ports(p *spec.Pooler) []int {
+	switch {
+	case p == nil:
+		return nil
+	case p.ReadPort == 0:
+		return []int{p.Port}
+	}
+	return []int{p.Port, p.ReadPort}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/hostfile"
 	"github.com/ramhq/ram/cmd/internal/peer"
+	"github.com/ramhq/ram/cmd/internal/pooler"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/sysuser"
 	"github.com/ramhq/ram/reconcile/state"
@@ -72,6 +73,7 @@ func (m *membership) checkHost(ctx context.Context, c *spec.Cluster) (check stat
 	if m.host != nil {
 		check = m.host.CheckHost(ctx, c)
 		check.Findings = append(check.Findings, m.checkHook(c)...)
+		check.PgBouncer = pooler.CheckHost(ctx, c)
 	}
 	if !slices.Contains(c.Voters(), m.start.Node.Name) {
 		return check, nil // it never leads, so it never tells anybody anything

@@ -106,9 +106,16 @@ func (b *bouncer) kill() {
 	}
 }
 
-// Write takes what PgBouncer logs, and remembers errors.
+// ownLogin is what PgBouncer logs each time this process uses its console, which is every second. No setting turns it off.
+const ownLogin = "pgbouncer access from unix socket"
+
+// Write takes what PgBouncer logs, and remembers errors. It never fails: PgBouncer has to go on when the disk of its log is full.
 func (b *bouncer) Write(text []byte) (int, error) {
 	for line := range bytes.Lines(text) {
+		if bytes.Contains(line, []byte(ownLogin)) {
+			continue
+		}
+		_, _ = b.logs.Write(line)
 		for _, level := range []string{" FATAL ", " ERROR "} {
 			if _, message, found := strings.Cut(string(line), level); found {
 				b.mu.Lock()
@@ -117,7 +124,7 @@ func (b *bouncer) Write(text []byte) (int, error) {
 			}
 		}
 	}
-	return b.logs.Write(text)
+	return len(text), nil
 }
 
 // state returns the process ID of PgBouncer, which is zero while it does not run, and its latest error.

@@ -1,6 +1,7 @@
 package pooler
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -218,23 +219,20 @@ func TestWhoMayLogIn(t *testing.T) {
 	if got := h.server.SQL(t, "SELECT count(*) FROM pg_catalog.ram_pooler_login('app') WHERE rolpassword IS NOT NULL"); got != "0" {
 		t.Error("the function tells others than the poolers how a role proves its password")
 	}
+	var log []byte
+	pgtest.WaitFor(t, "the log shows who was refused", func() bool {
+		log, _ = os.ReadFile(h.node.writes.logFile)
+		return bytes.Contains(log, []byte("authentication failed"))
+	})
+	if bytes.Contains(log, []byte("from unix socket")) {
+		t.Error("the log gets a line each time the console is asked")
+	}
 }
 
 func TestClientsThatWaitForAConnectionAreReported(t *testing.T) {
 	h := newHost(t)
-	rec := *h.rec.Load()
-	desired, small := *rec.Spec, h.pooler
-	small.PoolSize = 1
-	desired.Pooler, rec.Spec = &small, &desired
-	h.rec.Store(&rec)
+	h.change("default_pool_size = 1", func(p *spec.Pooler) { p.PoolSize = 1 })
 	busy, waiting := h.mustConnect(h.pooler.Port), h.mustConnect(h.pooler.Port)
-	pgtest.WaitFor(t, "the pool has one connection", func() bool {
-		text, err := os.ReadFile(filepath.Join(h.node.writes.dir, "pgbouncer.ini"))
-		return err == nil && strings.Contains(string(text), "default_pool_size = 1\n")
-	})
-	if _, err := call(t.Context(), h.node.writes.dir, request{Op: opStatus}); err != nil { // it is answered when PgBouncer has read the file
-		t.Fatal(err)
-	}
 	tx, err := busy.Begin(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -265,11 +263,7 @@ func TestAHoldEnds(t *testing.T) {
 		if !h.hold(patience) {
 			t.Error("a transaction runs")
 		}
-		query := h.query(conn)
-		h.waits(query)
-		h.server.MustStop(t)
-		h.server.MustStart(t)
-		h.goesOn(query)
+		h.restart(conn)
 	})
 	t.Run("when the change does not take place", func(t *testing.T) {
 		h.hold(patience)
@@ -316,11 +310,7 @@ func TestReadersWaitForARestartOfTheOnlyServer(t *testing.T) {
 	if _, err := h.node.Hold(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	query := h.query(conn)
-	h.waits(query)
-	h.server.MustStop(t)
-	h.server.MustStart(t)
-	h.goesOn(query)
+	h.restart(conn)
 }
 
 // removePooler takes the pooler out of the spec.
@@ -393,5 +383,18 @@ func TestAProcessIsNotLeftBehindWhenRamdEndsDuringItsStart(t *testing.T) {
 			t.Fatalf("a process is left: %v", errors.Join(err, s.stop(t.Context())))
 		}
 		time.Sleep(100 * time.Millisecond)
+	}
+}
+
+// An error would end the copying of PgBouncer's messages, and PgBouncer would lose all later ones.
+func TestPgBouncersErrorsAreKnownWhileItsLogCannotBeWritten(t *testing.T) {
+	full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer full.Close()
+	b := bouncer{logs: full}
+	if _, err := fmt.Fprintln(&b, "2026-01-31 12:00:00.000 UTC [7] FATAL cannot listen"); err != nil || b.problem != "cannot listen" {
+		t.Errorf("the problem is %q; %v", b.problem, err)
 	}
 }

@@ -86,6 +86,22 @@ func (n *Node) programs(hook *spec.PoolerHook) (pgbouncer string, err error) {
 	return "", errors.Join(n.cfg.CheckCommand(hook.Hold[0]), n.cfg.CheckCommand(hook.Resume[0]))
 }
 
+// CheckHost returns what this host has of the PgBouncer that a spec asks for; nil if it asks for none.
+func CheckHost(ctx context.Context, c *spec.Cluster) *state.InstalledPooler {
+	if c.Pooler == nil || c.Pooler.Hook != nil {
+		return nil
+	}
+	var version pooling.Version
+	program, err := findProgram()
+	if err == nil {
+		version, err = versionOf(ctx, program)
+	}
+	if err != nil {
+		return &state.InstalledPooler{Problem: err.Error()}
+	}
+	return &state.InstalledPooler{KeepsPreparedStatements: version.KeepsPreparedStatements()}
+}
+
 // findProgram returns the path of pgbouncer.
 func findProgram() (string, error) {
 	for _, name := range []string{"pgbouncer", "/usr/sbin/pgbouncer", "/usr/bin/pgbouncer"} {
@@ -93,5 +109,5 @@ func findProgram() (string, error) {
 			return filepath.Abs(path)
 		}
 	}
-	return "", errors.New("PgBouncer is not installed on this node: install the package pgbouncer")
+	return "", errors.New("PgBouncer is not installed: install the package pgbouncer")
 }

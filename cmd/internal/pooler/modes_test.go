@@ -1,0 +1,164 @@
+package pooler
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/reconcile/pooling"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// change changes the pooler block of the spec, and waits until PgBouncer has read a line of its configuration.
+func (h *host) change(line string, change func(*spec.Pooler)) {
+	h.Helper()
+	rec := *h.rec.Load()
+	desired, changed := *rec.Spec, h.pooler
+	change(&changed)
+	desired.Pooler, rec.Spec = &changed, &desired
+	h.rec.Store(&rec)
+	pgtest.WaitFor(h.T, "PgBouncer has "+line, func() bool {
+		text, err := os.ReadFile(pooling.Config{Dir: h.node.writes.dir}.File())
+		return err == nil && strings.Contains(string(text), line+"\n")
+	})
+	if _, err := call(h.Context(), h.node.writes.dir, request{Op: opStatus}); err != nil { // it is answered when PgBouncer has read the file
+		h.Fatal(err)
+	}
+}
+
+// restart restarts the server while clients are held, and checks that a client notices nothing.
+func (h *host) restart(conn *pgx.Conn) {
+	h.Helper()
+	query := h.query(conn)
+	h.waits(query)
+	h.server.MustStop(h.T)
+	h.server.MustStart(h.T)
+	h.goesOn(query)
+}
+
+func TestWhatClientsDoInTransactionMode(t *testing.T) {
+	h := newHost(t)
+	conn := h.mustConnect(h.pooler.Port)
+	t.Run("a hold waits for a COPY", func(t *testing.T) {
+		h.server.SQL(t, "CREATE TABLE public.copied (n int)")
+		h.server.SQL(t, "GRANT ALL ON public.copied TO app")
+		from, rows := io.Pipe()
+		copied := make(chan error, 1)
+		go func() {
+			_, err := conn.PgConn().CopyFrom(t.Context(), from, "COPY copied FROM STDIN")
+			copied <- err
+		}()
+		fmt.Fprintln(rows, 1)
+		h.awaitStatement("COPY copied FROM STDIN")
+		held := make(chan error, 1)
+		go func() {
+			_, err := h.node.Hold(t.Context())
+			held <- err
+		}()
+		h.waits(held)
+		fmt.Fprintln(rows, 2)
+		rows.Close()
+		h.goesOn(copied)
+		h.goesOn(held)
+		h.restart(conn)
+		if got := h.server.SQL(t, "SELECT sum(n) FROM public.copied"); got != "3" {
+			t.Errorf("the sum of the rows is %s", got)
+		}
+	})
+	t.Run("a cancel request reaches the server that was started after the client had connected", func(t *testing.T) {
+		ended := make(chan error, 1)
+		go func() {
+			_, err := conn.Exec(t.Context(), "SELECT pg_sleep(60)")
+			ended <- err
+		}()
+		h.awaitStatement("SELECT pg_sleep(60)")
+		if err := conn.PgConn().CancelRequest(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if refusal, ok := errors.AsType[*pgconn.PgError](<-ended); !ok || refusal.Code != "57014" {
+			t.Errorf("the statement has ended with %v", refusal)
+		}
+	})
+	t.Run("prepared statements outlast a restart just if the plan has no warning of them", func(t *testing.T) {
+		if _, err := conn.PgConn().Prepare(t.Context(), "one", "SELECT 1", nil); err != nil {
+			t.Fatal(err)
+		}
+		h.hold(patience)
+		h.restart(conn)
+		_, err := conn.PgConn().ExecPrepared(t.Context(), "one", nil, nil, nil).Close()
+		if found := CheckHost(t.Context(), h.rec.Load().Spec); found.Problem != "" || found.KeepsPreparedStatements != (err == nil) {
+			t.Errorf("%+v, and the statement ends with %v", found, err)
+		}
+	})
+	t.Run("a pooler that is full holds its clients too", func(t *testing.T) {
+		h.change("max_client_conn = 1", func(p *spec.Pooler) { p.MaxClientConn = 1 })
+		if _, err := h.connect(h.pooler.Port, "app", "secret"); err == nil || !strings.Contains(err.Error(), "max_client_conn") {
+			t.Errorf("one client too many: %v", err)
+		}
+		if !h.hold(patience) {
+			t.Error("a transaction runs")
+		}
+		h.restart(conn)
+		pgtest.WaitFor(t, "the report has the client", func() bool {
+			var r state.Report
+			h.node.AddToReport(&r)
+			return r.Pooler.Problem == "" && r.Pooler.Clients == 1
+		})
+	})
+}
+
+func (h *host) awaitStatement(text string) {
+	h.Helper()
+	pgtest.WaitFor(h.T, text+" runs", func() bool {
+		return h.server.SQL(h.T, "SELECT count(*) FROM pg_stat_activity WHERE state = 'active' AND query = '"+text+"'") == "1"
+	})
+}
+
+func TestSessionModeKeepsWhatASessionHasAndHoldsOnlyNewOnes(t *testing.T) {
+	h := newHost(t)
+	h.change("pool_mode = session", func(p *spec.Pooler) { p.Mode = spec.PoolSessions })
+	listener, other := h.mustConnect(h.pooler.Port), h.mustConnect(h.pooler.Port)
+	if _, err := listener.PgConn().Exec(t.Context(), "LISTEN news; SELECT pg_advisory_lock(7)").ReadAll(); err != nil {
+		t.Fatal(err)
+	}
+	var locked bool
+	if err := other.QueryRow(t.Context(), "SELECT pg_try_advisory_lock(7) FROM pg_notify('news', '')").Scan(&locked); err != nil || locked {
+		t.Errorf("another client gets the advisory lock: %t, %v", locked, err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	if _, err := listener.WaitForNotification(ctx); err != nil {
+		t.Error(err)
+	}
+
+	began := time.Now()
+	if h.hold(patience) || time.Since(began) >= patience {
+		t.Error("the hold has waited for the end of the sessions")
+	}
+	h.goesOn(h.query(listener))
+	newcomer := make(chan error, 1)
+	go func() {
+		conn, err := h.connect(h.pooler.Port, "app", "secret")
+		if err == nil {
+			err = errors.Join(<-h.query(conn), conn.Close(context.Background()))
+		}
+		newcomer <- err
+	}()
+	h.waits(newcomer)
+	h.server.MustStop(t)
+	h.server.MustStart(t)
+	h.goesOn(newcomer)
+	if err := <-h.query(listener); err == nil {
+		t.Error("a session goes on although it has lost its lock")
+	}
+}

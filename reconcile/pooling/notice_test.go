@@ -1,0 +1,45 @@
+package pooling_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/ramhq/ram/reconcile/pooling"
+	"github.com/ramhq/ram/spec"
+)
+
+func TestAPlanSaysWhatClientsOfPoolersCannotDo(t *testing.T) {
+	with := func(change func(*spec.Pooler)) *spec.Cluster {
+		p := spec.NewPooler()
+		change(&p)
+		return &spec.Cluster{Pooler: &p}
+	}
+	none, usual := &spec.Cluster{}, with(func(*spec.Pooler) {})
+	sessions := with(func(p *spec.Pooler) { p.Mode = spec.PoolSessions })
+	hook := with(func(p *spec.Pooler) { p.Hook = &spec.PoolerHook{} })
+	for _, test := range []struct {
+		rule          string
+		before, after *spec.Cluster
+		tooOld        []string
+		want          []string // a part of each warning
+	}{
+		{"a new cluster with poolers", nil, usual, nil, []string{"LISTEN"}},
+		{"old PgBouncers", none, usual, []string{"a", "c"}, []string{"LISTEN", "prepared statements fail with the PgBouncer on a, c"}},
+		{"session mode has prepared statements", none, sessions, []string{"a"}, []string{"ends the sessions"}},
+		{"another mode", sessions, usual, nil, []string{"LISTEN"}},
+		{"it is said once", usual, with(func(p *spec.Pooler) { p.PoolSize = 5 }), []string{"a"}, nil},
+		{"another port", usual, with(func(p *spec.Pooler) { p.Port = 6000 }), nil, []string{"port 6432 end"}},
+		{"no poolers any more", with(func(p *spec.Pooler) { p.ReadPort = 6433 }), none, nil, []string{"port 6432 end", "port 6433 end"}},
+		{"the operator's poolers take their place", usual, hook, nil, []string{"port 6432 end"}},
+		{"nothing is known of the operator's poolers", none, hook, nil, nil},
+	} {
+		got := pooling.Warnings(test.before, test.after, test.tooOld)
+		ok := len(got) == len(test.want)
+		for i := 0; ok && i < len(got); i++ {
+			ok = strings.Contains(got[i], test.want[i])
+		}
+		if !ok {
+			t.Errorf("%s: %q, want %q", test.rule, got, test.want)
+		}
+	}
+}
