@@ -129,5 +129,13 @@ func isRunning(pid int) bool {
 		return false
 	}
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	return err != nil || !bytes.Contains(stat, []byte(") Z "))
+	return err != nil || !isZombie(stat)
+}
+
+// isZombie reports whether /proc/PID/stat is that of a process that has ended. The state in it is that of the first thread alone, which
+// is also a zombie while another thread replaces the program, as in startAgain.
+func isZombie(stat []byte) bool {
+	const state, threads = 0, 17 // counted from the field after the command, which may contain anything
+	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
+	return len(fields) > threads && fields[state] == "Z" && fields[threads] == "1"
 }
