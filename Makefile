@@ -14,6 +14,8 @@ RUN          = .
 BENCH        = .
 BENCHTIME    = 1s
 TEST_TIMEOUT = 30m
+# The simulations get a processor only when no other test wants one, so their time includes that of all others.
+SIM_TIMEOUT  = 60m
 SEEDS        = 2000
 HOURS        = 0.1
 FUZZTIME     = 1m
@@ -105,7 +107,7 @@ test: prerequisites ## every test, with real PostgreSQL; race detector (RACE=all
 	fi; \
 	out=$$(mktemp -d); trap 'rm -rf "$$out"' EXIT; failed=; sim=; rest=; \
 	if [ -n "$$simulated" ]; then \
-	  nice -n 19 go test $(TESTFLAGS) -run '$(RUN)' $$simulated >"$$out/simulated" 2>&1 & sim=$$!; \
+	  nice -n 19 go test $(TESTFLAGS) -timeout $(SIM_TIMEOUT) -run '$(RUN)' $$simulated >"$$out/simulated" 2>&1 & sim=$$!; \
 	fi; \
 	if [ -n "$$others" ]; then \
 	  CGO_ENABLED=$$cgo nice -n 10 go test $$race $(TESTFLAGS) -run '$(RUN)' $$others >"$$out/others" 2>&1 & rest=$$!; \

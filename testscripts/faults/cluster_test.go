@@ -51,7 +51,8 @@ func TestFaultsWithoutFailover(t *testing.T) {
 	}
 }
 
-// hostsGetKey gives each host the cluster's key and starts its ramd again, one after the other.
+// hostsGetKey gives each host the cluster's key and starts its ramd again, one after the other, as the guide says. They are not killed:
+// voters that have just started renew no lease, so that the primary's would depend on how soon they elect another leader.
 func hostsGetKey(c *Cluster) {
 	c.t.Helper()
 	watch := c.Watch(Pace{})
@@ -59,7 +60,8 @@ func hostsGetKey(c *Cluster) {
 	before := c.AwaitConverged()
 	c.keyless = false
 	for at, name := range c.Nodes() {
-		c.KillRamd(name)
+		c.must(c.stop(name))
+		<-c.node(name).ended
 		c.Start(name)
 		c.Await("status names who has no key yet", func(s status.Status) error {
 			missing := c.Nodes()[at+1:]
@@ -70,7 +72,7 @@ func hostsGetKey(c *Cluster) {
 		})
 	}
 	if after := c.AwaitConverged(); after.Primary != before.Primary || after.Term != before.Term {
-		c.t.Errorf("the primary has changed: %s in term %d, %s in term %d", before.Primary, before.Term, after.Primary, after.Term)
+		c.t.Errorf("the primary has changed: %s in term %d, %s in term %d\n%s", before.Primary, before.Term, after.Primary, after.Term, c.Picture())
 	}
 	l := watch.Check()
 	if refused, unsure := l.numbers(Refused), l.numbers(Maybe); len(refused)+len(unsure) > 1 { // the last one is cut off

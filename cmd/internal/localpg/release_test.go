@@ -24,12 +24,16 @@ func TestReleasedServerNeverStartsWithConfigurationOfRam(t *testing.T) {
 		{"ram has left its file alone", "custom.conf", "", true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			dir, err := filepath.EvalSymlinks(t.TempDir())
+			dir, err := os.MkdirTemp("", "ram") // that of t.TempDir has a name that is too long for sockets
+			if err == nil {
+				defer os.RemoveAll(dir)
+				dir, err = filepath.EvalSymlinks(dir)
+			}
 			if err != nil {
 				t.Fatal(err)
 			}
 			data, state := filepath.Join(dir, "data"), filepath.Join(dir, "state")
-			if err := errors.Join(os.Chmod(filepath.Dir(dir), 0o755), os.Mkdir(state, 0o755)); err != nil { // PostgreSQL's user looks there
+			if err := errors.Join(os.Chmod(dir, 0o755), os.Mkdir(state, 0o755)); err != nil { // PostgreSQL's user looks there
 				t.Fatal(err)
 			}
 			inst, err := instance.Open(instance.Config{
