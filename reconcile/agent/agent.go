@@ -122,6 +122,8 @@ type Agent struct {
 	cancelAction, abortAction context.CancelFunc
 	// restarting is set from when the server was stopped for a restart until it runs or does not start. A pause waits for that.
 	restarting bool
+	// promoted is set from the end of a promotion until the next observation.
+	promoted bool
 
 	// job is the backup job that the leader gave last; nil when there is none.
 	job *runningJob

@@ -296,7 +296,14 @@ func TestAfterAPromotionTheOtherActionsWait(t *testing.T) {
 	h.state.Data = pg.DataDirectory{State: pg.DirCluster, Version: 15, SystemID: 7, Generation: 1, Standby: true}
 	h.state.Server = pg.Server{State: pg.ServerRunning, Guarded: true, Recovery: true}
 	run(t, h, l, func(a *agent.Agent) {
-		wait(250 * time.Millisecond) // the promotion takes 100 ms
+		wait(50 * time.Millisecond) // the promotion takes 100 ms
+		if a.JustPromoted() {
+			t.Error("load balancers hear of a promotion that is not complete")
+		}
+		wait(200 * time.Millisecond)
+		if !a.JustPromoted() {
+			t.Error("load balancers have to wait for the next observation")
+		}
 		if r := a.CurrentReport(); r.Server.Recovery && r.Activity == nil {
 			t.Error("it reports the state from before the promotion as the current one")
 		}
@@ -306,6 +313,9 @@ func TestAfterAPromotionTheOtherActionsWait(t *testing.T) {
 		wait(time.Second)
 		if got := h.actions(); len(got) < 3 || got[1] != nodeplan.ActWrite {
 			t.Errorf("after the pause it executed %v", got)
+		}
+		if a.JustPromoted() {
+			t.Error("the promotion counts for more than a later observation")
 		}
 	})
 }

@@ -96,6 +96,14 @@ func (a *Agent) confirmStopped(assignment state.Assignment, host nodeplan.HostSt
 // connecting, and the rest of the assignment can wait.
 const promoteGrace = 200 * time.Millisecond
 
+// JustPromoted reports whether the server has become the primary since it was last observed. CurrentReport shows that only after a
+// pause, for which load balancers should not wait. It may be called concurrently.
+func (a *Agent) JustPromoted() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.promoted
+}
+
 // longAction is how long an action may run before it is reported to the leader. Shorter
 // ones are reported when they have ended.
 const longAction = 100 * time.Millisecond
@@ -158,7 +166,7 @@ func (a *Agent) recordHostState(host nodeplan.HostState) {
 		host = withLastAnswer(host, before)
 	}
 	due := !a.hasObserved || time.Since(a.lastReport) > a.cfg.Interval*3/4
-	a.hostState, a.hasObserved = host, true
+	a.hostState, a.hasObserved, a.promoted = host, true, false
 	if a.action != nil && a.action.ended {
 		a.action, due = nil, true
 	}
@@ -210,6 +218,7 @@ func (a *Agent) execute(ctx context.Context, assignment state.Assignment, action
 	a.mu.Lock()
 	a.cancelAction, a.abortAction, a.action.ended = nil, nil, true
 	a.restarting = committed.Err() == nil && (err == nil || ctx.Err() != nil) && (a.restarting || isStopToRestart(action))
+	a.promoted = err == nil && action.Kind == nodeplan.ActPromote
 	a.mu.Unlock()
 	if err == nil {
 		a.clearFailureOf(action)

@@ -18,6 +18,14 @@ type outage struct {
 	strike func(c *Cluster, primary string)
 }
 
+// pace is that of a client whose outage is measured.
+func (o outage) pace() Pace {
+	if o.silent {
+		return Pace{Timeout: 100 * time.Millisecond}
+	}
+	return Pace{}
+}
+
 // outages are what a client's outage is measured for. Each strike is on a whole
 // cluster, which is mended after it.
 var outages = []outage{
@@ -122,11 +130,7 @@ func (c *Cluster) measure(o outage) time.Duration {
 // given time after that.
 func (c *Cluster) recordOutage(o outage, lasting time.Duration) (l *Ledger, primary string, begin time.Time) {
 	c.t.Helper()
-	var pace Pace
-	if o.silent {
-		pace.Timeout = 100 * time.Millisecond
-	}
-	w := c.StartWriter(pace)
+	w := c.StartWriter(o.pace())
 	c.AwaitAcknowledged(w, 100)
 	primary = c.AwaitConverged().Primary
 	if o.withLeader {

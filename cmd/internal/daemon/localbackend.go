@@ -143,7 +143,9 @@ func (b localBackend) Stop(_ context.Context, r api.StopRequest) error {
 // Health implements api.Backend.
 func (b localBackend) Health(context.Context) api.Health {
 	m, rec := b.membership, b.Store.Record()
+	promoted := m.agent.JustPromoted() // first, so that a report from before the promotion is never taken for a later one
 	r := m.agent.CurrentReport()
+	r.Server.Recovery = r.Server.Recovery && !promoted
 	h := unknownHealth(m.start.Node.Name)
 	h.Facts = patroni.Facts{Node: h.Node, Report: r, Record: rec, LeaderSeen: m.lastLeader.lastSeen(time.Now())}
 	if rec.Spec != nil {

@@ -78,6 +78,8 @@ defaults
     timeout server 30m
     # While ramd is restarted, a check waits for up to 2 s for its answer. Without this line it would fail after 250 ms.
     timeout check 3s
+    # HAProxy would try the former primary again each second, even when it knows the new one. A client that connects again is faster.
+    retries 0
     # With HAProxy's usual three checks in a row, clients would wait for seconds after a failover that takes less than one.
     default-server check inter 250ms fastinter 50ms downinter 50ms fall 1 rise 1 observe layer4 error-limit 1 on-error mark-down on-marked-down shutdown-sessions init-addr last,libc,none
 

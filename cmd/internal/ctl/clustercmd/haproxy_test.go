@@ -78,7 +78,7 @@ func TestHAProxyInContainersChecksAsTheExampleDoes(t *testing.T) {
 		t.Fatal(err)
 	}
 	example := exampleHAProxy(t, ctltest.Spec())
-	for _, setting := range []string{"timeout check 3s\n", " inter 250ms fastinter 50ms downinter 50ms fall 1 rise 1 observe layer4 error-limit 1 on-error mark-down on-marked-down shutdown-sessions "} {
+	for _, setting := range []string{"timeout check 3s\n", "retries 0\n", " inter 250ms fastinter 50ms downinter 50ms fall 1 rise 1 observe layer4 error-limit 1 on-error mark-down on-marked-down shutdown-sessions "} {
 		if !strings.Contains(example, setting) || !strings.Contains(string(text), setting) {
 			t.Errorf("%q is not in both files", setting)
 		}

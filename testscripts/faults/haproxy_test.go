@@ -1,0 +1,66 @@
+package faults
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// BenchmarkHAProxy compares the outage of a client behind HAProxy, configured by ramctrl example haproxy, with that of a client that
+// knows all hosts. Both write during the same outages. The first one waits for as long as HAProxy lets it. Aim: 1.5 times.
+func BenchmarkHAProxy(b *testing.B) {
+	patient := Pace{Timeout: 10 * time.Second}
+	for _, o := range []outage{outages[0], outages[2], outages[len(outages)-1]} {
+		b.Run(o.name, func(b *testing.B) {
+			c := New(b, threeNodes)
+			c.Form()
+			proxied := c.startHAProxy()
+			var behind time.Duration
+			reportPairs(b, func(second bool) (direct time.Duration) {
+				if second {
+					return behind
+				}
+				w := c.startWriter(patient, c.newTable("proxied"), proxied, false)
+				c.AwaitAcknowledged(w, 100)
+				l, _, begin := c.recordOutage(o, 0)
+				c.AwaitAcknowledged(w, 100)
+				behind = w.Stop().LongestOutageSince(begin).Length()
+				c.CheckLedger(c.Primary(), w.Stop())
+				return l.LongestOutageSince(begin).Length()
+			})
+		})
+	}
+}
+
+// startHAProxy runs HAProxy on the client's host until the test ends, and returns how clients reach the primary through it.
+func (c *Cluster) startHAProxy() *pgx.ConnConfig {
+	c.t.Helper()
+	printed := c.Ctl("example", "haproxy")
+	if printed.Code != 0 {
+		c.t.Fatalf("ramctrl example haproxy: %s", printed)
+	}
+	file := filepath.Join(c.dir, "haproxy.cfg")
+	c.must(os.WriteFile(file, []byte(printed.Stdout), 0o644))
+	c.startAtClient(exec.Command("haproxy", "-db", "-f", file))
+	config := at(c.Superuser(), c.Client, c.Client)
+	config.Port = 5000
+	return config
+}
+
+// startAtClient runs a program on the client's host until stop is called, or the test ends.
+func (c *Cluster) startAtClient(cmd *exec.Cmd) (stop func()) {
+	c.t.Helper()
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // Linux shares the processor out among sessions, and each server has one of its own
+	c.must(c.Client.Start(cmd))
+	stop = func() {
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait()
+	}
+	c.t.Cleanup(stop)
+	return stop
+}
