@@ -31,7 +31,8 @@ const (
 type pace struct{ ask, reconnect time.Duration }
 
 var (
-	whileClientsWait = pace{lookEvery, lookEvery}
+	// A server that shuts down starts a process and shakes hands by TLS for each login that it refuses, while everybody waits for its end.
+	whileClientsWait = pace{lookEvery, 50 * time.Millisecond}
 	forReaders       = pace{500 * time.Millisecond, time.Second}
 )
 
