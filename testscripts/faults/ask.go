@@ -28,15 +28,11 @@ func (c *Cluster) Ctl(args ...string) cluster.Result {
 // ctl is Ctl that is killed after a time.
 func (c *Cluster) ctl(limit time.Duration, args ...string) cluster.Result {
 	c.t.Helper()
-	var addrs []string
-	for _, name := range c.names {
-		addrs = append(addrs, c.Host(name).Addr.String()+":8080")
-	}
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, filepath.Join(c.programs, "ramctrl"), args...)
 	cmd.Dir = c.dir
-	cmd.Env = cluster.Environment("RAM_ADDR="+strings.Join(addrs, ","), "RAM_TOKEN="+c.token(), "NO_COLOR=1")
+	cmd.Env = c.ctlEnvironment()
 	var stdout, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
 	err := c.Client.Start(cmd)
@@ -52,6 +48,15 @@ func (c *Cluster) ctl(limit time.Duration, args ...string) cluster.Result {
 		r.Code, r.Stderr = -1, err.Error()
 	}
 	return r
+}
+
+// ctlEnvironment is the environment in which ramctrl finds the cluster.
+func (c *Cluster) ctlEnvironment() []string {
+	var addrs []string
+	for _, name := range c.names {
+		addrs = append(addrs, c.Host(name).Addr.String()+":8080")
+	}
+	return cluster.Environment("RAM_ADDR="+strings.Join(addrs, ","), "RAM_TOKEN="+c.token(), "NO_COLOR=1")
 }
 
 // token is the admin token of whichever node has it; empty when none has.

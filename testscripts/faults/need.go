@@ -24,10 +24,12 @@ func Need(t testing.TB) {
 // which make faults sets.
 func thorough(t testing.TB) {
 	t.Helper()
-	if os.Getenv("RAM_FAULTS_ALL") != "1" {
+	if !isThorough() {
 		t.Skip("not one of the short ones: RAM_FAULTS_ALL=1, or make faults")
 	}
 }
+
+func isThorough() bool { return os.Getenv("RAM_FAULTS_ALL") == "1" }
 
 // possible says why there cannot be hosts; nil when there can.
 func possible() error {

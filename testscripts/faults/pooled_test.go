@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/ramhq/ram/testscripts/cluster"
 )
 
 // primaryLostUnderPoolers loses the primary while clients write through poolers. Only transactions that ran there may fail.
@@ -18,15 +20,12 @@ func primaryLostUnderPoolers(c *Cluster) {
 	if _, err := exec.LookPath("pgbouncer"); err != nil {
 		c.t.Fatalf("%v: run .ci/prerequisites.sh", err)
 	}
-	withPoolers := c.base
-	withPoolers.Cluster += "  pooler {\n  }\n"
-	c.SetSpec(withPoolers)
-	c.Apply()
-	defer func() {
-		c.SetSpec(c.base)
-		c.Apply()
-	}()
-	c.settled()
+	c.SetSpec(withPoolers(c.base))
+	if plan := c.Ctl("plan", c.applyFile()); !strings.Contains(plan.Stdout, "LISTEN") || strings.Contains(plan.Stdout, "not installed") {
+		c.t.Errorf("the plan that adds poolers: %s", plan)
+	}
+	c.usePoolers(true)
+	defer c.usePoolers(false)
 	c.Exec("CREATE ROLE clerk LOGIN PASSWORD 'secret'; CREATE TABLE sales (client int, row int); GRANT INSERT ON sales TO clerk")
 	for _, f := range []struct {
 		rule   string
@@ -41,24 +40,56 @@ func primaryLostUnderPoolers(c *Cluster) {
 			if !f.short {
 				thorough(t)
 			}
-			old := c.settled()
-			s := c.openShop(c.Others(old)...)
-			s.awaitSales()
-			idle := s.connect(c.Others(old)[0])
-			defer idle.Close(context.Background())
-			struck := time.Now()
-			f.strike(old)
-			c.AwaitNewPrimary(old)
-			took := time.Since(struck)
-			s.awaitSales()
-			if err := sell(idle, -1, 0); err != nil {
-				t.Errorf("a client that was idle meanwhile: %v", err)
+			for range repetitions() {
+				strikeUnderPoolers(c, f.strike)
 			}
-			c.Mend()
-			s.close(took)
-			c.AwaitConverged()
 		})
 	}
+}
+
+// repetitions is how often a fault is repeated whose outcome depends on its moment.
+func repetitions() int {
+	if isThorough() {
+		return 10
+	}
+	return 1
+}
+
+func strikeUnderPoolers(c *Cluster, strike func(primary string)) {
+	c.t.Helper()
+	old := c.settled()
+	s := c.openShop(c.Others(old)...)
+	s.awaitSales()
+	idle := s.connect(c.Others(old)[0])
+	defer idle.Close(context.Background())
+	struck := time.Now()
+	strike(old)
+	c.AwaitNewPrimary(old)
+	took := time.Since(struck)
+	s.awaitSales()
+	if err := sell(idle, -1, 0); err != nil {
+		c.t.Errorf("a client that was idle meanwhile: %v", err)
+	}
+	c.Mend()
+	s.close(took)
+	c.AwaitConverged()
+}
+
+// usePoolers applies the spec of New with a pooler block or without one, and returns the primary.
+func (c *Cluster) usePoolers(pooled bool) string {
+	c.t.Helper()
+	s := c.base
+	if pooled {
+		s = withPoolers(s)
+	}
+	c.SetSpec(s)
+	c.Apply()
+	return c.settled()
+}
+
+func withPoolers(s cluster.Spec) cluster.Spec {
+	s.Cluster += "  pooler {\n  }\n"
+	return s
 }
 
 // shop are clients that write through the poolers of some nodes.

@@ -1,10 +1,13 @@
 package faults
 
 import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
 	"testing"
 	"time"
-
-	"github.com/jackc/pgx/v5"
 )
 
 // BenchmarkPooledSwitchover compares the longest transaction of a client that writes every 5 ms through a pooler while the primary
@@ -15,49 +18,81 @@ func BenchmarkPooledSwitchover(b *testing.B) {
 	c.Exec("CREATE ROLE clerk LOGIN PASSWORD 'secret'")
 	switchover := outages[len(outages)-1]
 	reportPairs(b, func(pooled bool) time.Duration {
-		s := threeNodes
-		if pooled {
-			s.Cluster = "  pooler {\n  }\n"
-		}
-		c.SetSpec(s)
-		c.Apply()
-		primary := c.settled()
+		primary := c.usePoolers(pooled)
 		if !pooled {
 			return c.measure(switchover)
 		}
-		return c.longestPooledWrite(c.Others(primary)[0], func() { switchover.strike(c, primary) })
+		return c.longestPooledWrite(c.Host(c.Others(primary)[0]), func() { switchover.strike(c, primary) })
 	})
 }
 
-// longestPooledWrite has a client write through the pooler of a node during a planned change, and returns how long its longest write
-// took. None may fail.
-func (c *Cluster) longestPooledWrite(node string, change func()) (longest time.Duration) {
-	c.t.Helper()
-	table := c.newTable("pooled")
-	c.Exec("GRANT SELECT, INSERT ON " + table + " TO clerk")
-	config := at(c.Superuser(), c.Host(node), c.Client)
-	config.User, config.Password, config.Port = "clerk", "secret", 6432
-	c.until("the pooler of node "+node+" lets clients in", func() bool {
-		conn, err := pgx.ConnectConfig(c.t.Context(), config)
-		if err == nil {
-			err = conn.Close(c.t.Context())
+// scriptedPooler is the configuration of a PgBouncer on the client's host. Its places are its directory, and the addresses of the
+// primary and of the pooler.
+const scriptedPooler = `
+[databases]
+* = host=%[2]s port=5432
+[pgbouncer]
+listen_addr = %[3]s
+listen_port = 6432
+unix_socket_dir = %[1]s
+auth_type = scram-sha-256
+auth_file = %[1]s/users
+admin_users = clerk
+pool_mode = transaction
+server_tls_sslmode = prefer
+server_login_retry = 0.1
+ignore_startup_parameters = tcp_user_timeout
+`
+
+// switchoverScript switches over to node $1 at the address $2, while that PgBouncer holds its clients.
+const switchoverScript = `
+console() { PGPASSWORD=secret psql -Xq -h "$PWD" -p 6432 -U clerk -d pgbouncer -c "$1"; }
+console PAUSE
+ramctrl switchover --to "$1" --auto-approve
+sed -i "s/host=[0-9.]*/host=$2/" pgbouncer.ini
+console RELOAD
+console RESUME
+`
+
+// BenchmarkScriptedSwitchover compares the longest transaction during a switchover with that of a client of another PgBouncer, which
+// a shell script pauses and resumes. Aim: half as long.
+func BenchmarkScriptedSwitchover(b *testing.B) {
+	c := New(b, threeNodes)
+	c.Form()
+	c.Exec("CREATE ROLE clerk LOGIN PASSWORD 'secret'")
+	reportPairs(b, func(own bool) time.Duration {
+		primary := c.usePoolers(own)
+		to := c.Others(primary)[0]
+		if own {
+			return c.longestPooledWrite(c.Host(to), func() { c.ctlOK("switchover", "--to", to, "--auto-approve") })
 		}
-		return err == nil
+		dir, stop := c.startScriptedPooler(primary)
+		defer stop()
+		return c.longestPooledWrite(c.Client, func() {
+			script := exec.Command("sh", "-ec", switchoverScript, "-", to, c.Host(to).Addr.String())
+			script.Dir, script.Env = dir, append(c.ctlEnvironment(), "PATH="+c.programs+":"+os.Getenv("PATH"))
+			c.must(c.Client.Start(script))
+			c.must(script.Wait())
+		})
 	})
-	w := c.startWriter(Pace{Timeout: 10 * time.Second}, table, config, true)
-	c.AwaitAcknowledged(w, 100)
+}
+
+func (c *Cluster) startScriptedPooler(primary string) (dir string, stop func()) {
+	c.t.Helper()
+	dir = filepath.Join(c.dir, "pgbouncer")
+	c.must(errors.Join(os.MkdirAll(dir, 0o777), os.Chmod(dir, 0o777)))
+	config := filepath.Join(dir, "pgbouncer.ini")
+	c.must(os.WriteFile(filepath.Join(dir, "users"), []byte(`"clerk" "secret"`), 0o644))
+	c.must(os.WriteFile(config, fmt.Appendf(nil, scriptedPooler, dir, c.Host(primary).Addr, c.Client.Addr), 0o644))
+	return dir, c.startAtClient(exec.Command("pgbouncer", "-u", "postgres", config))
+}
+
+// longestPooledWrite has a client write through the pooler of a host during a planned change, and returns how long its longest write
+// took. None may fail.
+func (c *Cluster) longestPooledWrite(pooler *Host, change func()) time.Duration {
+	c.t.Helper()
+	w := c.startPooledWriter(pooler)
 	began := time.Now()
 	change()
-	c.AwaitAcknowledged(w, 100)
-	l := w.Stop()
-	for _, write := range l.Writes {
-		if write.Outcome != Acknowledged {
-			c.t.Errorf("write %d of a client of the pooler: %s", write.Number, write.Reason)
-		}
-		if write.Ended.After(began) {
-			longest = max(longest, write.Ended.Sub(write.Sent))
-		}
-	}
-	c.CheckLedger(c.CheckWhole().Primary, l)
-	return longest
+	return c.stopPooledWriter(w, began)
 }

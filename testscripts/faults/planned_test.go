@@ -1,0 +1,118 @@
+package faults
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os/exec"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/ramhq/ram/testscripts/cluster"
+)
+
+// TestFaultsMuchPlannedWorkUnderPoolers has pgx write through the pooler of each node, and psql through one of them.
+func TestFaultsMuchPlannedWorkUnderPoolers(t *testing.T) {
+	thorough(t)
+	s := withPoolers(threeNodes)
+	c := New(t, s)
+	c.Form()
+	c.Exec("CREATE ROLE clerk LOGIN PASSWORD 'secret'")
+	var writers []*Writer
+	for _, node := range c.Nodes() {
+		writers = append(writers, c.startPooledWriter(c.Host(node)))
+	}
+	stopPsql, began := c.startPsql(), time.Now()
+
+	for range 20 {
+		c.settled()
+		c.ctlOK("switchover", "--auto-approve")
+	}
+	c.settled()
+	c.ctlOK("restart", "--auto-approve")
+	for _, s.Parameters = range []string{"max_connections = 150", `shared_buffers = "24MB"`} { // the second one lowers the first again
+		c.SetSpec(s)
+		c.Apply()
+	}
+
+	stopPsql()
+	for _, w := range writers {
+		longest := c.stopPooledWriter(w, began)
+		t.Logf("%d writes of pgx, the longest took %s", w.Acknowledged(), longest)
+	}
+}
+
+// startPooledWriter has the role clerk write through the pooler of a host.
+func (c *Cluster) startPooledWriter(pooler *Host) *Writer {
+	c.t.Helper()
+	table := c.newTable("pooled")
+	c.Exec("GRANT SELECT, INSERT ON " + table + " TO clerk")
+	config := at(c.Superuser(), pooler, c.Client)
+	config.User, config.Password, config.Port = "clerk", "secret", 6432
+	c.until("the pooler of host "+pooler.Name+" lets clients in", func() bool {
+		conn, err := pgx.ConnectConfig(c.t.Context(), config)
+		if err == nil {
+			err = conn.Close(c.t.Context())
+		}
+		return err == nil
+	})
+	w := c.startWriter(Pace{Timeout: 10 * time.Second}, table, config, true)
+	c.AwaitAcknowledged(w, 100)
+	return w
+}
+
+// stopPooledWriter checks that no write has failed and that each is there. It returns how long the longest one took since a time.
+func (c *Cluster) stopPooledWriter(w *Writer, since time.Time) (longest time.Duration) {
+	c.t.Helper()
+	c.AwaitAcknowledged(w, 100)
+	l := w.Stop()
+	for _, write := range l.Writes {
+		if write.Outcome != Acknowledged {
+			c.t.Errorf("write %d of a client of the pooler: %s", write.Number, write.Reason)
+		}
+		if write.Ended.After(since) {
+			longest = max(longest, write.Ended.Sub(write.Sent))
+		}
+	}
+	c.CheckLedger(c.CheckWhole().Primary, l)
+	return longest
+}
+
+// startPsql has psql write with the string of ramctrl dsn --pooled, in transactions of several statements. stop checks that it had no
+// error, and that each row is there.
+func (c *Cluster) startPsql() (stop func()) {
+	c.t.Helper()
+	table := c.newTable("psql")
+	c.Exec("GRANT SELECT, INSERT ON " + table + " TO clerk")
+	dsn := c.Ctl("dsn", "--pooled", "--user", "clerk", "--dbname", "postgres").Stdout
+	psql := exec.Command("psql", "-XAtq", "-v", "ON_ERROR_STOP=1", strings.TrimSpace(dsn))
+	var printed bytes.Buffer
+	psql.Env, psql.Stdout, psql.Stderr = cluster.Environment("PGPASSWORD=secret"), &printed, &printed
+	input, err := psql.StdinPipe()
+	c.must(err)
+	c.must(c.Client.Start(psql))
+	ctx, cancel := context.WithCancel(c.t.Context())
+	sent := make(chan int, 1)
+	go func() {
+		defer input.Close()
+		rows := 0
+		for ; ctx.Err() == nil; sleep(ctx, 10*time.Millisecond) {
+			rows++
+			fmt.Fprintf(input, "BEGIN; INSERT INTO %s VALUES (%d); COMMIT;\n", table, rows)
+		}
+		fmt.Fprintf(input, "SELECT count(*) FROM %s;\n", table)
+		sent <- rows
+	}()
+	return func() {
+		c.t.Helper()
+		cancel()
+		rows := <-sent
+		if err := psql.Wait(); err != nil || printed.String() != fmt.Sprintln(rows) {
+			c.t.Errorf("psql was to write %d rows, and has ended with %v:\n%s", rows, err, &printed)
+		}
+		c.t.Logf("%d transactions of psql", rows)
+	}
+}
