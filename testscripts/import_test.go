@@ -32,10 +32,7 @@ func TestImportedSpecIsApplied(t *testing.T) {
 		c.PutFirst(name, "pg_ident.conf", "dba postgres admin\n")
 		c.PgCtl(name, "reload")
 	}
-	imported := c.CtlOK("import", fmt.Sprintf("host=%s,%s,%s user=admin dbname=postgres", c.Host("a"), c.Host("b"), c.Host("c")), "--name", cluster.Name)
-	for i, name := range threeNodes.Nodes {
-		imported = strings.Replace(imported, fmt.Sprintf("node%d", i+1), name, 1)
-	}
+	imported := c.Import(fmt.Sprintf("host=%s,%s,%s user=admin dbname=postgres", c.Host("a"), c.Host("b"), c.Host("c")), threeNodes.Nodes...)
 	c.SetSpec(imported)
 	c.Start("a", "b", "c")
 	c.AwaitFormed()

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -187,105 +186,5 @@ func TestClusterIsReleasedUnderLoad(t *testing.T) {
 			continue
 		}
 		defer c.PgCtl(name, "stop", "-m", "fast")
-	}
-}
-
-// Debian has the configuration outside of the data directory, lets the superuser in only from the account postgres, and starts the
-// server at boot. After its release, Debian's service has it again, with the files in /etc/postgresql.
-func TestDebiansServerIsTakenOverAndReleased(t *testing.T) {
-	cluster.NeedPrograms(t, "pg_createcluster")
-	t.Parallel()
-	one := cluster.Spec{Nodes: []string{"a"}}
-	c := cluster.New(t, one.String())
-	etc := c.CreateDebian("a")
-	files := func() (texts []string) {
-		for _, name := range []string{"postgresql.conf", "start.conf", "pg_hba.conf", "pg_ident.conf"} {
-			text, err := os.ReadFile(filepath.Join(etc, name))
-			if err != nil {
-				t.Fatal(err)
-			}
-			texts = append(texts, string(text))
-		}
-		return texts
-	}
-	before := files()
-	const unused = "# PostgreSQL does not read this one.\n"
-	if err := os.WriteFile(filepath.Join(c.DataDir("a"), "pg_ident.conf"), []byte(unused), 0o644); err != nil {
-		t.Fatal(err)
-	}
-	spec := existing(c, withSockets(c, one), "a")
-	c.SetSpec(spec)
-	c.Start("a")
-	c.AwaitFormed()
-
-	plan := c.CtlOK("plan", c.SpecFile("a"))
-	for _, part := range []string{"and no more in " + filepath.Join(c.Dir("a"), "outside", "log"), "writes disabled into " + filepath.Join(etc, "start.conf")} {
-		if !strings.Contains(plan, part) {
-			t.Errorf("the plan does not say %q:\n%s", part, plan)
-		}
-	}
-	c.Part("the host starts it at boot as long as it is not ram's", func(t *testing.T) {
-		c.Apply(strings.Replace(spec, `"16MB"`, `"900GB"`, 1), "--detach") // only the start itself shows that there is not so much memory
-		c.Await("the reason is said", cluster.Blocked("node a", "runs as it did before", "memory"))
-		if after := files(); !slices.Equal(before, after) {
-			t.Errorf("Debian's files are %q, and were %q", after, before)
-		}
-	})
-	writer := writeTo(t, c, "a")
-	c.Apply(spec)
-	c.CheckHealthy()
-	if now := files()[1]; !strings.Contains(now, "\ndisabled") {
-		t.Errorf("the host would start it at boot: %q", now)
-	}
-	major, name := filepath.Base(filepath.Dir(etc)), filepath.Base(etc)
-	if seen, err := exec.Command("pg_lsclusters", "-h", major, name).Output(); err != nil || !strings.Contains(string(seen), "online") {
-		t.Errorf("pg_lsclusters: %s %v", seen, err)
-	}
-	writer.end()
-	writer.checkLedger(t, c, "a")
-	writer.checkPause(t)
-
-	options := filepath.Join(etc, "pg_ctl.conf")
-	if err := os.WriteFile(options, []byte("pg_ctl_options = '-o --work_mem=none'\n"), 0o644); err != nil {
-		t.Fatal(err)
-	}
-	c.CtlOK("release", "--auto-approve", "--detach")
-	c.Until("ramctrl status has the reason why the server is still ram's", cluster.Patience, func() bool {
-		status := c.Ctl("status").Stdout
-		return strings.Contains(status, "did not start without") && strings.Contains(status, `invalid value for parameter "work_mem"`)
-	})
-	if after := files(); !slices.Equal(before[2:], after[2:]) {
-		t.Errorf("after a release that failed, Debian's files are %q, and were %q", after, before)
-	}
-	if err := os.Remove(options); err != nil {
-		t.Fatal(err)
-	}
-	writer.start(t, "SELECT")
-	if out := c.CtlOK("release", "--auto-approve"); !strings.Contains(out, "it runs as postgresql@") {
-		t.Errorf("release says:\n%s", out)
-	}
-	writer.end()
-	writer.checkPause(t)
-	writer.checkReleasedLedger(t, c, "a")
-	checkNothingLeft(t, c, "a")
-	after := files()
-	had, err := os.ReadFile(filepath.Join(etc, "pg_hba.conf.before-ram")) // the spec has other rules
-	if err != nil {
-		t.Fatal(err)
-	}
-	if after[2] = string(had); !slices.Equal(before, after) {
-		t.Errorf("Debian's files are %q, and were %q", after, before)
-	}
-	for _, name := range []string{"postgresql.conf", "pg_hba.conf"} {
-		if c.ReadData("a", name) != "" {
-			t.Errorf("%s is left in the data directory", name)
-		}
-	}
-	if text := c.ReadData("a", "pg_ident.conf"); text != unused {
-		t.Errorf("a file that nobody used is %q, and was %q", text, unused)
-	}
-	c.Stop("a")
-	if out, err := exec.Command("pg_ctlcluster", major, name, "stop").CombinedOutput(); err != nil {
-		t.Errorf("pg_ctlcluster stop: %v\n%s", err, out)
 	}
 }

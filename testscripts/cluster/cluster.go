@@ -33,6 +33,7 @@ type Cluster struct {
 	http  *http.Client
 	rows  int      // written by Write
 	env   []string // of every ramd, beside that of the tests
+	homes []string // nodes of GiveHomes
 	// release gives up the lock on dir.
 	release func()
 }
@@ -120,7 +121,12 @@ func AllowFiles(dir string) error {
 func (c *Cluster) Dir(node string) string { return filepath.Join(c.dir, node) }
 
 // DataDir is PostgreSQL's data directory, when the spec does not say another.
-func (c *Cluster) DataDir(node string) string { return filepath.Join(c.Dir(node), "state", "postgres") }
+func (c *Cluster) DataDir(node string) string {
+	if slices.Contains(c.homes, node) {
+		return filepath.Join(c.Home(node), "main")
+	}
+	return filepath.Join(c.StateDir(node), "postgres")
+}
 
 // StateDir is ramd's --data-dir.
 func (c *Cluster) StateDir(node string) string { return filepath.Join(c.Dir(node), "state") }

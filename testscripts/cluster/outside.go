@@ -11,9 +11,37 @@ import (
 	"syscall"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/sysuser"
 )
 
 // What runs on the hosts before somebody uses ram.
+
+// GiveHomes has the data of nodes be in a directory of PostgreSQL's user, as they are in /var/lib/postgresql. Root does less there than
+// in ramd's own directory. Only root can call it.
+func (c *Cluster) GiveHomes(nodes ...string) {
+	c.t.Helper()
+	as, err := sysuser.LookUp("postgres")
+	c.must(err)
+	for _, node := range nodes {
+		c.must(os.MkdirAll(c.Home(node), 0o755))
+		c.must(os.Chown(c.Home(node), int(as.UID), int(as.GID)))
+	}
+	c.homes = append(c.homes, nodes...)
+}
+
+// Home is the directory of GiveHomes.
+func (c *Cluster) Home(node string) string { return filepath.Join(c.Dir(node), "home") }
+
+// Import returns the spec that ramctrl import prints for servers, which it finds in the order of nodes. The nodes get these names,
+// and as much patience as those of a Spec.
+func (c *Cluster) Import(conninfo string, nodes ...string) string {
+	c.t.Helper()
+	imported := c.CtlOK("import", conninfo, "--name", Name)
+	for i, name := range nodes {
+		imported = strings.Replace(imported, fmt.Sprintf("node%d", i+1), name, 1)
+	}
+	return strings.Replace(imported, "  bootstrap {", patient+"  bootstrap {", 1)
+}
 
 // InitOutside makes the data of a node with initdb and starts its server, as somebody does who does not know ram. Everybody may
 // log in on the hosts.
@@ -98,35 +126,53 @@ const (
 // configuration.
 func (c *Cluster) CreateDebian(node string) string {
 	c.t.Helper()
+	etc := c.configureDebian(node)
+	c.debian("pg_ctlcluster", filepath.Base(filepath.Dir(etc)), filepath.Base(etc), "start")
+	c.createApp(node)
+	return etc
+}
+
+// CopyDebian is CreateDebian for a standby with a slot. Its data are replaced by those of pg_basebackup.
+func (c *Cluster) CopyDebian(from, to string) string {
+	c.t.Helper()
+	etc := c.configureDebian(to)
+	c.must(os.RemoveAll(c.DataDir(to)))
+	c.copyByHand(from, to, pg.Conninfo{"user": "postgres"}, "-C", "-S", "hand_"+to)
+	c.debian("pg_ctlcluster", filepath.Base(filepath.Dir(etc)), filepath.Base(etc), "start")
+	return etc
+}
+
+func (c *Cluster) configureDebian(node string) (etc string) {
+	c.t.Helper()
 	version, err := postgres()
 	c.must(err)
-	major, name := strconv.Itoa(version), fmt.Sprintf("ramtest%dx%d", os.Getpid(), c.block.n)
+	major, name := strconv.Itoa(version), fmt.Sprintf("ramtest%dx%d%s", os.Getpid(), c.block.n, node)
 	c.Setenv(skipSystemd, "1")
-	etc := filepath.Join("/etc/postgresql", major, name)
+	etc = filepath.Join("/etc/postgresql", major, name)
 	pidFile := "/var/run/postgresql/" + major + "-" + name + ".pid"
 	c.t.Cleanup(func() { os.RemoveAll(etc); os.Remove(pidFile) })
-	c.must(os.MkdirAll(c.StateDir(node), 0o755))
+	c.GiveHomes(node)
 	socket := filepath.Join(c.Dir(node), "outside")
 	c.must(os.Mkdir(socket, 0o777))
 	c.must(os.Chmod(socket, 0o777))
-	debian := func(program string, args ...string) {
-		c.t.Helper()
-		cmd := exec.Command(program, args...)
-		cmd.Env = append(Environment(), outsideSystemd)
-		if out, err := cmd.CombinedOutput(); err != nil {
-			c.t.Fatalf("%s %s: %v\n%s", program, strings.Join(args, " "), err, out)
-		}
-	}
-	debian("pg_createcluster", "-d", c.DataDir(node), "-s", socket, "-l", filepath.Join(socket, "log"), "-p", "5432",
-		major, name)
+	c.debian("pg_createcluster", "-d", c.DataDir(node), "-s", socket, "-l", filepath.Join(socket, "log"), "-p", "5432", major, name)
 	hba := filepath.Join(etc, "pg_hba.conf")
 	debians, err := os.ReadFile(hba)
 	c.must(err)
 	c.must(os.WriteFile(hba, append([]byte(trustHosts), debians...), 0o640)) // the owner stays
-	c.must(appendTo(filepath.Join(etc, "postgresql.conf"), "listen_addresses = '"+c.Host(node)+"'\nwork_mem = '7MB'\nexternal_pid_file = '"+pidFile+"'\n"))
-	debian("pg_ctlcluster", major, name, "start")
-	c.createApp(node)
+	c.must(appendTo(filepath.Join(etc, "postgresql.conf"), "listen_addresses = '"+c.Host(node)+"'\nexternal_pid_file = '"+pidFile+"'\n"))
+	c.must(os.WriteFile(filepath.Join(etc, "conf.d", "memory.conf"), []byte("shared_buffers = '16MB'\nwork_mem = '7MB'\n"), 0o644))
 	return etc
+}
+
+// debian runs one of Debian's tools.
+func (c *Cluster) debian(program string, args ...string) {
+	c.t.Helper()
+	cmd := exec.Command(program, args...)
+	cmd.Env = append(Environment(), outsideSystemd)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		c.t.Fatalf("%s %s: %v\n%s", program, strings.Join(args, " "), err, out)
+	}
 }
 
 func appendTo(file, text string) error {

@@ -119,10 +119,7 @@ func (d *drafting) addNodes() {
 		at := "node." + n.Name
 		if s.localOnly() {
 			if n.Host = outside(s); n.Host == "" {
-				n.Host = "127.0.0.1"
-				if net.ParseIP(s.host) != nil {
-					n.Host = s.host
-				}
+				n.Host = loopback(s)
 				d.after(at+".host", "write the address at which other hosts and clients reach this one")
 			}
 		}
@@ -151,6 +148,16 @@ func outside(s *server) string {
 		}
 	}
 	return ""
+}
+
+// loopback returns the address at which its own host reaches a server.
+func loopback(s *server) string {
+	for _, address := range append([]string{s.host}, pg.SplitList(s.text("listen_addresses"))...) {
+		if ip := net.ParseIP(address); ip.IsLoopback() && (address == s.host || ip.To4() != nil) {
+			return address
+		}
+	}
+	return "127.0.0.1"
 }
 
 // nodeNames names the nodes after their hosts, or else numbers them.

@@ -47,8 +47,9 @@ func (d *Dir) keepFormer(names []string, suffix string) error {
 	if err := d.PrepareState(); err != nil {
 		return err
 	}
+	own := d.User.WithRoot() // the directory is ramd's, even if the data are where root does nothing
 	dir := d.FormerConfigDir() + ".new"
-	if err := errors.Join(d.User.RemoveAll(dir), d.User.MakeDir(dir)); err != nil {
+	if err := errors.Join(own.RemoveAll(dir), own.MakeDir(dir)); err != nil {
 		return err
 	}
 	for _, name := range names {
@@ -56,10 +57,10 @@ func (d *Dir) keepFormer(names []string, suffix string) error {
 			return err
 		}
 	}
-	if err := errors.Join(d.User.SyncDir(dir), d.User.RemoveAll(d.FormerConfigDir())); err != nil { // of an attempt that failed
+	if err := errors.Join(d.User.SyncDir(dir), own.RemoveAll(d.FormerConfigDir())); err != nil { // of an attempt that failed
 		return err
 	}
-	if err := d.User.Rename(dir, d.FormerConfigDir()); err != nil {
+	if err := own.Rename(dir, d.FormerConfigDir()); err != nil {
 		return err
 	}
 	return program.User{}.SyncDir(d.StateDir)

@@ -1,0 +1,145 @@
+package testscripts
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/ramhq/ram/testscripts/cluster"
+)
+
+// Debian has the configuration outside of the data directory, lets the superuser in only from the account postgres, and starts the
+// server at boot. After its release, Debian's service has it again, with the files in /etc/postgresql.
+func TestDebiansServersAreTakenOverAndReleased(t *testing.T) {
+	cluster.NeedPrograms(t, "pg_createcluster")
+	t.Parallel()
+	c := cluster.New(t, cluster.Spec{Nodes: []string{"a", "b"}}.String())
+	etc := c.CreateDebian("a")
+	ofStandby := c.CopyDebian("a", "b")
+	files := func(etc string) (texts []string) {
+		for _, name := range []string{"postgresql.conf", "start.conf", "pg_hba.conf", "pg_ident.conf"} {
+			text, err := os.ReadFile(filepath.Join(etc, name))
+			if err != nil {
+				t.Fatal(err)
+			}
+			texts = append(texts, string(text))
+		}
+		return texts
+	}
+	before, standbyBefore := files(etc), files(ofStandby)
+	const show = "SELECT setting FROM pg_settings WHERE name IN ('ssl', 'ssl_cert_file', 'work_mem') ORDER BY name"
+	settings := c.SQLOutside("a", "postgres", show)
+	checkSettings := func() {
+		t.Helper()
+		for _, name := range []string{"a", "b"} {
+			if now := c.SQLOutside(name, "postgres", show); !slices.Equal(now, settings) {
+				t.Errorf("node %s has %q, and had %q", name, now, settings)
+			}
+		}
+	}
+	const unused = "# PostgreSQL does not read this one.\n"
+	if err := os.WriteFile(filepath.Join(c.DataDir("a"), "pg_ident.conf"), []byte(unused), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	spec := c.Import(fmt.Sprintf("host=%s,%s user=postgres", filepath.Join(c.Dir("a"), "outside"), filepath.Join(c.Dir("b"), "outside")), "a", "b")
+	if !strings.Contains(spec, "# conf.d/memory.conf:2") {
+		t.Errorf("the spec does not say where work_mem comes from:\n%s", spec)
+	}
+	spec = strings.Replace(spec, "hba = [", "hba = [\n\"host all nobody 192.0.2.0/24 reject\",", 1)
+	c.SetSpec(spec)
+	c.Start("a", "b")
+	c.AwaitFormed()
+
+	plan := c.CtlOK("plan", c.SpecFile("a"))
+	for _, part := range []string{"and no more in " + filepath.Join(c.Dir("a"), "outside", "log"), "writes disabled into " + filepath.Join(etc, "start.conf")} {
+		if !strings.Contains(plan, part) {
+			t.Errorf("the plan does not say %q:\n%s", part, plan)
+		}
+	}
+	if changed := changedSettings(plan); !slices.Equal(changed, []string{"cluster_name", "wal_log_hints"}) {
+		t.Errorf("the plan changes the settings %q", changed)
+	}
+	c.Mark("b")
+	c.Part("the host starts it at boot as long as it is not ram's", func(t *testing.T) {
+		c.Apply(strings.Replace(spec, `"16MB"`, `"900GB"`, 1), "--detach") // only the start itself shows that there is not so much memory
+		c.Await("the reason is said", cluster.Blocked("node b", "runs as it did before", "memory"))
+		if after := files(ofStandby); !slices.Equal(standbyBefore, after) {
+			t.Errorf("Debian's files are %q, and were %q", after, standbyBefore)
+		}
+	})
+	writer := writeTo(t, c, "a")
+	c.Apply(spec)
+	c.CheckHealthy()
+	for _, etc := range []string{etc, ofStandby} {
+		if now := files(etc)[1]; !strings.Contains(now, "\ndisabled") {
+			t.Errorf("the host would start it at boot: %q", now)
+		}
+		if seen, err := debianTool("pg_lsclusters", etc, "-h"); err != nil || !strings.Contains(seen, "online") {
+			t.Errorf("pg_lsclusters: %s %v", seen, err)
+		}
+	}
+	checkSettings()
+	writer.end()
+	writer.checkLedger(t, c, "a", "b")
+	writer.checkPause(t)
+
+	options := filepath.Join(etc, "pg_ctl.conf")
+	if err := os.WriteFile(options, []byte("pg_ctl_options = '-o --work_mem=none'\n"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	c.CtlOK("release", "--auto-approve", "--detach")
+	c.Until("ramctrl status has the reason why the server is still ram's", cluster.Patience, func() bool {
+		status := c.Ctl("status").Stdout
+		return strings.Contains(status, "did not start without") && strings.Contains(status, `invalid value for parameter "work_mem"`)
+	})
+	if after := files(etc); !slices.Equal(before[2:], after[2:]) {
+		t.Errorf("after a release that failed, Debian's files are %q, and were %q", after, before)
+	}
+	if err := os.Remove(options); err != nil {
+		t.Fatal(err)
+	}
+	writer.start(t, "SELECT")
+	if out := c.CtlOK("release", "--auto-approve"); !strings.Contains(out, "it runs as postgresql@") {
+		t.Errorf("release says:\n%s", out)
+	}
+	writer.end()
+	writer.checkPause(t)
+	writer.checkReleasedLedger(t, c, "a", "b")
+	checkNothingLeft(t, c, "a", "b")
+	checkSettings()
+	c.CheckMark("b")
+	for etc, before := range map[string][]string{etc: before, ofStandby: standbyBefore} {
+		after := files(etc)
+		had, err := os.ReadFile(filepath.Join(etc, "pg_hba.conf.before-ram")) // the spec has other rules
+		if err != nil {
+			t.Fatal(err)
+		}
+		if after[2] = string(had); !slices.Equal(before, after) {
+			t.Errorf("Debian's files are %q, and were %q", after, before)
+		}
+	}
+	for _, name := range []string{"postgresql.conf", "pg_hba.conf"} {
+		if c.ReadData("a", name) != "" {
+			t.Errorf("%s is left in the data directory", name)
+		}
+	}
+	if text := c.ReadData("a", "pg_ident.conf"); text != unused {
+		t.Errorf("a file that nobody used is %q, and was %q", text, unused)
+	}
+	c.Stop("a", "b")
+	for _, etc := range []string{etc, ofStandby} {
+		if out, err := debianTool("pg_ctlcluster", etc, "stop"); err != nil {
+			t.Errorf("pg_ctlcluster stop: %v\n%s", err, out)
+		}
+	}
+}
+
+// debianTool runs one of Debian's tools for the server whose configuration is in a directory.
+func debianTool(program, etc, argument string) (string, error) {
+	out, err := exec.Command(program, filepath.Base(filepath.Dir(etc)), filepath.Base(etc), argument).CombinedOutput()
+	return string(out), err
+}
