@@ -102,15 +102,25 @@ func (d *Dir) endBuild() {
 	}
 }
 
-// install writes the configuration and the marker into the new data directory and swaps it in.
+// install writes the configuration and the marker into the new data directory and swaps it in. The certificate and the disk of the
+// WAL stay those of the old one.
 func (d *Dir) install(m Marker, files pg.ConfigFiles) error {
 	if err := d.writeConfigTo(d.buildData(), files); err != nil {
+		return err
+	}
+	if err := d.SaveCertificate(files); err != nil {
+		return err
+	}
+	if err := errors.Join(d.restoreCertificateTo(d.buildData(), files), d.linkWAL(m.Generation)); err != nil {
 		return err
 	}
 	if err := d.WriteMarker(d.buildData(), m); err != nil {
 		return err
 	}
-	return d.swapIn(m)
+	if err := d.swapIn(m); err != nil {
+		return err
+	}
+	return d.forgetCertificate()
 }
 
 // discardBuild removes buildDir. The marker is removed last, so that the rest is always known

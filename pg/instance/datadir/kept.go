@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -54,7 +53,11 @@ func (d *Dir) Kept() ([]pg.KeptFiles, error) {
 		return nil, err
 	}
 	for place, at := range left {
-		kept = append(kept, pg.KeptFiles{Path: place, At: at, Why: "a tablespace of a data directory that was replaced"})
+		what := "a tablespace"
+		if d.holdsWAL(place) {
+			what = "the WAL"
+		}
+		kept = append(kept, pg.KeptFiles{Path: place, At: at, Why: what + " of a data directory that was replaced"})
 	}
 	slices.SortFunc(kept, func(a, b pg.KeptFiles) int { return cmp.Or(a.At.Compare(b.At), strings.Compare(a.Path, b.Path)) })
 	asides, _, err := d.asides()
@@ -98,7 +101,7 @@ func (d *Dir) removeKept(path string) error {
 		}
 	}
 	if used[path] {
-		return errors.New("a server on this host has a tablespace there")
+		return errors.New("a server on this host has a tablespace or its WAL there")
 	}
 	for _, place := range places {
 		if used[place] {
@@ -123,8 +126,7 @@ func (d *Dir) placesOf(path string) ([]string, error) {
 	if !d.isBeside(path) {
 		return []string{path}, nil
 	}
-	links, err := TablespaceLinks(d.User, path)
-	return slices.Collect(maps.Values(links)), err
+	return placesOutside(d.User, path)
 }
 
 // KeptSize returns the size of something that is kept, with its tablespaces. It reads whole directories.

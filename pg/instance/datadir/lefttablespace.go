@@ -48,7 +48,7 @@ func (d *Dir) noteLeft(add, remove []string) error {
 // removeTablespaces removes the tablespaces of a replaced data directory whose directories this node has
 // made, or filled when they were empty. Another server of this host may use the others, which are noted.
 func (d *Dir) removeTablespaces(dir string) error {
-	links, err := TablespaceLinks(d.User, dir)
+	links, err := placesOutside(d.User, dir)
 	if err != nil || len(links) == 0 {
 		return err
 	}
@@ -77,11 +77,17 @@ func (d *Dir) removeTablespaces(dir string) error {
 	return d.noteLeft(left, nil)
 }
 
-// removeTablespace removes what servers of this major version have in the directory of a tablespace. The
+// removeTablespace removes what servers of this major version have in the directory of a tablespace, or of WAL. The
 // directory goes as well if nothing else is in it, unless it is a mount point.
 func (d *Dir) removeTablespace(place string) error {
 	version := fmt.Sprintf("PG_%d_", d.Major)
-	if err := d.clearTablespace(place, func(name string) bool { return strings.HasPrefix(name, version) }); err != nil {
+	wal := d.holdsWAL(place)
+	if wal {
+		if r, taken := ReserveOf(d.User, place); taken > 0 {
+			_ = r.GiveUp() // it only takes space
+		}
+	}
+	if err := d.clearTablespace(place, func(name string) bool { return strings.HasPrefix(name, version) || wal && isWAL(name) }); err != nil {
 		return err
 	}
 	err := d.User.RemoveOwnDir(place)
@@ -103,7 +109,7 @@ func (d *Dir) usedOnHost(except string) (map[string]bool, error) {
 		return nil, err
 	}
 	for _, dir := range dirs {
-		links, err := TablespaceLinks(d.User, dir)
+		links, err := placesOutside(d.User, dir)
 		if err != nil {
 			return nil, err
 		}

@@ -19,6 +19,8 @@ type Reserve struct {
 	as   sysuser.User
 }
 
+const reserveSuffix = ".ram-reserve"
+
 // ReserveOf returns the reserve of a data directory or of its pg_wal, and the space that it takes
 // now. It is zero if the directory is a mount point: what is beside it is on another file system.
 func ReserveOf(as sysuser.User, dir string) (r Reserve, taken pg.Bytes) {
@@ -30,7 +32,7 @@ func ReserveOf(as sysuser.User, dir string) (r Reserve, taken pg.Bytes) {
 	if !as.Owns(dir) { // pg_wal may be a link to anywhere
 		as = as.WithoutRoot()
 	}
-	r = Reserve{dir + ".ram-reserve", as}
+	r = Reserve{dir + reserveSuffix, as}
 	if unix.Lstat(r.Path, &file) == nil {
 		taken = pg.Bytes(file.Blocks) * 512
 	}

@@ -55,10 +55,11 @@ func (d *Dir) BeginRewind(generation, term uint64, system pg.SystemID) error {
 func (d *Dir) CancelRewind() error { return d.removeState(rewindFile) }
 
 // EndRewind turns the rewound directory into this node's standby. pg_rewind has copied the
-// primary's configuration and marker, so it writes this node's own, with the tablespaces as before. The note is removed last.
+// primary's configuration, certificate and marker, so it writes this node's own, with the tablespaces as before. The note is
+// removed last.
 func (d *Dir) EndRewind(ctx context.Context, generation, term uint64, files pg.ConfigFiles, tablespaces []string) error {
 	files.Standby = true
-	if err := d.writeConfigTo(d.Path, files); err != nil {
+	if err := errors.Join(d.writeConfigTo(d.Path, files), d.RestoreCertificate(files)); err != nil {
 		return err
 	}
 	control, err := d.ReadControl(ctx)
@@ -77,7 +78,7 @@ func (d *Dir) EndRewind(ctx context.Context, generation, term uint64, files pg.C
 		return err
 	}
 	d.Logger.Info().Uint64("term", term).Msg("data directory rewound")
-	return nil
+	return d.forgetCertificate()
 }
 
 // ErrRewinding is returned for a data directory whose rewind was interrupted.

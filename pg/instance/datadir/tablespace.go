@@ -131,7 +131,7 @@ func AllowTablespaces(as sysuser.User, dir string, open bool) error {
 }
 
 // TablespacesInUse returns the tablespace directories of the current data directory and of all
-// replaced ones, except the data directory except.
+// replaced ones, except the data directory except. Where a pg_wal leads counts as one.
 func (d *Dir) TablespacesInUse(except string) (map[string]bool, error) {
 	dirs, err := d.User.Beginning(d.Path + ".ram-")
 	if err != nil {
@@ -139,14 +139,14 @@ func (d *Dir) TablespacesInUse(except string) (map[string]bool, error) {
 	}
 	used := make(map[string]bool)
 	for _, dir := range append(dirs, d.Path) {
-		if dir == d.buildDir() || dir == except {
+		if dir == d.buildDir() || dir == d.Path+reserveSuffix || dir == except {
 			continue
 		}
-		links, err := TablespaceLinks(d.User, dir)
+		places, err := placesOutside(d.User, dir)
 		if err != nil {
 			return nil, err
 		}
-		for _, target := range links {
+		for _, target := range places {
 			used[target] = true
 		}
 	}

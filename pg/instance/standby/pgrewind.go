@@ -15,7 +15,7 @@ import (
 
 // runRewind runs pg_rewind. If that fails before it has changed anything, the note of the
 // rewind is removed.
-func (d dir) runRewind(ctx context.Context, o RewindOptions) error {
+func (d dir) runRewind(ctx context.Context, o RewindOptions, files pg.ConfigFiles) error {
 	line, err := pg.PassfileEntry{Password: o.Password}.Line()
 	if err != nil {
 		return err
@@ -26,15 +26,9 @@ func (d dir) runRewind(ctx context.Context, o RewindOptions) error {
 	}
 	defer d.User.Remove(passfile)
 	args := []string{"-D", d.Path, "--source-server=" + o.conninfo(d.Major).String(), "--progress", "--no-ensure-shutdown"}
-	if o.RestoreWAL {
-		files, err := d.ReadConfig()
-		if err != nil {
-			return err
-		}
-		// pg_rewind rejects this option if the configuration has no restore_command.
-		if strings.Contains(files.Managed, "\nrestore_command") {
-			args = append(args, "--restore-target-wal")
-		}
+	// pg_rewind rejects this option if the configuration has no restore_command.
+	if o.RestoreWAL && strings.Contains(files.Managed, "\nrestore_command") {
+		args = append(args, "--restore-target-wal")
 	}
 	begun := false
 	err = d.Run(ctx, program.Command{
@@ -55,11 +49,19 @@ func (d dir) runRewind(ctx context.Context, o RewindOptions) error {
 		if cannotRewind.MatchString(err.Error()) {
 			err = fmt.Errorf("%w: %w", ErrRewindImpossible, err)
 		}
-		return errors.Join(err, d.CancelRewind())
+		return errors.Join(err, d.cancelRewind(files))
 	case begun:
 		return d.checkRecovers(ctx)
 	}
 	return nil
+}
+
+// cancelRewind leaves a directory that pg_rewind has not changed as it was.
+func (d dir) cancelRewind(files pg.ConfigFiles) error {
+	if err := d.RestoreCertificate(files); err != nil {
+		return err
+	}
+	return d.CancelRewind()
 }
 
 // isComplaint reports whether a line of pg_rewind's output is an error, a warning or a detail

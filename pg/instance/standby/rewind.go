@@ -71,7 +71,10 @@ func (d dir) rewind(ctx context.Context, o RewindOptions) error {
 	if err != nil {
 		return err
 	}
-	if err := d.rewindTo(ctx, o, source); err != nil {
+	if err := d.SaveCertificate(files); err != nil {
+		return err
+	}
+	if err := d.rewindTo(ctx, o, source, files); err != nil {
 		return fmt.Errorf("rewind to %s: %w", o.Source.Redacted(), err)
 	}
 	return d.EndRewind(ctx, o.Generation, o.Term, files, before.Tablespaces)
@@ -95,7 +98,7 @@ func (d dir) checkRewindable(ctx context.Context, o RewindOptions) (done bool, e
 }
 
 // rewindTo finds out what the directory needs to follow the source, and does it.
-func (d dir) rewindTo(ctx context.Context, o RewindOptions, source rewindSource) error {
+func (d dir) rewindTo(ctx context.Context, o RewindOptions, source rewindSource, files pg.ConfigFiles) error {
 	control, err := d.ReadControl(ctx)
 	if err != nil {
 		return err
@@ -120,7 +123,10 @@ func (d dir) rewindTo(ctx context.Context, o RewindOptions, source rewindSource)
 		return fmt.Errorf("record the start of the rewind: %w", err)
 	}
 	d.Step("rewind noted")
-	return d.runRewind(ctx, o)
+	if err := d.RemoveCertificate(files); err != nil {
+		return errors.Join(err, d.cancelRewind(files))
+	}
+	return d.runRewind(ctx, o, files)
 }
 
 // maxCheckpointRecord is more than the length of a checkpoint's WAL record with all headers.

@@ -1,0 +1,118 @@
+package datadir
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+
+	"github.com/ramhq/ram/pg"
+)
+
+// An operator's certificate and key are in the data directory by default. They name this host, and pg_rewind and pg_basebackup would
+// put those of another one in their place. So they wait in ramd's directory meanwhile.
+
+// certificateDefaults are the settings that name these files, with PostgreSQL's defaults.
+var certificateDefaults = map[string]string{"ssl_cert_file": "server.crt", "ssl_key_file": "server.key"}
+
+func (d *Dir) savedCertificateDir() string { return filepath.Join(d.StateDir, "own-certificate") }
+
+// certificateFiles returns the certificate and the key of a configuration that are in the data directory, by their settings. The
+// paths are relative to it.
+func (d *Dir) certificateFiles(files pg.ConfigFiles) map[string]string {
+	entries, err := pg.ParseConf(files.Managed)
+	settings, inside := pg.EffectiveConf(entries), map[string]string{}
+	if ssl, _ := pg.LookupSetting("ssl", d.Major); err != nil || ssl.Normalize(settings["ssl"]) != "on" {
+		return nil
+	}
+	for name, byDefault := range certificateDefaults {
+		path := cmp.Or(settings[name], byDefault)
+		if !filepath.IsAbs(path) {
+			path = filepath.Join(d.Path, path)
+		}
+		dir, err := Resolve(filepath.Dir(path))
+		if err != nil {
+			continue
+		}
+		if relative, err := filepath.Rel(d.Path, filepath.Join(dir, filepath.Base(path))); err == nil && filepath.IsLocal(relative) {
+			inside[name] = relative
+		}
+	}
+	return inside
+}
+
+// SaveCertificate keeps a copy of the certificate and the key in the data directory, for RestoreCertificate. After a rewind that was
+// interrupted it leaves the copy that is there. Call it within Change.
+func (d *Dir) SaveCertificate(files pg.ConfigFiles) error {
+	mark, _, err := ReadMarker(d.User, d.Path)
+	if err != nil {
+		return err
+	}
+	saved := d.savedCertificateDir()
+	if _, rewinding, _ := d.Rewinding(mark); rewinding && d.User.Owns(saved) {
+		return nil
+	}
+	err = d.forgetCertificate()
+	for name, relative := range d.certificateFiles(files) {
+		path := filepath.Join(d.Path, relative)
+		if _, missing := d.User.Lstat(path); missing == nil && err == nil {
+			err = errors.Join(d.User.WithRoot().MakeDir(saved), d.copyPrivately(path, filepath.Join(saved, name)))
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("keep the certificate and the key of this server: %w", err)
+	}
+	return nil
+}
+
+// RemoveCertificate removes from the data directory what SaveCertificate has kept. pg_rewind fails at a file that it may not write,
+// and at a link.
+func (d *Dir) RemoveCertificate(files pg.ConfigFiles) error {
+	return d.withSavedCertificate(d.Path, files, func(_, path string) error {
+		if err := d.User.Remove(path); !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		return nil
+	})
+}
+
+// RestoreCertificate puts what SaveCertificate has kept into the data directory again.
+func (d *Dir) RestoreCertificate(files pg.ConfigFiles) error {
+	return d.restoreCertificateTo(d.Path, files)
+}
+
+func (d *Dir) restoreCertificateTo(dir string, files pg.ConfigFiles) error {
+	return d.withSavedCertificate(dir, files, func(saved, path string) error {
+		return errors.Join(d.User.MakeParents(path), d.copyPrivately(saved, path))
+	})
+}
+
+// withSavedCertificate calls fn with each file that SaveCertificate has kept, and with its place in a data directory.
+func (d *Dir) withSavedCertificate(dir string, files pg.ConfigFiles, fn func(saved, path string) error) error {
+	for name, relative := range d.certificateFiles(files) {
+		saved := filepath.Join(d.savedCertificateDir(), name)
+		if _, err := d.User.Lstat(saved); err != nil {
+			continue
+		}
+		if err := fn(saved, filepath.Join(dir, relative)); err != nil {
+			return fmt.Errorf("%s of this server: %w", name, err)
+		}
+	}
+	return nil
+}
+
+func (d *Dir) forgetCertificate() error { return d.User.WithRoot().RemoveAll(d.savedCertificateDir()) }
+
+// copyPrivately copies a link, or a file for PostgreSQL's user alone. A key of root's may be readable by a group, and one of that user
+// must not.
+func (d *Dir) copyPrivately(from, to string) error {
+	content, regular, err := d.User.ReadFile(from)
+	switch {
+	case err != nil:
+		return err
+	case regular:
+		return d.User.WriteFile(to, content)
+	}
+	return d.User.Copy(from, to)
+}

@@ -1,0 +1,101 @@
+package standby_test
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ramhq/ram/pg/instance/datadir"
+	"github.com/ramhq/ram/pg/pgtest"
+)
+
+// giveCertificate gives a node a read-only key, and a link to a certificate. No server reads them.
+func giveCertificate(t *testing.T, n *pgtest.Node) {
+	t.Helper()
+	as, key := n.SystemUser(), filepath.Join(n.DataDir(), "server.key")
+	if err := errors.Join(as.WriteFile(key, []byte(n.Config.Name)), as.Chmod(key, 0o400), as.Symlink("/etc/"+n.Config.Name, filepath.Join(n.DataDir(), "own.crt"))); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func wantCertificate(t *testing.T, n *pgtest.Node) {
+	t.Helper()
+	key, _ := os.ReadFile(filepath.Join(n.DataDir(), "server.key"))
+	link, _ := os.Readlink(filepath.Join(n.DataDir(), "own.crt"))
+	if string(key) != n.Config.Name || link != "/etc/"+n.Config.Name {
+		t.Errorf("node %s has the key of %q and the certificate %q", n.Config.Name, key, link)
+	}
+}
+
+const withCertificate = "ssl = true\nssl_cert_file = 'own.crt'\n"
+
+func TestNodeKeepsItsCertificate(t *testing.T) {
+	for name, replace := range map[string]func(t *testing.T, a, b *pgtest.Node){
+		"in a rewind": rewind,
+		"in a new copy after a rewind that was interrupted": func(t *testing.T, a, b *pgtest.Node) {
+			interrupted := rewindOptions(t, a, b)
+			pgtest.DieAt(t, pgtest.RamdTask{Config: a.Plain(), Rewind: &interrupted, DieAt: "rewinding"})
+			o := pgtest.CloneOptions(t, b)
+			o.Files.Managed += withCertificate
+			if err := a.Clone(t.Context(), o); err != nil {
+				t.Fatal(err)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			a, b := pgtest.Pair(t)
+			failOver(t, a, b, func() {
+				a.SQL(t, "INSERT INTO public.t VALUES (66)")
+				a.MustStop(t)
+			})
+			giveCertificate(t, a)
+			giveCertificate(t, b)
+			files := pgtest.Files()
+			files.Managed += withCertificate
+			if err := a.WriteConfig(files); err != nil {
+				t.Fatal(err)
+			}
+			replace(t, a, b)
+			wantCertificate(t, a)
+		})
+	}
+}
+
+func TestCloneKeepsWALOnItsDisk(t *testing.T) {
+	a, b := pgtest.Pair(t)
+	b.MustStop(t)
+	as, link, first := b.SystemUser(), filepath.Join(b.DataDir(), "pg_wal"), filepath.Join(filepath.Dir(b.DataDir()), "wal")
+	if err := errors.Join(os.Rename(link, first), as.Symlink(first, link), as.WriteFile(b.DataDir()+".ram-reserve", nil)); err != nil {
+		t.Fatal(err)
+	}
+	clone := func(generation uint64, want ...string) {
+		t.Helper()
+		o := pgtest.CloneOptions(t, a)
+		o.Generation = generation
+		pgtest.DieAt(t, pgtest.RamdTask{Config: b.Plain(), Clone: &o, DieAt: "new directory built"})
+		if err := errors.Join(b.Clone(t.Context(), o), b.RemoveReplacedData(t.Context(), datadir.KeepWAL{})); err != nil {
+			t.Fatal(err)
+		}
+		there, _ := filepath.Glob(first + "*")
+		if diff := cmp.Diff(want, there); diff != "" {
+			t.Errorf("directories with WAL (-want +got):\n%s", diff)
+		}
+		if to, err := os.Readlink(link); to != want[len(want)-1] {
+			t.Errorf("pg_wal leads to %q: %v", to, err)
+		}
+		b.MustStart(t)
+		pgtest.WaitFor(t, "streaming", func() bool { return pgtest.Probe(t, b).Receiver.Streaming() })
+		b.MustStop(t)
+	}
+	clone(3, first, first+".ram-b-3") // what ram has not made stays
+	if kept, err := b.Kept(); err != nil || len(kept) != 1 || kept[0].Path != first {
+		t.Fatalf("kept: %+v, %v", kept, err)
+	}
+	if err := b.RemoveKept([]string{first}); err != nil {
+		t.Fatal(err)
+	}
+	clone(4, first+".ram-b-4")
+}
