@@ -29,6 +29,8 @@ type ReleasedHost struct {
 type FormerFiles struct {
 	// Values are those of its files, by the name of the setting. Numbers may lack their unit.
 	Values map[string]string
+	// Auto are those of its postgresql.auto.conf, which Values does not have.
+	Auto map[string]string
 	// HBA and Ident are the texts of pg_hba.conf and pg_ident.conf.
 	HBA, Ident string
 }
@@ -77,6 +79,7 @@ func ReleasedFilesFor(a state.Assignment, c *spec.Cluster, host ReleasedHost) Re
 				auto[name] = value
 			}
 		}
+		host.Former.giveBack(a, auto)
 	}
 	if a.Upstream != nil {
 		info := pg.NodeConninfo(a.Upstream.Host, a.Upstream.Port, state.StandbyRole)
@@ -91,6 +94,19 @@ func ReleasedFilesFor(a state.Assignment, c *spec.Cluster, host ReleasedHost) Re
 	files.Auto = autoConf + pg.RenderConf("", auto)
 	files.HBA, files.Ident = releasedAccess(a, c, host)
 	return files
+}
+
+// giveBack adds to the settings of postgresql.auto.conf those former ones that a spec cannot have.
+func (f *FormerFiles) giveBack(a state.Assignment, auto map[string]string) {
+	for name, value := range f.Auto {
+		if name == "cluster_name" || name == "restore_command" || archivesWAL(a) && strings.HasPrefix(name, "archive_") {
+			auto[name] = value
+		}
+	}
+	// With what a former recovery has left there, a standby would not follow the timelines that have begun since.
+	if timeline, set := f.Values["recovery_target_timeline"]; set && timeline != "latest" {
+		auto["recovery_target_timeline"] = "latest"
+	}
 }
 
 // ReleasedNames returns the application_name of a standby that is no longer ram's, and the name of its replication slot. Patroni has
@@ -119,7 +135,7 @@ var notReleased = append([]string{"cluster_name", "restore_command", "recovery_t
 
 func releasedSettings(a state.Assignment, host ReleasedHost) map[string]string {
 	settings := map[string]string{}
-	for _, s := range host.Running {
+	for _, s := range withAssigned(host.Running, a) {
 		name := strings.ToLower(s.Name)
 		_, inFormer := host.formerValue(name)
 		ofRam := slices.Contains(notReleased, name) || strings.HasPrefix(name, "ram.") || archivesWAL(a) && strings.HasPrefix(name, "archive_")
@@ -142,6 +158,18 @@ func releasedSettings(a state.Assignment, host ReleasedHost) map[string]string {
 		}
 	}
 	return settings
+}
+
+// withAssigned returns the settings of a server with those of its assignment that it does not show, because a role or a database has
+// another value.
+func withAssigned(running []pg.RunningSetting, a state.Assignment) []pg.RunningSetting {
+	all := slices.Clone(running)
+	for name, value := range a.Settings {
+		if !slices.ContainsFunc(running, func(s pg.RunningSetting) bool { return strings.EqualFold(s.Name, name) }) {
+			all = append(all, pg.RunningSetting{Name: name, Value: value, Configured: true})
+		}
+	}
+	return all
 }
 
 // HasOwnCertificate reports whether the server has the certificate of ramd, so that it needs a copy.

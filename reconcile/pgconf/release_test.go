@@ -108,3 +108,33 @@ func TestStandbysOfReleasedServersKeepTLS(t *testing.T) {
 		}
 	}
 }
+
+func TestReleasedServerGetsBackWhatASpecCannotHave(t *testing.T) {
+	former := &pgconf.FormerFiles{
+		Values: map[string]string{"recovery_target_timeline": "2"},
+		Auto:   map[string]string{"restore_command": "fetch", "archive_mode": "on", "archive_command": "push", "recovery_target_name": "then", "jit": "off"},
+	}
+	for _, rule := range []struct {
+		name           string
+		assigned, want map[string]string
+	}{
+		{
+			"its own archive follows that of ram",
+			map[string]string{"archive_mode": "always"},
+			map[string]string{"restore_command": "fetch", "archive_mode": "on", "archive_command": "push", "recovery_target_timeline": "latest"},
+		},
+		{
+			"what the spec says stays, also if the server does not show it",
+			map[string]string{"archive_command": "other", "work_mem": "8MB"},
+			map[string]string{"restore_command": "fetch", "archive_command": "other", "work_mem": "8MB", "recovery_target_timeline": "latest"},
+		},
+	} {
+		t.Run(rule.name, func(t *testing.T) {
+			a := state.Assignment{Node: "a", Role: state.RolePrimary, Settings: rule.assigned, Release: &state.Release{Superuser: "postgres"}}
+			entries, err := pg.ParseConf(pgconf.ReleasedFilesFor(a, spec.NewCluster("shop"), pgconf.ReleasedHost{Former: former}).Auto)
+			if diff := cmp.Diff(rule.want, pg.EffectiveConf(entries)); err != nil || diff != "" {
+				t.Errorf("%v (-want +got):\n%s", err, diff)
+			}
+		})
+	}
+}

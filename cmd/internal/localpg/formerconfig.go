@@ -102,6 +102,14 @@ func (f *accessFiles) readFormer(ctx context.Context, inst *instance.Instance, f
 			}
 		}
 	}
+	auto, _ := inst.FormerConfig(filepath.Join(inst.DataDir(), "postgresql.auto.conf"))
+	text, _, err := as.ReadFile(auto)
+	if err != nil {
+		return nil, err
+	}
+	if entries, err := pg.ParseConf(string(text)); err == nil { // otherwise the server did not have these settings either
+		found.Auto = pg.EffectiveConf(entries)
+	}
 	for _, file := range []struct {
 		setting    string
 		path, text *string

@@ -10,10 +10,17 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// What belongs to a role or a database stays with the data. The server's own value behind it is not known.
+// What belongs to a role or a database stays with the data. The server's own value behind it is not known. The settings of TCP are
+// shown as 0 over a Unix socket, and archive_command as disabled without archive_mode. Settings that no library defines, such as
+// app.region, are only in the files.
 const settingsQuery = `
-SELECT name, current_setting(name), coalesce(boot_val, ''), source IN ('configuration file', 'command line')
-FROM pg_settings WHERE context <> 'internal' AND source NOT IN ('client', 'session', 'database', 'user', 'database user') ORDER BY name`
+SELECT name, CASE WHEN name LIKE 'tcp_%' OR name = 'archive_command' THEN reset_val ELSE current_setting(name) END,
+  coalesce(boot_val, ''), source IN ('configuration file', 'command line')
+FROM pg_settings WHERE context <> 'internal' AND source NOT IN ('client', 'session', 'database', 'user', 'database user')
+UNION ALL
+SELECT name, setting, '', true FROM pg_file_settings f
+WHERE name LIKE '%.%' AND applied AND NOT EXISTS (SELECT FROM pg_settings s WHERE lower(s.name) = lower(f.name))
+ORDER BY 1`
 
 // Settings reads the settings with which a server runs. The session must have none of its own.
 func Settings(ctx context.Context, conn *pgx.Conn) ([]pg.RunningSetting, error) {
@@ -35,6 +42,12 @@ func ConninfoWithName(conninfo, clusterName string) string {
 	if err != nil || conninfo == "" || info["application_name"] != "" {
 		return conninfo
 	}
-	info["application_name"] = cmp.Or(clusterName, "walreceiver")
+	info["application_name"] = ApplicationName(conninfo, clusterName)
 	return info.String()
+}
+
+// ApplicationName returns the name by which its primary knows a standby.
+func ApplicationName(conninfo, clusterName string) string {
+	info, _ := pg.ParseConninfo(conninfo)
+	return cmp.Or(info["application_name"], clusterName, "walreceiver")
 }
