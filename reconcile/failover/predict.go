@@ -3,6 +3,7 @@ package failover
 import (
 	"cmp"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -250,7 +251,10 @@ func (p *previewer) checkOngoingWork() {
 	if p.InProgress || p.Refused() || !primary.Running() {
 		return
 	}
-	if problem := state.ArchiveProblem(primary.Report.Archive); problem != "" {
+	archive := primary.Report.Archive
+	if p.leavesGap(archive) {
+		p.warn("archive_command on %s has yet to archive %s, the oldest for %s. The new primary will not, so the archive gets a gap if that still fails: correct it first", p.Primary, state.Count(archive.Backlog, "WAL file"), archive.Oldest.Round(time.Second))
+	} else if problem := state.ArchiveProblem(archive); problem != "" {
 		p.warn("some WAL of %s is not archived yet, and the new primary has to archive it: %s", p.Primary, problem)
 	}
 	t := primary.Report.Server.Transactions
@@ -260,4 +264,14 @@ func (p *previewer) checkOngoingWork() {
 	if t.Prepared > 0 && t.PreparedAge >= LongTransaction {
 		p.warn("prepared transactions stay prepared and keep their locks: there are %d, the oldest is from user %s and %s old; end them with COMMIT PREPARED or ROLLBACK PREPARED (see pg_prepared_xacts)", t.Prepared, t.PreparedBy, t.PreparedAge.Truncate(time.Second))
 	}
+}
+
+// usualArchiveDelay is how long a file may wait for an archive_command that works.
+const usualArchiveDelay = 5 * time.Second
+
+// leavesGap reports whether WAL waits that only the primary would archive. With archive_mode = on, a standby takes all that it has
+// received for archived, and a former primary archives nothing any more.
+func (p *previewer) leavesGap(archive *state.ArchiveReport) bool {
+	mode := p.rec.Assignments[p.Primary].Settings["archive_mode"]
+	return archive != nil && archive.Oldest > usualArchiveDelay && mode != "" && !strings.EqualFold(mode, "always")
 }

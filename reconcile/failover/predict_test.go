@@ -262,6 +262,13 @@ func TestPreviewPredicts(t *testing.T) {
 			},
 		},
 		{
+			name: "a switchover warns of a gap in the archive of another program", spec: "a b c; archive_mode=on; archive_command=false", ask: "switchover", look: unarchived,
+			want: []string{
+				"a -> b",
+				"warning: archive_command on a has yet to archive 3 WAL files, the oldest for 4m0s. The new primary will not, so the archive gets a gap if that still fails: correct it first",
+			},
+		},
+		{
 			name: "a node from which the others could not replicate is not chosen", spec: "a b c", ask: "switchover", look: expiredCertificate,
 			want: []string{"a -> c"},
 		},

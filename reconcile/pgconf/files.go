@@ -235,6 +235,12 @@ func archivesWAL(a state.Assignment) bool {
 	return a.Settings[archiveModeSetting] == archiveAlways && !byOther
 }
 
+// ArchivedByOther reports whether another program than ramd archives the WAL of a server.
+func ArchivedByOther(a state.Assignment) bool {
+	mode := a.Settings[archiveModeSetting]
+	return mode != "" && !sameValue(archiveModeSetting, mode, "off", a.Server.Version) && a.Settings[archiveCommandSetting]+a.Settings["archive_library"] != ""
+}
+
 func presence(there bool) string {
 	if there {
 		return "present"

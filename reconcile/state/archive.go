@@ -32,6 +32,15 @@ type ArchiveReport struct {
 	Failing time.Duration `json:"failing_ns,omitempty"`
 }
 
+// BacklogReport returns the report for WAL that another program archives. ramd only sees what waits for that one.
+func BacklogReport(files int, size pg.Bytes, oldest time.Duration) *ArchiveReport {
+	a := &ArchiveReport{Backlog: files, Bytes: size, Oldest: oldest}
+	if oldest > archiveDelayLimit {
+		a.Failure, a.Failing = "archive_command fails or is too slow: see PostgreSQL's log", oldest
+	}
+	return a
+}
+
 // ArchiveProblem describes a problem with archiving; it is empty if there is none.
 func ArchiveProblem(a *ArchiveReport) string {
 	if a == nil || a.Backlog == 0 {

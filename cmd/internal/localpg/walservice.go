@@ -22,6 +22,7 @@ import (
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/pg/sysuser"
 	"github.com/ramhq/ram/reconcile/nodeplan"
+	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -217,8 +218,11 @@ func (s *walService) sinceFetch() time.Duration {
 
 // report returns the state of archiving on a primary, and nil on other nodes.
 func (s *walService) report(r *state.Report) *state.ArchiveReport {
-	if s.repository() == "" || r.Server.State != pg.ServerRunning || r.Server.Recovery {
+	if r.Server.State != pg.ServerRunning || r.Server.Recovery {
 		return nil
+	}
+	if s.repository() == "" {
+		return s.reportOfOther()
 	}
 	archived := s.archiver.State()
 	report := &state.ArchiveReport{
@@ -229,6 +233,15 @@ func (s *walService) report(r *state.Report) *state.ArchiveReport {
 		report.Failing = time.Since(archived.ErrorSince)
 	}
 	return report
+}
+
+// reportOfOther returns how far another program has archived the WAL. It is nil if the spec has none do that.
+func (s *walService) reportOfOther() *state.ArchiveReport {
+	if !pgconf.ArchivedByOther(s.repositories.Record().Assignments[s.manager.node]) {
+		return nil
+	}
+	waiting := s.archiver.State()
+	return state.BacklogReport(waiting.Backlog, waiting.Bytes, waiting.Oldest)
 }
 
 // update enables restore_command while the repository may have WAL that the server needs. It is
