@@ -136,6 +136,10 @@ func (d *drafting) addNodes() {
 		case !s.started.IsZero():
 			d.before(at, "The primary.")
 		}
+		if delay := s.text("recovery_min_apply_delay"); s.standby && s.likeOther == "" && delay != "" && delay != "0" {
+			n.Priority = 0
+			d.after(at+".priority", "it replays WAL "+delay+" late on purpose, so it does not become the primary")
+		}
 		d.Spec.Nodes = append(d.Spec.Nodes, n)
 	}
 }
@@ -188,6 +192,9 @@ func (d *drafting) addReplication() {
 	switch {
 	case len(d.Spec.Nodes) == 1 && (names.value != "" || !slices.ContainsFunc(d.primary.receivers, func(r receiver) bool { return r.replays })):
 		d.Spec.SetDefaultSyncStandbys()
+		if names.value != "" {
+			d.leaveOut("", "synchronous_standby_names = "+names.value, names.source, "with ram, commits wait only for nodes of the spec, and it has no standby")
+		}
 		return
 	case d.replication != nil:
 		*r = *d.replication
@@ -204,7 +211,7 @@ func (d *drafting) addReplication() {
 		r.SyncStandbys, _ = strconv.Atoi(form[1])
 	}
 	r.SyncStandbys = min(r.SyncStandbys, d.Spec.MaxSyncStandbys())
-	d.before(at, fmt.Sprintf("synchronous_standby_names is %s now (%s). With ram, commits wait for %s, whichever is first.", strconv.Quote(names.value), names.source, state.Count(r.SyncStandbys, "standby")))
+	d.before(at, fmt.Sprintf("synchronous_standby_names is %s now (%s). With ram, commits wait for %s of this spec, whichever is first.", strconv.Quote(names.value), names.source, state.Count(r.SyncStandbys, "standby")))
 }
 
 // addSlots adds the replication slots of other programs. Standbys get new ones from ram.

@@ -175,9 +175,20 @@ func (f *finder) neighbours(s *server) {
 		// The server knows from where a standby connects, and not where that one listens. Mostly all have one port.
 		if r.replays && r.address != "" && !f.isRepmgrNode(r.name) {
 			port, _ := strconv.Atoi(s.text("port"))
-			f.add(address{host: r.address, port: port, why: fmt.Sprintf("standby %q at %s: ", r.name, r.address), isReceiver: true})
+			f.add(address{host: r.address, port: port, why: fmt.Sprintf("standby %s at %s: ", s.standbysAt(r.address), r.address), isReceiver: true})
 		}
 	}
+}
+
+// standbysAt names the standbys that connect to a server from an address.
+func (s *server) standbysAt(address string) string {
+	var names []string
+	for _, r := range s.receivers {
+		if r.replays && r.address == address {
+			names = append(names, strconv.Quote(r.name))
+		}
+	}
+	return strings.Join(slices.Compact(names), " or ")
 }
 
 func (a address) String() string { return net.JoinHostPort(a.host, strconv.Itoa(a.port)) }

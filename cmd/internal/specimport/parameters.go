@@ -83,6 +83,9 @@ func (d *drafting) addParameter(block string, parameters *map[string]string, kno
 	at := block + ".parameters." + known.Name
 	is := s.settings[known.Name]
 	if why := d.whyLeftOut(known.Name, value); why != "" {
+		if s != d.primary && !is.set {
+			return // it only lacks what the primary has, and that is named
+		}
 		what := known.Name
 		if !hasSecret(known.Name, value) {
 			what += " = " + value

@@ -41,3 +41,15 @@ func TestStandbyOnAnotherHostIsNotLeftBehind(t *testing.T) {
 		t.Errorf("%+v", s)
 	}
 }
+
+func TestDelayedStandbyDoesNotBecomeThePrimary(t *testing.T) {
+	at := func(host, delay string) *server {
+		return &server{host: host, standby: host != "198.51.100.1", priority: spec.DefaultPriority, settings: map[string]setting{"recovery_min_apply_delay": {value: delay}}}
+	}
+	d := drafting{found: found{servers: []*server{at("198.51.100.1", "1h"), at("198.51.100.2", "0"), at("198.51.100.3", "1h")}}}
+	d.Spec, d.comments.Before, d.comments.After = spec.NewCluster("shop"), map[string][]string{}, map[string]string{}
+	d.addNodes()
+	if n := d.Spec.Nodes; !n[0].Promotable() || !n[1].Promotable() || n[2].Promotable() {
+		t.Errorf("%+v", n)
+	}
+}
