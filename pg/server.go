@@ -246,6 +246,10 @@ type ExistingServer struct {
 	Unarchived int `json:"unarchived,omitempty"`
 	// Manager names the paused program that manages the server, such as "Patroni (process 7)"; empty if there is none.
 	Manager string `json:"manager,omitempty"`
+	// Application is the name of a standby in pg_stat_replication.
+	Application string `json:"application,omitempty"`
+	// Environment has the names of the variables in its environment, sorted.
+	Environment []string `json:"environment,omitempty"`
 	// HBA are the rules of pg_hba.conf, without options.
 	HBA []string `json:"hba,omitempty"`
 	// NextLog is the file that gets the server's log as soon as it is ram's, and Log the present one. NextLog is empty if a log

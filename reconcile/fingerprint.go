@@ -73,6 +73,7 @@ type planInputs struct {
 	Existing       *existingInputs    `json:",omitempty"` // while the cluster has no system identifier
 	Released       bool               `json:",omitempty"`
 	FormerSlot     bool               `json:",omitempty"` // it replicates through another slot than its own
+	InCascade      bool               `json:",omitempty"` // it goes on replicating from another standby for now
 	NotTakenOver   bool               `json:",omitempty"` // its server stays when the node is removed
 }
 
@@ -126,6 +127,7 @@ func planInputsOf(name string, d *planner, slots []state.Drift) planInputs {
 	} else {
 		in.Diverged, in.Gone = d.diverged(name), d.isGone(name)
 		in.OtherTimeline = in.Streaming && !d.streamsOnTimeline(name)
+		in.InCascade = d.catchesUpInCascade(name)
 		in.CaughtUp = current.CatchingUp && d.caughtUp(name)
 	}
 	in.Released, in.NotTakenOver = r.ReleasedTo != "", current.Role != "" && d.notTakenOver(name)
@@ -167,10 +169,7 @@ func planInputsOf(name string, d *planner, slots []state.Drift) planInputs {
 	if rec.SystemID == 0 && r.Data.State == pg.DirCluster {
 		in.Existing = &existingInputs{
 			Standby: r.Data.Standby, Guarded: r.Server.Guarded, Streaming: r.Server.Receiver.Streaming(), Version: r.Data.Version,
-			Found: o.HostChecks[name].Existing,
-		}
-		if r.Server.Receiver != nil {
-			in.Existing.Slot = r.Server.Receiver.Slot
+			Slot: slotOf(r.Server), Found: o.HostChecks[name].Existing,
 		}
 	}
 	in.FormerSlot = current.TakeOver != nil && r.Server.Receiver.Streaming() && r.Server.Receiver.Slot != pg.SlotName(name)

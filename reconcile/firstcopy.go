@@ -3,7 +3,6 @@ package reconcile
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
@@ -194,20 +193,4 @@ func (d *planner) describeCopy(data pg.DataDirectory) (details []string) {
 		details = append(details, fmt.Sprintf("it is a copy of a primary: ramd first compares its WAL with that of %s, and leaves it alone if it has writes of its own", d.primary.Name))
 	}
 	return details
-}
-
-// warnOfOtherStandbys tells an operator, before a cluster is taken over, of standbys that are not in the spec. What else receives WAL,
-// such as pg_receivewal, cannot be told from them.
-func (d *planner) warnOfOtherStandbys() {
-	var receivers []string
-	for _, s := range d.obs.Nodes[d.primary.Name].Report.Server.Senders {
-		if s.State == "streaming" {
-			receivers = append(receivers, s.Application)
-		}
-	}
-	standbys := len(slices.DeleteFunc(slices.Clone(d.nodes), func(n spec.Node) bool { return n.Witness || n.Name == d.primary.Name }))
-	if len(receivers) > standbys {
-		d.plan.Warnings = append(d.plan.Warnings, fmt.Sprintf("PostgreSQL on %s sends WAL to %s (%s), and the spec has %s: a standby without a node in the spec stays as it is, and ram never makes it the primary. Add its node now or later, and it is taken over without a copy",
-			d.primary.Name, state.Count(len(receivers), "receiver"), strings.Join(receivers, ", "), state.Count(standbys, "standby")))
-	}
 }

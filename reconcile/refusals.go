@@ -322,19 +322,3 @@ func (d *planner) addWarnings() {
 		}
 	}
 }
-
-// endsArchiving returns why a running server cannot be taken over with this spec, which leaves a gap in the archive of another
-// program, or an empty string.
-func (d *planner) endsArchiving(n spec.Node) string {
-	found := d.obs.HostChecks[n.Name].Existing
-	if d.existing() == nil || found == nil || !found.Archives() || d.desired.Archive != nil {
-		return ""
-	}
-	known, _ := pg.LookupSetting("archive_mode", d.desired.Postgres.Version)
-	mode := known.Normalize(d.desired.Parameter(n, "archive_mode"))
-	command := d.desired.Parameter(n, "archive_command") + d.desired.Parameter(n, "archive_library")
-	if mode == "off" || mode != "" && command != "" {
-		return ""
-	}
-	return "PostgreSQL archives its WAL, and would not with this spec, which leaves a gap: write archive_mode and archive_command into parameters as they are now, or an archive block; archive_mode = \"off\" ends it"
-}

@@ -58,6 +58,9 @@ func (d *planner) refusedRelease() []Obstacle {
 	case len(now.Steps) > 0:
 		return refuse("the cluster has to match its spec first, and this is left to do: %s", now.Steps[0].Summary)
 	}
+	if primary, _ := d.desired.Node(d.rec.Primary); d.rec.Spec.ReleaseTo == "" && d.noRoomForSlots(primary) != "" {
+		return refuse("%s", d.noRoomForSlots(primary))
+	}
 	return nil
 }
 

@@ -66,6 +66,7 @@ func (d *planner) planTakeOver(existing state.TakeOver) {
 		return
 	}
 	d.warnOfOtherStandbys()
+	d.warnOfStandbysWithoutArchive()
 	var before []string
 	for _, n := range d.nodes {
 		if d.rec.Primary != d.primary.Name && n.Name != d.primary.Name && d.isExisting(n) && !d.followsTakenOver(n) {
@@ -97,6 +98,9 @@ func (d *planner) whyNotTakeOver(existing state.TakeOver) string {
 	}
 	if !n.Promotable() {
 		return fmt.Sprintf("node %s has the primary of the existing cluster, and priority 0 in the spec: raise its priority", n.Name)
+	}
+	if d.rec.Assignments[n.Name].Role == "" {
+		return d.noRoomForSlots(n)
 	}
 	return ""
 }
@@ -146,8 +150,8 @@ func (d *planner) planTakeOverOfStandby(n spec.Node, existing state.TakeOver, be
 	a.Settings = d.withPrimarysMinimums(n, a.Settings)
 	if existing.FollowsAsBefore = a.Term; current.TakeOver != nil {
 		existing.FormerSlot = current.TakeOver.FormerSlot
-	} else if r := view.Report.Server.Receiver; r != nil {
-		existing.FormerSlot = r.Slot
+	} else {
+		existing.FormerSlot = slotOf(view.Report.Server)
 	}
 	a.TakeOver = &existing
 	s.Details = d.describeTakeOver(n.Name, a)
@@ -348,7 +352,7 @@ func (d *planner) takenOver(n spec.Node, current state.Assignment) *state.TakeOv
 	} else if next.SyncStandbys > 0 {
 		next.SyncStandbys = d.standbysToWaitFor(current)
 	}
-	if n.Name == d.primary.Name || d.readyToClone(n.Name) {
+	if n.Name == d.primary.Name || d.readyToClone(n.Name) && !d.catchesUpInCascade(n.Name) {
 		next.FollowsAsBefore = 0
 	}
 	return &next

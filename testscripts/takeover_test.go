@@ -229,7 +229,7 @@ func TestStandbyIsTakenOverAfterItsPrimary(t *testing.T) {
 	c.SetSpec(first)
 	c.Start("a")
 	c.AwaitFormed()
-	if plan := c.CtlOK("plan", c.SpecFile("a")); !strings.Contains(plan, "(walreceiver)") {
+	if plan := c.CtlOK("plan", c.SpecFile("a")); !strings.Contains(plan, "walreceiver (from a)") {
 		t.Errorf("no warning of the standby that is left out:\n%s", plan)
 	}
 	c.Apply(first)

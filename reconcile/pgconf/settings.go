@@ -28,6 +28,7 @@ const (
 	SyncNamesSetting = "synchronous_standby_names"
 	PortSetting      = "port"
 	ListenSetting    = "listen_addresses"
+	SlotSetting      = "primary_slot_name"
 
 	// SocketDirsSetting has the directories that the spec names. ramd's own comes before them when the server starts.
 	SocketDirsSetting = "unix_socket_directories"
@@ -43,7 +44,7 @@ const (
 // WatchedSettings returns the names of the settings whose current values agents read from the
 // running server.
 func WatchedSettings() []string {
-	return append([]string{SyncNamesSetting, PortSetting, ListenSetting, SerialSetting, StartedSetting, walLevelSetting}, HotStandbyMinimums...)
+	return append([]string{SyncNamesSetting, PortSetting, ListenSetting, SlotSetting, SerialSetting, StartedSetting, walLevelSetting}, HotStandbyMinimums...)
 }
 
 // SettingsFor returns the settings of one node's postgresql.conf. FilesFor adds those that

@@ -2,6 +2,7 @@ package pgconf
 
 import (
 	"cmp"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -67,10 +68,23 @@ func AroundServer(a state.Assignment, found pg.ExistingServer) (lines []string) 
 		}
 		lines = append(lines, line)
 	}
+	if lost := lostVariables(found.Environment); len(lost) > 0 && found.Archives() && a.Settings[archiveCommandSetting] != "" {
+		lines = append(lines, "archive_command loses the environment variables "+strings.Join(lost, ", ")+": set those that it needs in the command itself")
+	}
 	if found.StartConf != "" {
 		lines = append(lines, "writes disabled into "+found.StartConf+": from then on ram starts PostgreSQL at boot, and nobody else")
 	}
 	return append(lines, "adds a Unix socket for ramd to the present ones")
+}
+
+// usualVariables matches the environment variables that ram gives a server too, and those that shells, sudo, systemd and Debian's tools
+// set for themselves.
+var usualVariables = regexp.MustCompile(`^(?:PATH|PGDATA|LANG|LANGUAGE|_|(?:OLD)?PWD|SHELL|SHLVL|TERM|MAIL|USER|LOGNAME|LS_COLORS|` +
+	`INVOCATION_ID|JOURNAL_STREAM|NOTIFY_SOCKET|PGLOCALEDIR|PGSYSCONFDIR|PG_GRANDPARENT_PID|(?:LC|SUDO|XDG|SYSTEMD|MEMORY_PRESSURE|PG_OOM)_.*)$`)
+
+// lostVariables returns those environment variables of a server that somebody may have set for a purpose.
+func lostVariables(names []string) []string {
+	return slices.DeleteFunc(slices.Clone(names), usualVariables.MatchString)
 }
 
 // addedRules returns those lines of an assignment that repeat no rule of a running server's pg_hba.conf. They are for others than

@@ -63,3 +63,15 @@ func TestPlanSaysWhoIsLetInAndWhereTheLogIs(t *testing.T) {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 }
+
+func TestPlanSaysWhichVariablesTheArchiveCommandLoses(t *testing.T) {
+	a := state.Assignment{Settings: map[string]string{"archive_mode": "on", "archive_command": "wal-g wal-push %p"}}
+	found := pg.ExistingServer{
+		Settings:    []pg.RunningSetting{{Name: "archive_command", Value: "wal-g wal-push %p"}, {Name: "archive_mode", Value: "on"}},
+		Environment: []string{"HOME", "LC_ALL", "PATH", "PG_OOM_ADJUST_FILE", "WALG_S3_PREFIX"},
+	}
+	want := "archive_command loses the environment variables HOME, WALG_S3_PREFIX: set those that it needs in the command itself"
+	if got := pgconf.AroundServer(a, found); got[0] != want {
+		t.Errorf("%q", got)
+	}
+}

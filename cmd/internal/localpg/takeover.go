@@ -338,8 +338,12 @@ func (h *hostCheck) tryTakeOver(ctx context.Context, m *Manager, c *spec.Cluster
 	if manager, manages := outside.FindManager(as, dir.Path); manages {
 		found.Manager = manager.String()
 	}
-	if found.Setting("logging_collector") != "on" && server.ReadCommand(dir.Path, found.Setting("config_file")) == nil {
+	if server.ReadCommand(dir.Path, found.Setting("config_file")) == nil && found.Setting("logging_collector") != "on" {
 		found.Log, found.NextLog = server.Log, instance.LogFileIn(m.stateDir)
+	}
+	found.Environment = server.Variables()
+	if h.Data.Standby {
+		found.Application = outside.ApplicationName(found.Setting("primary_conninfo"), found.Setting("cluster_name"))
 	}
 	if debian := outside.DebianClusterOf(found.Setting("config_file")); debian.StartsAtBoot(as) {
 		found.StartConf = debian.StartConf()

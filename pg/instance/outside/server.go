@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -82,6 +83,17 @@ func (s *Server) ReadCommand(dataDir, configFile string) error {
 		}
 	}
 	return nil
+}
+
+// Variables returns the names of the variables in the server's environment, sorted.
+func (s Server) Variables() (names []string) {
+	for _, variable := range s.Env {
+		if name, _, is := strings.Cut(variable, "="); is {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
 }
 
 // makeAbsolute replaces relative paths in the command. Nobody knows any more from which directory the server was started.

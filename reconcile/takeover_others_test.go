@@ -1,0 +1,116 @@
+package reconcile_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/reconciletest"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+func TestPlanNamesReceiversWithoutANode(t *testing.T) {
+	for _, rule := range []struct {
+		name string
+		// ofA and ofB are the receivers of the two servers, as NAME or NAME:SYNC_STATE.
+		ofA, ofB string
+		want     []string
+	}{
+		{"standbys with nodes are not named", "b:sync c", "", nil},
+		{"nor is one in a cascade", "b", "c", nil},
+		{"a cascade does not hide another standby", "b x", "c", []string{"1 receiver of WAL among x (from a)"}},
+		{"a standby of a standby is named", "b c", "x", []string{"among x (from b)"}},
+		{"two standbys may have one name", "b b c", "", []string{"1 receiver of WAL among b (from a)"}},
+		{"commits no longer wait for it", "b:quorum c x:quorum y:potential", "", []string{"2 receivers", "commits wait for x now"}},
+	} {
+		t.Run(rule.name, func(t *testing.T) {
+			c := newTakenOver(t)
+			c.obs.HostChecks = map[string]state.HostCheck{"b": {Existing: &pg.ExistingServer{Application: "b"}}, "c": {Existing: &pg.ExistingServer{Application: "c"}}}
+			for node, receivers := range map[string]string{"a": rule.ofA, "b": rule.ofB} {
+				view := c.obs.Nodes[node]
+				for _, r := range strings.Fields(receivers) {
+					name, sync, _ := strings.Cut(r, ":")
+					view.Report.Server.Senders = append(view.Report.Server.Senders, pg.WALSender{Application: name, State: "streaming", SyncState: sync})
+				}
+				c.obs.Nodes[node] = view
+			}
+			if got := reconcile.Diff(c.rec.Spec, c.rec, c.obs).Warnings; !slices.EqualFunc(got, rule.want, strings.Contains) {
+				t.Errorf("the warnings are %q", got)
+			}
+		})
+	}
+}
+
+func TestPlanNamesStandbysThatWouldNotArchive(t *testing.T) {
+	c := newTakenOver(t)
+	desired := *c.rec.Spec
+	desired.Postgres.Parameters = map[string]string{"archive_mode": "on", "archive_command": "true"}
+	desired.Nodes = slices.Clone(desired.Nodes)
+	desired.Nodes[2].Parameters = map[string]string{"archive_mode": "false"}
+	if got := reconcile.Diff(&desired, c.rec, c.obs).Warnings; !slices.EqualFunc(got, []string{"c would not after a failover"}, strings.Contains) {
+		t.Errorf("the warnings are %q", got)
+	}
+}
+
+// The primary has kept no WAL for a standby of a standby.
+func TestStandbyInACascadeCatchesUpBeforeItFollowsThePrimary(t *testing.T) {
+	c := newTakenOver(t)
+	view := c.obs.Nodes["c"]
+	view.Report.Server.Receiver.Host = "10.0.1.2"
+	run := func() {
+		for range 20 {
+			c.lead()
+			c.act()
+			for i := range c.obs.Nodes["a"].Report.Server.Slots {
+				c.obs.Nodes["a"].Report.Server.Slots[i].RestartLSN = 2000
+			}
+		}
+	}
+	run()
+	if ofB, ofC := c.rec.Assignments["b"], c.rec.Assignments["c"]; ofB.FollowsAsBefore() || !ofC.FollowsAsBefore() {
+		t.Fatalf("follows as before: b %v, c %v", ofB.FollowsAsBefore(), ofC.FollowsAsBefore())
+	}
+	view = c.obs.Nodes["c"]
+	view.Report.Server.LSN = 2000
+	c.obs.Nodes["c"] = view
+	run()
+	if c.rec.Assignments["c"].FollowsAsBefore() {
+		t.Error("c has caught up, and does not follow the primary")
+	}
+}
+
+func TestFormerSlotOfAStandbyThatReconnectsIsKnown(t *testing.T) {
+	c := newTakenOver(t)
+	view := c.obs.Nodes["b"]
+	view.Report.Server.Receiver, view.Report.Server.Settings["primary_slot_name"] = nil, "hand_b"
+	c.obs.Nodes["b"] = view
+	c.lead()
+	if got := c.rec.Assignments["b"].TakeOver.FormerSlot; got != "hand_b" {
+		t.Errorf("the former slot is %q", got)
+	}
+}
+
+func TestStandbysNeedRoomForASecondSlot(t *testing.T) {
+	refused := func(plan reconcile.Plan) bool {
+		return slices.ContainsFunc(plan.Blocked, func(o reconcile.Obstacle) bool { return o.Refused && strings.Contains(o.Reason, "raise it to 4") })
+	}
+	for limit, want := range map[string]bool{"3": true, "4": false} {
+		c := newTakenOver(t)
+		desired := *c.rec.Spec
+		desired.Postgres.Parameters = map[string]string{"max_replication_slots": limit}
+		asked := c.obs
+		asked.HostChecks = map[string]state.HostCheck{}
+		if plan := reconcile.Diff(&desired, c.rec, asked); refused(plan) != want {
+			t.Errorf("the take-over with %s slots: %+v", limit, plan.Blocked)
+		}
+		w := reconciletest.SettledWorld(t, "a b c; max_replication_slots="+limit)
+		desired = *w.Record.Spec
+		desired.ReleaseTo = spec.ReleaseToService
+		if plan := reconcile.Diff(&desired, w.Record, w.Observed()); refused(plan) != want {
+			t.Errorf("the release with %s slots: %+v", limit, plan.Blocked)
+		}
+	}
+}
