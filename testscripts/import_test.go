@@ -37,7 +37,11 @@ func TestImportedSpecIsApplied(t *testing.T) {
 	c.Start("a", "b", "c")
 	c.AwaitFormed()
 	plan := c.CtlOK("plan", c.SpecFile("a"))
-	if changed := changedSettings(plan); !slices.Equal(changed, []string{"cluster_name", "wal_log_hints"}) { // the others are as import found them
+	want := []string{"cluster_name", "wal_log_hints"}                       // the others are as import found them
+	if c.SQLOutside("a", "admin", "SHOW password_encryption")[0] == "md5" { // the default of PostgreSQL 13
+		want = slices.Insert(want, 1, "password_encryption")
+	}
+	if changed := changedSettings(plan); !slices.Equal(changed, want) {
 		t.Errorf("the plan changes the settings %q", changed)
 	}
 	writer := writeTo(t, c, "a", "b", "c")

@@ -37,7 +37,7 @@ func checkNothingLeft(t *testing.T, c *cluster.Cluster, names ...string) {
 			if strings.HasPrefix(entry.Name(), "ram") {
 				t.Errorf("%s is left in the data directory of node %s", entry.Name(), name)
 			}
-			if strings.HasSuffix(entry.Name(), ".conf") && strings.Contains(strings.ReplaceAll(c.ReadData(name, entry.Name()), c.Dir(name), ""), "ram_") {
+			if strings.HasSuffix(entry.Name(), ".conf") && strings.Contains(strings.NewReplacer(c.Dir(name), "", "scram_", "").Replace(c.ReadData(name, entry.Name())), "ram_") {
 				t.Errorf("%s of node %s has something of ram:\n%s", entry.Name(), name, c.ReadData(name, entry.Name()))
 			}
 		}

@@ -1,0 +1,85 @@
+package cluster
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+)
+
+// Servers that have been in use for years have more than initdb gives them. These need GiveHomes.
+
+// InitGrown is InitOutside for a server with a tablespace named disk, pg_wal as a link, a certificate, and more lines in
+// postgresql.conf.
+func (c *Cluster) InitGrown(node, settings string) {
+	c.t.Helper()
+	c.InitForeign(node)
+	wal := filepath.Join(c.DataDir(node), "pg_wal")
+	c.must(os.Rename(wal, c.inHome(node, "wal")))
+	c.must(os.Symlink(c.inHome(node, "wal"), wal))
+	c.must(os.Mkdir(c.inHome(node, "disk"), 0o700))
+	c.GiveToOwner(node, c.inHome(node, "disk"))
+	c.Edit(node, "pg_hba.conf", trustHosts)
+	c.Edit(node, "postgresql.conf", "ssl = on\n"+settings)
+	c.giveCertificate(node)
+	c.StartOutside(node)
+	c.createApp(node)
+	c.SQLOutside(node, "postgres", "CREATE TABLESPACE disk OWNER app LOCATION '"+c.inHome(node, "disk")+"'")
+}
+
+// CopyGrown is CopyOutside for a server of InitGrown, or for a copy of one. Its upstream knows it by the name of its node. The
+// settings are for postgresql.auto.conf.
+func (c *Cluster) CopyGrown(from, to, settings string) {
+	c.t.Helper()
+	c.copyByHand(from, to, pg.Conninfo{"user": "postgres", "application_name": to}, "-C", "-S", "hand_"+to, "--no-sync",
+		"--waldir", c.inHome(to, "wal"), "-T", c.inHome(from, "disk")+"="+c.inHome(to, "disk"))
+	c.Edit(to, "postgresql.auto.conf", settings)
+	c.giveCertificate(to)
+	c.StartOutside(to)
+}
+
+func (c *Cluster) inHome(node, name string) string { return filepath.Join(c.Home(node), name) }
+
+// giveCertificate writes a certificate for the address of a node and its key to where PostgreSQL looks for them. They are read-only.
+func (c *Cluster) giveCertificate(node string) {
+	c.t.Helper()
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	c.must(err)
+	template := &x509.Certificate{Subject: pkix.Name{CommonName: c.Host(node)}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(1, 0, 0)}
+	certificate, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	c.must(err)
+	private, err := x509.MarshalPKCS8PrivateKey(key)
+	c.must(err)
+	for name, block := range map[string]*pem.Block{"server.crt": {Type: "CERTIFICATE", Bytes: certificate}, "server.key": {Type: "PRIVATE KEY", Bytes: private}} {
+		path := filepath.Join(c.DataDir(node), name)
+		c.must(os.WriteFile(path, pem.EncodeToMemory(block), 0o400))
+		c.must(os.Chmod(path, 0o400))
+		c.GiveToOwner(node, path)
+	}
+}
+
+// ReceiveOutside has somebody's pg_receivewal stream from a server of InitGrown through a slot, until stop is called. It connects
+// again after a restart.
+func (c *Cluster) ReceiveOutside(node, slot string) (stop func()) {
+	c.t.Helper()
+	c.SQLOutside(node, "postgres", "SELECT pg_create_physical_replication_slot('"+slot+"', true)")
+	dir := c.inHome(node, slot)
+	c.must(os.Mkdir(dir, 0o700))
+	c.GiveToOwner(node, dir)
+	receive := c.asOwner(node, "pg_receivewal", "-D", dir, "-S", slot, "-h", c.Host(node), "-U", "postgres")
+	c.must(receive.Start())
+	stop = sync.OnceFunc(func() {
+		_ = receive.Process.Kill()
+		_ = receive.Wait()
+	})
+	c.t.Cleanup(stop)
+	return stop
+}

@@ -1,0 +1,155 @@
+package testscripts
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/testscripts/cluster"
+)
+
+// A cluster that has grown over the years: c replicates from b, commits wait for x, which gets no node, and other programs have slots
+// and archive the WAL. The primary came from a point-in-time recovery.
+func TestGrownClusterIsTakenOverAndReleased(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root, so that PostgreSQL has a user of its own")
+	}
+	t.Parallel()
+	c := cluster.New(t, threeNodes.With("x").String())
+	nodes := threeNodes.Nodes
+	c.GiveHomes("a", "b", "c", "x")
+	archive := c.Home("x")
+	c.InitGrown("a", fmt.Sprintf(`shared_buffers = 16MB
+wal_level = logical
+shared_preload_libraries = pg_stat_statements
+archive_mode = on
+archive_command = 'cp %%p %s/%%f'
+`, archive))
+	c.Edit("a", "postgresql.auto.conf", "work_mem = '5MB'\nwork_mem = '7MB'\napp.region = 'north'\ntcp_keepalives_idle = 77\n")
+	restore := fmt.Sprintf("restore_command = 'cp %s/%%f %%p'\n", archive)
+	c.CopyGrown("a", "b", restore)
+	c.CopyGrown("b", "c", "")
+	c.CopyGrown("a", "x", "")
+	c.Edit("a", "postgresql.conf", "recovery_target_name = 'before the mistake'\nrecovery_target_timeline = 'current'\n")
+	c.Edit("a", "postgresql.auto.conf", "recovery_target_action = 'promote'\nprimary_conninfo = 'host=gone'\nsynchronous_standby_names = 'x'\n")
+	c.PgCtl("a", "stop", "-w", "-m", "fast")
+	c.StartOutside("a")
+	c.SQLOutside("a", "postgres", "SELECT pg_create_logical_replication_slot('cdc', 'pgoutput')")
+	stopReceiving := c.ReceiveOutside("a", "barman")
+	c.Until("all receivers stream", cluster.Patience, func() bool { return len(receiversOf(c, "a")) == 3 })
+	c.SQLOutside("a", "postgres", "CREATE EXTENSION pg_stat_statements; ALTER ROLE app SET default_tablespace = disk")
+	before := map[string][]string{}
+	for _, name := range nodes {
+		before[name] = traitsOf(t, c, name)
+	}
+	checkTraits := func(t *testing.T) {
+		t.Helper()
+		for _, name := range nodes {
+			if now := traitsOf(t, c, name); !slices.Equal(now, before[name]) {
+				t.Errorf("node %s has %q, and had %q", name, now, before[name])
+			}
+		}
+	}
+
+	spec := c.Import(fmt.Sprintf("host=%s,%s,%s user=postgres", c.Host("a"), c.Host("b"), c.Host("c")), nodes...)
+	c.SetSpec(spec)
+	c.Start(nodes...)
+	c.AwaitFormed()
+	said := spec + c.CtlOK("plan", c.SpecFile("a"))
+	for _, part := range []string{"Left out: restore_command", "Left out: recovery_target_name", `slot "barman"`, `slot "cdc"`, "x (from a)", "commits wait for x now"} {
+		if !strings.Contains(said, part) {
+			t.Errorf("neither the spec nor the plan says %q:\n%s", part, said)
+		}
+	}
+	writer := writeTo(t, c, nodes...)
+	c.Part("it is taken over, and the others go on", func(t *testing.T) {
+		c.Apply(spec)
+		c.AwaitConverged()
+		c.Until("all receivers stream", cluster.Patience, func() bool {
+			return slices.Equal(receiversOf(c, "a"), []string{"pg_receivewal", "ram_b", "ram_c", "x"})
+		})
+		c.Until("b has dropped the former slot of c", cluster.Patience, func() bool {
+			return len(c.Query("b", "SELECT slot_name::text FROM pg_replication_slots WHERE slot_name = 'hand_c'")) == 0
+		})
+		checkTraits(t)
+	})
+	stopReceiving()
+	c.PgCtl("x", "stop", "-w", "-m", "immediate")
+	var primary string
+	c.Part("the former primary is rewound after a failover", func(t *testing.T) {
+		awaitArchived(c, "a") // what waits when a primary is lost stays missing
+		c.KillTree("a")
+		primary = c.Await("another node is the primary", func(s status.Status) error {
+			if s.Primary == "" || s.Primary == "a" {
+				return fmt.Errorf("the primary is %q", s.Primary)
+			}
+			return nil
+		}).Primary
+		c.Start("a")
+		c.CheckHealthy()
+		checkTraits(t) // a new copy would have its WAL in another place
+	})
+	c.Part("it is released with what it had", func(t *testing.T) {
+		c.CtlOK("release", "--auto-approve")
+		writer.end()
+		writer.checkReleasedLedger(t, c, nodes...)
+		checkNothingLeft(t, c, nodes...)
+		checkTraits(t)
+		if auto := c.ReadData("b", "postgresql.auto.conf"); !strings.Contains(auto, restore) {
+			t.Errorf("b does not have its restore_command again:\n%s", auto)
+		}
+		if got := c.SQLOutside("a", "postgres", "SELECT current_setting('recovery_target_timeline') || current_setting('recovery_target_name')"); got[0] != "latest" {
+			t.Errorf("a recovers up to %q", got)
+		}
+		if got := c.SQLOutside(primary, "postgres", "SELECT slot_name FROM pg_replication_slots WHERE slot_name NOT LIKE 'standby%' ORDER BY 1"); !slices.Equal(got, []string{"barman", "cdc"}) {
+			t.Errorf("the slots of other programs are %q", got)
+		}
+		checkNoGap(t, archive, awaitArchived(c, primary))
+	})
+	c.Stop(nodes...)
+	for _, name := range nodes {
+		c.PgCtl(name, "stop", "-m", "immediate")
+	}
+}
+
+func receiversOf(c *cluster.Cluster, node string) []string {
+	return c.SQLOutside(node, "postgres", "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming' ORDER BY 1")
+}
+
+// traitsOf returns what a server of InitGrown has to keep.
+func traitsOf(t *testing.T, c *cluster.Cluster, node string) []string {
+	t.Helper()
+	wal, _ := os.Readlink(filepath.Join(c.DataDir(node), "pg_wal"))
+	return append(c.SQLOutside(node, "postgres", `SELECT md5(pg_read_file('server.crt') || pg_read_file('server.key')),
+		(SELECT pg_tablespace_location(oid) FROM pg_tablespace WHERE spcname = 'disk'),
+		(SELECT string_agg(setting, ',' ORDER BY name) FROM pg_settings WHERE name IN ('archive_command', 'shared_preload_libraries', 'ssl')),
+		(SELECT string_agg(setting, ',' ORDER BY name) FROM pg_file_settings WHERE applied AND name IN ('app.region', 'tcp_keepalives_idle', 'work_mem'))`), wal)
+}
+
+// awaitArchived has a primary end its WAL segment, and returns the name of that one when it is in the archive.
+func awaitArchived(c *cluster.Cluster, primary string) string {
+	segment := c.SQLOutside(primary, "postgres", "SELECT pg_walfile_name(pg_switch_wal() - 1)")[0]
+	c.Until("segment "+segment+" is archived", cluster.Patience, func() bool {
+		return c.SQLOutside(primary, "postgres", "SELECT coalesce(last_archived_wal >= '"+segment+"', false) FROM pg_stat_archiver")[0] == "t"
+	})
+	return segment
+}
+
+// checkNoGap checks that an archive has all segments from the first to the last, on whichever timeline.
+func checkNoGap(t *testing.T, archive, last string) {
+	t.Helper()
+	const timeline = 8
+	for n := 1; ; n++ {
+		number := fmt.Sprintf("%016X", n)
+		if found, _ := filepath.Glob(filepath.Join(archive, "*"+number)); len(found) == 0 {
+			t.Errorf("the archive lacks segment %s", number)
+		}
+		if number >= last[timeline:] {
+			return
+		}
+	}
+}
