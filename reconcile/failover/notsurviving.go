@@ -2,6 +2,7 @@ package failover
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
@@ -80,14 +81,24 @@ func sized(b pg.Bytes) string {
 	return " (" + b.Human() + ")"
 }
 
+// maxUnknownDatabases is how many databases that did not answer are named. Of hundreds, most are not asked in time.
+const maxUnknownDatabases = 3
+
 // LostByRestart returns what does not survive a clean restart of the primary's server.
 func LostByRestart(found pg.PrimaryOnly) []NotSurviving {
 	var lost []NotSurviving
 	if found.Problem != "" {
 		lost = append(lost, NotSurviving{Kind: NotKnown, Text: "not known: " + found.Problem})
 	}
+	unknown := slices.DeleteFunc(slices.Clone(found.Databases), func(d pg.PrimaryOnlyObjects) bool { return d.Problem == "" })
+	if len(unknown) > maxUnknownDatabases {
+		lost = append(lost, NotSurviving{
+			Kind: NotKnown, Count: len(unknown),
+			Text: fmt.Sprintf("not known for %d databases, such as %s: %s", len(unknown), unknown[0].Database, unknown[0].Problem),
+		})
+	}
 	for _, d := range found.Databases {
-		if d.Problem != "" {
+		if d.Problem != "" && len(unknown) <= maxUnknownDatabases {
 			lost = append(lost, NotSurviving{
 				Kind: NotKnown, Database: d.Database,
 				Text: fmt.Sprintf("not known for database %s: %s", d.Database, d.Problem),

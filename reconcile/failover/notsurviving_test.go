@@ -54,3 +54,13 @@ func TestNotSurviving(t *testing.T) {
 		})
 	}
 }
+
+func TestManyDatabasesThatDoNotAnswerTakeOneLine(t *testing.T) {
+	var found pg.PrimaryOnly
+	for _, name := range []string{"d1", "d2", "d3", "d4"} {
+		found.Databases = append(found.Databases, pg.PrimaryOnlyObjects{Database: name, Problem: "no answer within 2s"})
+	}
+	if lost := failover.LostByRestart(found); len(lost) != 1 || lost[0].Text != "not known for 4 databases, such as d1: no answer within 2s" {
+		t.Errorf("%+v", lost)
+	}
+}
