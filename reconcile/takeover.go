@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -100,7 +101,7 @@ func (d *planner) whyNotTakeOver(existing state.TakeOver) string {
 		return fmt.Sprintf("node %s has the primary of the existing cluster, and priority 0 in the spec: raise its priority", n.Name)
 	}
 	if d.rec.Assignments[n.Name].Role == "" {
-		return d.noRoomForSlots(n)
+		return cmp.Or(d.noRoomForSlots(n), d.delayedStandby())
 	}
 	return ""
 }

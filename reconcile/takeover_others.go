@@ -119,3 +119,17 @@ func (d *planner) noRoomForSlots(primary spec.Node) string {
 	}
 	return ""
 }
+
+// delayedStandby returns why a standby would hold up the take-over, or an empty string. After a restart, PostgreSQL replays the WAL
+// that it has before it connects to its primary, however late it does that.
+func (d *planner) delayedStandby() string {
+	const name = "recovery_min_apply_delay"
+	known, _ := pg.LookupSetting(name, d.major())
+	for _, n := range d.nodes {
+		delay := d.desired.Parameter(n, name)
+		if n.Name != d.primary.Name && d.isExisting(n) && d.rec.Assignments[n.Name].Role == "" && delay != "" && !known.Equal(delay, "0") {
+			return fmt.Sprintf("PostgreSQL on %s replays WAL %s late, and would not replicate for that long after its restart: remove its node from the spec, and it goes on as it is; or remove %s until the take-over is done, which makes it catch up", n.Name, delay, name)
+		}
+	}
+	return ""
+}

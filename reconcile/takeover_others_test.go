@@ -114,3 +114,17 @@ func TestStandbysNeedRoomForASecondSlot(t *testing.T) {
 		}
 	}
 }
+
+func TestDelayedStandbyIsNotWaitedFor(t *testing.T) {
+	for delay, want := range map[string]bool{"1h": true, "0s": false} {
+		c := newTakenOver(t)
+		desired := *c.rec.Spec
+		desired.Nodes = slices.Clone(desired.Nodes)
+		desired.Nodes[2].Parameters = map[string]string{"recovery_min_apply_delay": delay}
+		c.obs.HostChecks = map[string]state.HostCheck{}
+		plan := reconcile.Diff(&desired, c.rec, c.obs)
+		if got := slices.ContainsFunc(plan.Blocked, func(o reconcile.Obstacle) bool { return o.Refused && strings.Contains(o.Reason, "c replays WAL") }); got != want {
+			t.Errorf("with a delay of %s: %+v", delay, plan.Blocked)
+		}
+	}
+}
