@@ -132,7 +132,7 @@ func traitsOf(t *testing.T, c *cluster.Cluster, node string) []string {
 
 // awaitArchived has a primary end its WAL segment, and returns the name of that one when it is in the archive.
 func awaitArchived(c *cluster.Cluster, primary string) string {
-	segment := c.SQLOutside(primary, "postgres", "SELECT pg_walfile_name(pg_switch_wal() - 1)")[0]
+	segment := c.SQLOutside(primary, "postgres", "SELECT pg_walfile_name(pg_switch_wal())")[0]
 	c.Until("segment "+segment+" is archived", cluster.Patience, func() bool {
 		return c.SQLOutside(primary, "postgres", "SELECT coalesce(last_archived_wal >= '"+segment+"', false) FROM pg_stat_archiver")[0] == "t"
 	})
