@@ -323,3 +323,23 @@ func (d *planner) awaitsSlots(current, target state.Assignment) bool {
 	}
 	return false
 }
+
+// catchesUpInCascade reports whether a standby that was taken over replicates from another standby, and has yet to reach the WAL that
+// the primary keeps for it. It would need a new copy of the data if it changed to the primary now.
+func (d *planner) catchesUpInCascade(name string) bool {
+	current, s := d.rec.Assignments[name], d.obs.Nodes[name].Report.Server
+	if !current.FollowsAsBefore() || !s.Receiver.Streaming() || s.Receiver.Host == current.Upstream.Host && s.Receiver.Port == current.Upstream.Port {
+		return false
+	}
+	return slices.ContainsFunc(d.obs.Nodes[d.primary.Name].Report.Server.Slots, func(slot pg.Slot) bool {
+		return slot.Name == pg.SlotName(name) && s.LSN < slot.RestartLSN
+	})
+}
+
+// slotOf returns the replication slot of a standby. One whose upstream was just restarted has no WAL receiver for some seconds.
+func slotOf(s pg.Server) string {
+	if s.Receiver != nil && s.Receiver.Slot != "" {
+		return s.Receiver.Slot
+	}
+	return s.Settings[pgconf.SlotSetting]
+}

@@ -3,6 +3,7 @@ package reconcile
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
@@ -193,4 +194,42 @@ func (d *planner) describeCopy(data pg.DataDirectory) (details []string) {
 		details = append(details, fmt.Sprintf("it is a copy of a primary: ramd first compares its WAL with that of %s, and leaves it alone if it has writes of its own", d.primary.Name))
 	}
 	return details
+}
+
+// warnOfOtherStandbys tells an operator, before a cluster is taken over, of standbys that are not in the spec. What else receives WAL,
+// such as pg_receivewal, cannot be told from them.
+func (d *planner) warnOfOtherStandbys() {
+	var standbys []string // by their names in pg_stat_replication
+	unnamed := 0
+	for _, n := range d.nodes {
+		found := d.obs.HostChecks[n.Name].Existing
+		switch {
+		case n.Witness, n.Name == d.primary.Name, d.obs.Nodes[n.Name].Report.Data.State == pg.DirAbsent:
+		case found != nil && found.Application != "":
+			standbys = append(standbys, found.Application)
+		default:
+			unnamed++
+		}
+	}
+	var others, awaited []string
+	for _, n := range d.nodes {
+		for _, s := range d.obs.Nodes[n.Name].Report.Server.Senders {
+			if i := slices.Index(standbys, s.Application); i >= 0 {
+				standbys = slices.Delete(standbys, i, i+1)
+			} else if s.State == "streaming" {
+				others = append(others, fmt.Sprintf("%s (from %s)", s.Application, n.Name))
+				if s.SyncState == "sync" || s.SyncState == "quorum" {
+					awaited = append(awaited, s.Application)
+				}
+			}
+		}
+	}
+	if len(others) <= unnamed {
+		return
+	}
+	d.plan.Warnings = append(d.plan.Warnings, fmt.Sprintf("the spec has no node for %s of WAL among %s: such a receiver stays as it is. ram never makes it the primary, nor has it follow another one, and after a failover its replication slot is gone unless the spec has a slot block for it. Add the node of a standby now or later, and it is taken over without a copy",
+		state.Count(len(others)-unnamed, "receiver"), strings.Join(others, ", ")))
+	if len(awaited) > 0 && unnamed == 0 {
+		d.plan.Warnings = append(d.plan.Warnings, fmt.Sprintf("commits wait for %s now, and with ram only for nodes of the spec: if a standby has to have every commit, add its node", strings.Join(awaited, ", ")))
+	}
 }
