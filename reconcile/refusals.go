@@ -380,7 +380,7 @@ func (d *planner) delayedStandby() string {
 	for _, n := range d.nodes {
 		delay := d.desired.Parameter(n, name)
 		if n.Name != d.primary.Name && d.isExisting(n) && d.rec.Assignments[n.Name].Role == "" && delay != "" && !known.Equal(delay, "0") {
-			return fmt.Sprintf("PostgreSQL on %s replays WAL %s late, and would not replicate for that long after its restart: remove its node from the spec, and it goes on as it is; or remove %s until the take-over is done, which makes it catch up", n.Name, delay, name)
+			return fmt.Sprintf("PostgreSQL on %s replays WAL %s late, and would not replicate for that long after its restart: remove its node from the spec, and it goes on as it is; or remove %s, which makes it catch up", n.Name, delay, name)
 		}
 	}
 	return ""
