@@ -21,6 +21,7 @@ import (
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/sysuser"
 	"github.com/ramhq/ram/reconcile/nodeplan"
+	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -121,6 +122,8 @@ func (m *Manager) archiveRole() wal.Role {
 	restoring := a.KeepOldCopy
 	hasLease := m.confirmedLease.term == a.Term && time.Now().Before(m.confirmedLease.expires)
 	switch {
+	case pgconf.ArchivedByOther(a): // what waits in pg_wal is not for ramd
+		return wal.NoRole
 	case m.stopping && !restoring, a.Role == state.RoleRetired, a.Detached() && !restoring:
 		return wal.Stopping
 	case a.Role == state.RolePrimary && !hasLease && !restoring:
