@@ -55,3 +55,18 @@ func TestAStandbyThatLacksWALToBecomeConsistent(t *testing.T) {
 		})
 	}
 }
+
+// A new copy would destroy what a delayed standby is for.
+func TestAStandbyThatReplaysItsOwnWALLacksNone(t *testing.T) {
+	w := reconciletest.SettledWorld(t, "a b c")
+	obs := reconciletest.Observe(t, w, "a without-sender c; c replaying, apart 2h")
+	plan := reconcile.Diff(w.Record.Spec, w.Record, obs)
+	for _, s := range plan.Steps {
+		if s.ID == "clone/c" {
+			t.Errorf("it is copied anew: %s", s.Reason)
+		}
+	}
+	if c := status.Of(w.Record, obs, plan, status.RaftStatus{HasQuorum: true}).Nodes[2]; !strings.Contains(c.Reason, "replays the WAL that it has") {
+		t.Errorf("%s: %s", c.State, c.Reason)
+	}
+}

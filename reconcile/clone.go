@@ -98,6 +98,9 @@ func (d *planner) cloneReason(n spec.Node, view state.NodeView, current state.As
 // has removed the WAL that the standby needs next, which a lost slot shows too, or the standby has a
 // timeline that the upstream does not know. A server that was promoted by hand is stopped first.
 //
+// After a start, a standby replays the WAL on its disk before it streams, which takes hours with recovery_min_apply_delay. Only then
+// is it known which WAL it needs next.
+//
 // One that is not consistent yet does not tell its timeline, nor whether it has received more WAL than it has replayed. While
 // the primary sends it WAL, nothing is missing. If it has waited for long otherwise, its WAL is taken for missing as well.
 func MissingWAL(node string, v, upstream state.NodeView) bool {
@@ -115,7 +118,7 @@ func MissingWAL(node string, v, upstream state.NodeView) bool {
 	case !v.Running() || !server.Recovery:
 		return false
 	}
-	behind := up.OldestWAL != 0 && server.LSN != 0 && server.LSN < up.OldestWAL
+	behind := server.AllWALRead && up.OldestWAL != 0 && server.LSN != 0 && server.LSN < up.OldestWAL
 	return behind || up.Timeline != 0 && server.Timeline > up.Timeline
 }
 

@@ -142,7 +142,7 @@ func TestAPlanIsStaleWhenAnyFieldOfAReportChanges(t *testing.T) {
 		"Report.Server.KillingOrphans":     unread,
 		"Report.Server.SwitchPoint":        concluded,
 		"Report.Server.LSN":                concluded,
-		"Report.Server.AllWALRead":         unread,
+		"Report.Server.AllWALRead":         concluded,
 		"Report.Server.ReplayLSN":          unread,
 		"Report.Server.ReplayPaused":       unread,
 		"Report.Server.ReplayedAt":         unread,

@@ -224,7 +224,9 @@ func applyStatePhrase(r *state.Report, phrase string) (known bool) {
 	case "idle":
 		r.Server.Receiver = nil
 	case "outlived":
-		r.Server.Receiver, r.Server.LSN = nil, 1
+		r.Server.Receiver, r.Server.LSN, r.Server.AllWALRead = nil, 1, true
+	case "replaying": // it was started, and has later WAL on its disk
+		r.Server.Receiver, r.Server.LSN, r.Server.AllWALRead = nil, 1, false
 	case "branched":
 		r.Server.Receiver, r.Server.Timeline = nil, 9
 	case "own-timeline": // it streams, and is about to find out that it has diverged

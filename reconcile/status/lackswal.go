@@ -24,6 +24,8 @@ func whyLacksWAL(node string, rec *state.Record, view, primary state.NodeView) s
 		return needs + ", and gets it from the archive"
 	case !missing && r.Server.AwaitedWAL != 0:
 		return fmt.Sprintf("it waits for WAL from %s, and accepts no connections before it has that", rec.Primary)
+	case !missing && view.Running() && r.Server.Recovery && !r.Server.AllWALRead:
+		return "it replays the WAL that it has, and replicates afterwards"
 	case !missing || r.Server.Timeline > primary.Report.Server.Timeline:
 		return ""
 	case rec.Spec == nil || rec.Spec.Archive == nil:
