@@ -120,7 +120,7 @@ func (d *Dir) install(m Marker, files pg.ConfigFiles) error {
 	if err := d.swapIn(m); err != nil {
 		return err
 	}
-	return d.forgetCertificate()
+	return errors.Join(d.finishWAL(), d.forgetCertificate())
 }
 
 // discardBuild removes buildDir. The marker is removed last, so that the rest is always known

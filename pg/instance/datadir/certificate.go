@@ -31,11 +31,7 @@ func (d *Dir) certificateFiles(files pg.ConfigFiles) map[string]string {
 		if !filepath.IsAbs(path) {
 			path = filepath.Join(d.Path, path)
 		}
-		dir, err := Resolve(filepath.Dir(path))
-		if err != nil {
-			continue
-		}
-		if relative, err := filepath.Rel(d.Path, filepath.Join(dir, filepath.Base(path))); err == nil && filepath.IsLocal(relative) {
+		if relative, is := d.relative(path); is {
 			inside[name] = relative
 		}
 	}
@@ -55,7 +51,7 @@ func (d *Dir) SaveCertificate(files pg.ConfigFiles) error {
 	}
 	err = d.forgetCertificate()
 	for name, relative := range d.certificateFiles(files) {
-		path := filepath.Join(d.Path, relative)
+		path := d.followInside(filepath.Join(d.Path, relative))
 		if _, missing := d.User.Lstat(path); missing == nil && err == nil {
 			err = errors.Join(d.User.WithRoot().MakeDir(saved), d.copyPrivately(path, filepath.Join(saved, name)))
 		}
@@ -64,6 +60,34 @@ func (d *Dir) SaveCertificate(files pg.ConfigFiles) error {
 		return fmt.Errorf("keep the certificate and the key of this server: %w", err)
 	}
 	return nil
+}
+
+// followInside follows a link as long as it leads to a place in the data directory, where its target does not outlast a rewind.
+func (d *Dir) followInside(path string) string {
+	const maxLinks = 40 // as in Linux
+	for range maxLinks {
+		target, err := d.User.Readlink(path)
+		if err != nil {
+			break
+		}
+		if !filepath.IsAbs(target) {
+			target = filepath.Join(filepath.Dir(path), target)
+		}
+		if _, inside := d.relative(target); !inside {
+			break
+		}
+		path = target
+	}
+	return path
+}
+
+// relative returns a path as seen from the data directory, and whether it is in there. Links before its last element are followed.
+func (d *Dir) relative(path string) (relative string, inside bool) {
+	dir, err := Resolve(filepath.Dir(path))
+	if err == nil {
+		relative, err = filepath.Rel(d.Path, filepath.Join(dir, filepath.Base(path)))
+	}
+	return relative, err == nil && filepath.IsLocal(relative)
 }
 
 // RemoveCertificate removes from the data directory what SaveCertificate has kept. pg_rewind fails at a file that it may not write,

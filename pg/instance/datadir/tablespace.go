@@ -44,7 +44,7 @@ func (d *Dir) isFree(path string) bool {
 }
 
 // chosenPlace matches the end of the paths that PlaceTablespaces creates.
-var chosenPlace = regexp.MustCompile(`[./]ram-[^/]*$`)
+var chosenPlace = regexp.MustCompile(`[./]ram-[^/.]+-[0-9.]+$`)
 
 // besideTablespace returns the beginning of a path beside a tablespace. If that is a mount
 // point the path is inside, to stay on the same file system.

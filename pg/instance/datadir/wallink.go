@@ -2,7 +2,7 @@ package datadir
 
 import (
 	"errors"
-	"fmt"
+	"io/fs"
 	"path/filepath"
 	"slices"
 
@@ -50,20 +50,12 @@ func (d *Dir) linkWAL(generation uint64) error {
 	if former == "" {
 		return nil
 	}
-	inside, place := filepath.Join(d.buildData(), walDir), fmt.Sprintf("%s%s-%d", d.besideTablespace(former), d.Node, generation)
-	used, err := d.TablespacesInUse("")
-	if err != nil || used[place] {
+	if err := d.clearUnfinishedWAL(former); err != nil {
 		return err
 	}
-	err = d.clearTablespace(place, isWAL) // of an attempt that was interrupted
-	if err == nil {
-		err = d.MakeTablespace(place)
-	}
-	if err == nil {
-		err = d.copyTree(inside, place)
-	}
-	if err != nil {
-		d.Logger.Warn().Err(errors.Join(err, d.clearTablespace(place, isWAL))).Str("path", place).Msg("pg_wal of the new copy is no link, because its WAL could not be put beside the former one")
+	inside, place := filepath.Join(d.buildData(), walDir), d.PlaceTablespaces(generation)(former)
+	if err := d.copyWALTo(inside, place); err != nil {
+		d.Logger.Warn().Err(errors.Join(err, d.clearUnfinishedWAL(former))).Str("path", place).Msg("pg_wal of the new copy is no link, because its WAL could not be put beside the former one")
 		return nil
 	}
 	if err := errors.Join(d.User.SyncDir(filepath.Dir(place)), d.User.RemoveAll(inside)); err != nil {
@@ -73,6 +65,50 @@ func (d *Dir) linkWAL(generation uint64) error {
 		return err
 	}
 	return d.User.SyncDir(d.buildData())
+}
+
+// unfinishedMark is a file with the path of the data directory for which a directory of WAL is being filled. Other servers of the host
+// may have their WAL under similar names, and nothing else tells them apart. Its name comes last, so it is removed last.
+const unfinishedMark = "unfinished-copy"
+
+// copyWALTo copies a pg_wal to a place where nothing is yet.
+func (d *Dir) copyWALTo(from, place string) error {
+	if err := d.MakeTablespace(place); err != nil {
+		return err
+	}
+	if !d.isFree(place) {
+		return errors.New("the directory is not empty")
+	}
+	if err := d.User.WithoutRoot().WriteFile(filepath.Join(place, unfinishedMark), []byte(d.Path)); err != nil {
+		return err
+	}
+	return d.copyTree(from, place)
+}
+
+// finishWAL removes the mark of copyWALTo when the new data directory is in its place.
+func (d *Dir) finishWAL() error {
+	if err := d.User.WithoutRoot().Remove(filepath.Join(d.Path, walDir, unfinishedMark)); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+// clearUnfinishedWAL removes what attempts that were interrupted have copied beside a directory of WAL.
+func (d *Dir) clearUnfinishedWAL(beside string) error {
+	used, err := d.TablespacesInUse("")
+	if err != nil {
+		return err
+	}
+	places, _ := d.User.Beginning(d.besideTablespace(beside) + d.Node + "-") // what cannot be listed stays
+	for _, place := range places {
+		if mark, _, _ := d.User.WithoutRoot().ReadFile(filepath.Join(place, unfinishedMark)); string(mark) != d.Path || used[place] {
+			continue
+		}
+		if err := d.clearTablespace(place, isWAL); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // copyTree copies what is in a directory into another one, durably.
@@ -105,8 +141,8 @@ func (d *Dir) holdsWAL(place string) bool {
 	return err == nil
 }
 
-// isWAL reports whether PostgreSQL has made something in pg_wal.
+// isWAL reports whether PostgreSQL or copyWALTo has made something in pg_wal.
 func isWAL(name string) bool {
 	_, err := pg.ParseWALFile(name)
-	return err == nil || name == archiveStatus || name == "summaries"
+	return err == nil || name == archiveStatus || name == "summaries" || name == unfinishedMark
 }

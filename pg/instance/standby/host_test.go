@@ -12,11 +12,12 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-// giveCertificate gives a node a read-only key, and a link to a certificate. No server reads them.
+// giveCertificate gives a node a link to a read-only key in its data directory, and one to a certificate elsewhere. No server reads them.
 func giveCertificate(t *testing.T, n *pgtest.Node) {
 	t.Helper()
-	as, key := n.SystemUser(), filepath.Join(n.DataDir(), "server.key")
-	if err := errors.Join(as.WriteFile(key, []byte(n.Config.Name)), as.Chmod(key, 0o400), as.Symlink("/etc/"+n.Config.Name, filepath.Join(n.DataDir(), "own.crt"))); err != nil {
+	as, key := n.SystemUser(), filepath.Join(n.DataDir(), n.Config.Name+"-2026.key")
+	if err := errors.Join(as.WriteFile(key, []byte(n.Config.Name)), as.Chmod(key, 0o400), as.Symlink(filepath.Base(key), filepath.Join(n.DataDir(), "server.key")),
+		as.Symlink("/etc/"+n.Config.Name, filepath.Join(n.DataDir(), "own.crt"))); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -67,7 +68,7 @@ func TestNodeKeepsItsCertificate(t *testing.T) {
 func TestCloneKeepsWALOnItsDisk(t *testing.T) {
 	a, b := pgtest.Pair(t)
 	b.MustStop(t)
-	as, link, first := b.SystemUser(), filepath.Join(b.DataDir(), "pg_wal"), filepath.Join(filepath.Dir(b.DataDir()), "wal")
+	as, link, first := b.SystemUser(), filepath.Join(b.DataDir(), "pg_wal"), filepath.Join(filepath.Dir(b.DataDir()), "ram-orders")
 	if err := errors.Join(os.Rename(link, first), as.Symlink(first, link), as.WriteFile(b.DataDir()+".ram-reserve", nil)); err != nil {
 		t.Fatal(err)
 	}
@@ -98,4 +99,13 @@ func TestCloneKeepsWALOnItsDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	clone(4, first+".ram-b-4")
+
+	others := filepath.Join(first+".ram-b-5", "000000010000000000000001")
+	if err := errors.Join(as.MakeDir(filepath.Dir(others)), as.WriteFile(others, nil)); err != nil {
+		t.Fatal(err)
+	}
+	clone(5, first+".ram-b-5", first+".ram-b-5.2")
+	if _, err := os.Stat(others); err != nil {
+		t.Errorf("the WAL of another cluster: %v", err)
+	}
 }
