@@ -29,6 +29,9 @@ type bouncer struct {
 	mu      sync.Mutex // guards what follows
 	child   *exec.Cmd  // nil while PgBouncer does not run
 	problem string     // the latest error that PgBouncer has logged since its start
+	// listens is set when PgBouncer has logged that it listens on a TCP port, and whyNotListen is why it could not on one.
+	listens      bool
+	whyNotListen string
 }
 
 const (
@@ -78,7 +81,7 @@ func (b *bouncer) runOnce(ctx context.Context, command func(context.Context) ([]
 	b.mu.Lock()
 	err = child.Start()
 	if err == nil {
-		b.child, b.problem = child, ""
+		b.child, b.problem, b.listens, b.whyNotListen = child, "", false, ""
 	}
 	b.mu.Unlock()
 	if err != nil {
@@ -116,15 +119,34 @@ func (b *bouncer) Write(text []byte) (int, error) {
 			continue
 		}
 		_, _ = b.logs.Write(line)
-		for _, level := range []string{" FATAL ", " ERROR "} {
-			if _, message, found := strings.Cut(string(line), level); found {
-				b.mu.Lock()
-				b.problem = strings.TrimSpace(message)
-				b.mu.Unlock()
-			}
+		if b.note(strings.TrimSpace(string(line))) {
+			b.kill()
 		}
 	}
 	return len(text), nil
+}
+
+// note takes a line of PgBouncer's log. It reports whether PgBouncer has started without its port: it would go on with its Unix socket
+// alone, and never try again.
+func (b *bouncer) note(line string) (useless bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	fields := strings.SplitN(line, " ", 6) // date, time, zone, process ID, level, message
+	if len(fields) < 6 {
+		return false
+	}
+	switch level, message := fields[4], fields[5]; {
+	case level == "FATAL", level == "ERROR":
+		b.problem = message
+	case strings.HasPrefix(message, "cannot listen on "):
+		b.whyNotListen = message
+	case strings.HasPrefix(message, "listening on ") && !strings.HasPrefix(message, "listening on unix:"):
+		b.listens = true
+	case strings.HasPrefix(message, "process up:") && !b.listens && b.whyNotListen != "":
+		b.problem = b.whyNotListen + "; choose another port in the pooler block"
+		return true
+	}
+	return false
 }
 
 // state returns the process ID of PgBouncer, which is zero while it does not run, and its latest error.

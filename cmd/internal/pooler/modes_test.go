@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"strings"
 	"testing"
@@ -161,4 +162,23 @@ func TestSessionModeKeepsWhatASessionHasAndHoldsOnlyNewOnes(t *testing.T) {
 	if err := <-h.query(listener); err == nil {
 		t.Error("a session goes on although it has lost its lock")
 	}
+}
+
+func TestAPoolerThatCannotHaveItsNewPortSaysSoAndTriesAgain(t *testing.T) {
+	h := newHost(t)
+	port := pgtest.FreePort(t)
+	stranger, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer stranger.Close()
+	h.change(fmt.Sprintf("listen_port = %d", port), func(p *spec.Pooler) { p.Port = port })
+	pgtest.WaitFor(t, "the report says that the port is taken", func() bool {
+		return strings.Contains(h.node.writes.currentReport().Problem, fmt.Sprintf("port %d is taken", port))
+	})
+	stranger.Close()
+	pgtest.WaitFor(t, "clients get in", func() bool {
+		conn, err := h.connect(port, "app", "secret")
+		return err == nil && conn.Close(t.Context()) == nil
+	})
 }
