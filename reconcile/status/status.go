@@ -262,6 +262,7 @@ func whyOutdated(node NodeStatus, rec *state.Record, obs state.Observed) string 
 		return fmt.Sprintf("its last report is %s old", age.Round(100*time.Millisecond))
 	case node.Name == rec.Primary && rec.Spec != nil && silence > rec.Spec.Failover.Detect.Std()/2:
 		return fmt.Sprintf("it has sent no heartbeat for %s", silence.Round(10*time.Millisecond))
+	case obs.Nodes[node.Name].Report.ReleasedTo != "": // it replicates under another name
 	case node.Role == state.RoleStandby && primary.Running() && primary.SinceReport < age && !primary.Report.Server.SendsTo(node.Name):
 		return fmt.Sprintf("%s sends it no WAL", rec.Primary)
 	}

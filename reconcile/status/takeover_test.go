@@ -3,7 +3,10 @@ package status_test
 import (
 	"testing"
 
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/status"
 )
 
 func TestStatusBeforeATakeOverSaysThatItIsYetToCome(t *testing.T) {
@@ -11,6 +14,19 @@ func TestStatusBeforeATakeOverSaysThatItIsYetToCome(t *testing.T) {
 	for _, n := range s.Nodes {
 		if want := "it runs without ram, until ramctrl apply takes it over"; n.Reason != want {
 			t.Errorf("node %s: %q", n.Name, n.Reason)
+		}
+	}
+}
+
+func TestAReleasedStandbyIsNotMissedUnderItsFormerName(t *testing.T) {
+	w := reconciletest.SettledWorld(t, "a b c")
+	obs := reconciletest.Observe(t, w, "a without-sender c")
+	for _, released := range []string{"", "pg_ctl"} {
+		c := obs.Nodes["c"]
+		c.Report.ReleasedTo, c.SinceReport = released, obs.Nodes["a"].SinceReport+1
+		obs.Nodes["c"] = c
+		if got := status.Of(w.Record, obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true}).Nodes[2]; got.Healthy != (released != "") {
+			t.Errorf("released to %q: healthy is %t, %s", released, got.Healthy, got.Reason)
 		}
 	}
 }
