@@ -1,8 +1,9 @@
 package pooling
 
 import (
+	"cmp"
 	"fmt"
-	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/ramhq/ram/spec"
@@ -32,10 +33,13 @@ func ClientsNotice(c *spec.Cluster) string {
 // is nil for a new cluster. tooOld are the nodes whose PgBouncer does not keep prepared statements.
 func Warnings(before, after *spec.Cluster, tooOld []string) (warnings []string) {
 	was, will := ownPooler(before), ownPooler(after)
-	for _, port := range ports(was) {
-		if !slices.Contains(ports(will), port) {
-			warnings = append(warnings, fmt.Sprintf("pooler: the connections to port %d end, and nobody listens there any more: give its clients another address first", port))
+	for i, port := range ports(was) {
+		if port != 0 && port != ports(will)[i] {
+			warnings = append(warnings, fmt.Sprintf("pooler: the connections to port %d end, and it no longer leads where it did: give its clients another address first", port))
 		}
+	}
+	if tooMany := whyTooManyConnections(after); tooMany != "" && tooMany != whyTooManyConnections(before) {
+		warnings = append(warnings, tooMany)
 	}
 	if will == nil || was != nil && was.Mode == will.Mode {
 		return warnings
@@ -59,12 +63,28 @@ func ownPooler(c *spec.Cluster) *spec.Pooler {
 	return c.Pooler
 }
 
-func ports(p *spec.Pooler) []int {
-	switch {
-	case p == nil:
-		return nil
-	case p.ReadPort == 0:
-		return []int{p.Port}
+// ports returns port and read_port; zero for none.
+func ports(p *spec.Pooler) [2]int {
+	if p == nil {
+		return [2]int{}
 	}
-	return []int{p.Port, p.ReadPort}
+	return [2]int{p.Port, p.ReadPort}
+}
+
+// whyTooManyConnections returns a warning if the pools of one application can use up the connections of the primary.
+func whyTooManyConnections(c *spec.Cluster) string {
+	p, pools := ownPooler(c), 0
+	if p == nil {
+		return ""
+	}
+	for _, n := range c.Nodes {
+		if !n.Witness {
+			pools++
+		}
+	}
+	limit, err := strconv.Atoi(cmp.Or(c.Postgres.Parameters["max_connections"], "100"))
+	if err != nil || pools*p.PoolSize < limit {
+		return ""
+	}
+	return fmt.Sprintf("pooler: the nodes may open %d connections for each pair of a role and a database, and max_connections is %d: lower pool_size, or raise max_connections", pools*p.PoolSize, limit)
 }

@@ -12,7 +12,7 @@ func TestAPlanSaysWhatClientsOfPoolersCannotDo(t *testing.T) {
 	with := func(change func(*spec.Pooler)) *spec.Cluster {
 		p := spec.NewPooler()
 		change(&p)
-		return &spec.Cluster{Pooler: &p}
+		return &spec.Cluster{Pooler: &p, Nodes: []spec.Node{{Name: "a"}, {Name: "b"}, {Name: "w", Witness: true}}}
 	}
 	none, usual := &spec.Cluster{}, with(func(*spec.Pooler) {})
 	sessions := with(func(p *spec.Pooler) { p.Mode = spec.PoolSessions })
@@ -30,6 +30,8 @@ func TestAPlanSaysWhatClientsOfPoolersCannotDo(t *testing.T) {
 		{"it is said once", usual, with(func(p *spec.Pooler) { p.PoolSize = 5 }), []string{"a"}, nil},
 		{"another port", usual, with(func(p *spec.Pooler) { p.Port = 6000 }), nil, []string{"port 6432 end"}},
 		{"no poolers any more", with(func(p *spec.Pooler) { p.ReadPort = 6433 }), none, nil, []string{"port 6432 end", "port 6433 end"}},
+		{"the ports are swapped", with(func(p *spec.Pooler) { p.ReadPort = 6433 }), with(func(p *spec.Pooler) { p.Port, p.ReadPort = 6433, 6432 }), nil, []string{"port 6432 end", "port 6433 end"}},
+		{"pools that take all connections", usual, with(func(p *spec.Pooler) { p.PoolSize = 50 }), nil, []string{"100 connections"}},
 		{"the operator's poolers take their place", usual, hook, nil, []string{"port 6432 end"}},
 		{"nothing is known of the operator's poolers", none, hook, nil, nil},
 	} {

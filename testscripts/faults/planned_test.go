@@ -33,10 +33,15 @@ func TestFaultsMuchPlannedWorkUnderPoolers(t *testing.T) {
 	}
 	c.settled()
 	c.ctlOK("restart", "--auto-approve")
-	for _, s.Parameters = range []string{"max_connections = 150", `shared_buffers = "24MB"`} { // the second one lowers the first again
-		c.SetSpec(s)
-		c.Apply()
+	s.Parameters = "max_connections = 150"
+	c.SetSpec(s)
+	c.Apply()
+	s.Node = map[string]string{}
+	for _, node := range c.Nodes() {
+		s.Node[node] = "    parameters = { shared_buffers = \"24MB\" }\n"
 	}
+	c.SetSpec(s)
+	c.Apply()
 
 	stopPsql()
 	for _, w := range writers {
