@@ -43,6 +43,7 @@ var direct = map[string]string{
 	"pg/instance/datadir/state.go ReadState":             "ramd's directory",
 	"pg/instance/datadir/state.go WriteState":            "ramd's directory",
 	"pg/instance/datadir/state.go removeState":           "ramd's directory",
+	"pg/instance/datadir/wallink.go linkedWAL":           "within User.Do",
 	"pg/instance/outside/owners.go processes":            "/proc",
 	"pg/instance/outside/owners.go scriptOf":             "/proc",
 	"pg/instance/outside/owners.go unitOf":               "/proc",

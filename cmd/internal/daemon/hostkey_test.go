@@ -50,18 +50,20 @@ func TestOnlyHostsWithTheClusterKeyTakePart(t *testing.T) {
 				t.Errorf("b joins: %q, %v", reason, err)
 			}
 			if joined := b.identity.Token() != ""; joined != (c.join == "") {
-				t.Errorf("b was given the identity of the cluster: %v", joined)
+				t.Errorf("b was given the identity of the cluster: %v; %s", joined, reason)
 			}
 		})
 	}
 }
 
-// joinWithin repeats an attempt of a node to join or to form a cluster, as ramd does, while the other node does not answer in time.
+// joinWithin repeats an attempt of a node to join or to form a cluster, as ramd does, while one of the nodes does not answer in time.
 func joinWithin(t *testing.T, m *membership) (reason string, err error) {
 	t.Helper()
 	for range 20 {
 		reason, err = m.joiner.joinOrBootstrap(t.Context())
-		if err != nil || !strings.HasPrefix(reason, "waiting for ramd") {
+		unanswered := strings.HasPrefix(reason, "waiting for ramd") || reason == "the cluster has no leader yet" ||
+			strings.HasPrefix(reason, "waiting to be admitted") && !strings.Contains(reason, "key") // the leader asks back
+		if err != nil || !unanswered {
 			break
 		}
 		time.Sleep(100 * time.Millisecond)
