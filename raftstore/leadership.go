@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -237,13 +238,22 @@ func (s *Store) TransferLeadership(ctx context.Context, to string) error {
 	return s.transferTo(ctx, term, server)
 }
 
-// transferTo transfers leadership as Raft.LeadershipTransfer of hashicorp/raft does, but proposals are
-// accepted meanwhile. The original has a bug (seen with 1.8.0): if two transfers of one term time out
-// because the other node does not answer, the second never ends, and this node then refuses all
-// proposals whenever it leads.
+// allEntries is the weight of a transfer in Store.appending.
+const allEntries = math.MaxInt64
+
+// transferTo transfers leadership as Raft.LeadershipTransfer of hashicorp/raft does. The original has a
+// bug (seen with 1.8.0): if two transfers of one term time out because the other node does not answer,
+// the second never ends, and this node then refuses all proposals whenever it leads.
+//
+// Entries that are on their way are committed first, and new ones wait (Ongaro's dissertation, section
+// 3.10). Otherwise nobody could say whether a command that met the transfer was applied.
 func (s *Store) transferTo(ctx context.Context, term uint64, to raft.Server) error {
 	ctx, cancel := context.WithTimeout(ctx, s.timeouts.Election)
 	defer cancel()
+	if err := s.appending.Acquire(ctx, allEntries); err != nil {
+		return fmt.Errorf("transfer raft leadership to %s: %w", memberOf(to).Name, err)
+	}
+	defer s.appending.Release(allEntries)
 	answer := make(chan error, 1) // the request cannot be cancelled, so nobody may be left to read this
 	for sent := false; s.IsLeader() && s.raft.CurrentTerm() == term; {
 		// A node that lacks log entries would not be elected.

@@ -164,14 +164,14 @@ func (s *Store) ensureMember(ctx context.Context, member Member) error {
 		return s.stepDown(ctx)
 	}
 	if losesVote {
-		if err := s.call(ctx, func() raft.Future { return s.raft.DemoteVoter(wanted.ID, 0, 0) }); err != nil {
+		if err := s.appendEntry(ctx, func() raft.Future { return s.raft.DemoteVoter(wanted.ID, 0, 0) }); err != nil {
 			return err
 		}
 		if servers[known].Address == wanted.Address {
 			return nil
 		}
 	}
-	return s.call(ctx, func() raft.Future {
+	return s.appendEntry(ctx, func() raft.Future {
 		if member.Voter {
 			return s.raft.AddVoter(wanted.ID, wanted.Address, 0, 0)
 		}
@@ -203,7 +203,7 @@ func (s *Store) removeMembers(ctx context.Context, which func(Member) bool) erro
 		if id == s.id {
 			return s.stepDown(ctx)
 		}
-		if err := s.call(ctx, func() raft.Future { return s.raft.RemoveServer(id, 0, 0) }); err != nil {
+		if err := s.appendEntry(ctx, func() raft.Future { return s.raft.RemoveServer(id, 0, 0) }); err != nil {
 			return err
 		}
 	}

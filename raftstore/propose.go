@@ -13,15 +13,16 @@ import (
 // on disk and this node has applied it. The command must not be changed afterwards.
 //
 // If this node is not the leader, the error is a *NotLeaderError, and the command will never be
-// applied. If leadership is lost, ctx ends or the store closes in the meantime, the error is
-// ErrOutcomeUnknown. Any other error is that of Machine.Apply.
+// applied. During a transfer of leadership it waits for the end of that. If leadership is lost otherwise,
+// ctx ends or the store closes in the meantime, the error is ErrOutcomeUnknown. Any other error is that of
+// Machine.Apply.
 func (s *Store) Propose(ctx context.Context, command []byte) (result any, err error) {
 	if !s.IsLeader() {
 		return nil, s.whyNotLeader()
 	}
 	began := time.Now()
 	var future raft.ApplyFuture
-	begun, err := s.await(ctx, func() raft.Future {
+	begun, err := s.awaitEntry(ctx, func() raft.Future {
 		future = s.raft.Apply(command, 0)
 		return future
 	})
@@ -79,7 +80,7 @@ func (s *Store) announceCommits() {
 // Barrier returns when this leader's Machine has applied every command that was committed before the
 // call.
 func (s *Store) Barrier(ctx context.Context) error {
-	return s.call(ctx, func() raft.Future { return s.raft.Barrier(0) })
+	return s.appendEntry(ctx, func() raft.Future { return s.raft.Barrier(0) })
 }
 
 // Snapshot writes a snapshot now and removes the log entries that are no longer needed. It does nothing
@@ -130,6 +131,22 @@ func (s *Store) WaitApplied(ctx context.Context, index uint64) error {
 func (s *Store) call(ctx context.Context, begin func() raft.Future) error {
 	_, err := s.await(ctx, begin)
 	return s.translate(err)
+}
+
+// appendEntry is call for a request that appends an entry to the log.
+func (s *Store) appendEntry(ctx context.Context, begin func() raft.Future) error {
+	_, err := s.awaitEntry(ctx, begin)
+	return s.translate(err)
+}
+
+// awaitEntry is await for a request that appends an entry to the log. It first waits until no transfer of
+// leadership is in progress.
+func (s *Store) awaitEntry(ctx context.Context, begin func() raft.Future) (begun bool, err error) {
+	if err := s.appending.Acquire(ctx, 1); err != nil {
+		return false, err
+	}
+	defer s.appending.Release(1)
+	return s.await(ctx, begin)
 }
 
 // await calls begin, which makes a request to Raft, and waits for the answer, the end of ctx or the end

@@ -3,6 +3,7 @@ package raftstore
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -155,6 +156,31 @@ func TestLeadershipIsTransferredToTheNamedVoter(t *testing.T) {
 	}
 	c.propose("one")
 	c.converge("one")
+}
+
+// An operator's command that meets a transfer is applied, or it is refused and can be sent to the next leader.
+func TestEveryProposalDuringATransferHasAKnownOutcome(t *testing.T) {
+	c := bootstrappedCluster(t, "a", "b", "c")
+	var accepted []string
+	for round := range 20 {
+		leader, target := c.leader(), c.follower()
+		transferred := make(chan error, 1)
+		go func() { transferred <- leader.TransferLeadership(t.Context(), target.name) }()
+		var err error
+		for i := 0; err == nil && len(transferred) == 0; i++ {
+			command := fmt.Sprintf("%d.%d", round, i)
+			if _, err = leader.Propose(t.Context(), []byte(command)); err == nil {
+				accepted = append(accepted, command)
+			}
+			time.Sleep(time.Duration(round) * 100 * time.Microsecond)
+		}
+		if errors.Is(err, ErrOutcomeUnknown) || err != nil && !errors.Is(err, ErrNotLeader) {
+			t.Fatalf("transfer %d: %v", round, err)
+		}
+		must(t, <-transferred)
+	}
+	c.propose("last")
+	c.converge(append(accepted, "last")...)
 }
 
 // The other node does not answer. After the second such transfer with Raft.LeadershipTransfer of

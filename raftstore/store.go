@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/rs/zerolog"
+	"golang.org/x/sync/semaphore"
 )
 
 // keptSnapshots is how many snapshots are kept: the newest, and one more in case the newest is damaged.
@@ -40,6 +41,10 @@ type Store struct {
 	ended       chan struct{}         // closed to end the background goroutines
 	background  sync.WaitGroup
 
+	// appending keeps new log entries and a transfer of leadership apart: each entry holds a weight of one until
+	// it is committed, and a transfer holds allEntries.
+	appending *semaphore.Weighted
+
 	membership sync.Mutex // held during a change of the members
 	commits    struct {   // see Commits
 		count atomic.Uint64
@@ -65,7 +70,7 @@ func Open(ctx context.Context, cfg Config) (_ *Store, err error) {
 	s := &Store{
 		name: cfg.Name, logger: cfg.Logger, timeouts: cfg.Timeouts,
 		proposed: make(chan struct{}, 1), raftLeading: make(chan bool, 1), raftLeader: make(chan raft.Observation, 1),
-		ended: make(chan struct{}), stopped: make(chan struct{}),
+		ended: make(chan struct{}), stopped: make(chan struct{}), appending: semaphore.NewWeighted(allEntries),
 	}
 	s.stop = sync.OnceValue(s.shutdown)
 	defer func() {

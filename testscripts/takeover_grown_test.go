@@ -94,7 +94,6 @@ archive_command = 'cp %%p %s/%%f'
 		checkTraits(t) // a new copy would have its WAL in another place
 	})
 	c.Part("it is released with what it had", func(t *testing.T) {
-		c.Until("the Raft leader has left the host of the primary", cluster.Patience, func() bool { return c.Leader() != primary })
 		c.CtlOK("release", "--auto-approve")
 		writer.end()
 		writer.checkReleasedLedger(t, c, nodes...)

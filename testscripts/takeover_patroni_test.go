@@ -98,13 +98,7 @@ func TestClusterUnderPatroniIsTakenOver(t *testing.T) {
 	})
 	c.Part("Patroni has the servers back", func(t *testing.T) {
 		writer.start(t, "SELECT")
-		primary, before := "", map[string]int{}
-		c.Await("the Raft leader has left the new primary's host", func(s status.Status) error {
-			if primary = s.Primary; s.Raft.Leader == "" || s.Raft.Leader == primary {
-				return fmt.Errorf("the Raft leader is %q", s.Raft.Leader)
-			}
-			return nil
-		})
+		primary, before := c.AwaitConverged().Primary, map[string]int{}
 		t.Log(c.CtlOK("release", "--to", "patroni", "--auto-approve"))
 		printed := c.CtlOK("release", "--auto-approve") // again, as messages tell people to do
 		for _, name := range three.Nodes {

@@ -2,6 +2,8 @@ package faults
 
 import (
 	"fmt"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
@@ -57,6 +59,11 @@ func TestFaultsFailover(t *testing.T) {
 	c.Part("with an api block that lets no member in", func(*testing.T) { clientsKeptOut(c) })
 	c.Part("the cluster key is replaced", func(*testing.T) { replaceClusterKey(c) })
 	c.Part("switchover to each standby", func(*testing.T) { switchovers(c) })
+	c.Part("commands while the Raft leader leaves the primary's host", func(*testing.T) {
+		for range repetitions() {
+			commandsDuringTransfer(c)
+		}
+	})
 }
 
 // postgresHangs stops every process of the primary's server. Nobody lets them go on: what
@@ -130,4 +137,31 @@ func switchovers(c *Cluster) {
 		c.AwaitConverged()
 	}
 	watch.Check()
+}
+
+// commandsDuringTransfer makes the Raft leader's node the primary. Leadership then moves at a moment that no operator can
+// know, so every command has to succeed, and only once: a second token of the same name would be refused.
+func commandsDuringTransfer(c *Cluster) {
+	c.t.Helper()
+	c.settled()
+	leader := c.awaitHeard()
+	c.ctlOK("switchover", "--to", leader, "--auto-approve")
+	var moved atomic.Bool
+	var operators sync.WaitGroup
+	defer operators.Wait()
+	defer moved.Store(true)
+	for i := range 3 {
+		operators.Go(func() {
+			name := fmt.Sprint("operator", i)
+			for !moved.Load() {
+				for _, args := range [][]string{{"token", "create", name, "--role", "viewer"}, {"token", "revoke", name}} {
+					if r := c.Ctl(args...); r.Code != 0 {
+						c.t.Errorf("%v: %s", args, r)
+						return
+					}
+				}
+			}
+		})
+	}
+	c.settled()
 }
