@@ -240,9 +240,7 @@ func (r released) removeOthers(inst *instance.Instance) error {
 	}
 	if r.Patroni != "" {
 		former := filepath.Join(inst.DataDir(), "patroni.dynamic.json") // it would count, and not r.Patroni
-		if moved := as.Rename(former, former+".before-ram"); !errors.Is(moved, fs.ErrNotExist) {
-			err = errors.Join(err, moved)
-		}
+		err = errors.Join(err, keepBeside(as, former))
 	}
 	for _, path := range paths {
 		if removed := as.Remove(path); !errors.Is(removed, fs.ErrNotExist) {
@@ -310,7 +308,7 @@ func (m *Manager) prepareRelease(ctx context.Context, inst *instance.Instance, a
 	return r, inst.PrepareShutdown(ctx)
 }
 
-// copyCertificate copies ramd's certificate into the data directory. A file that is there may be the user's, or an older copy.
+// copyCertificate copies ramd's certificate into the data directory. A file that is there may be the user's, so it gets another name.
 func copyCertificate(as sysuser.User, from, to string) error {
 	own, _, err := as.ReadFile(from)
 	if err != nil {
@@ -320,16 +318,27 @@ func copyCertificate(as sysuser.User, from, to string) error {
 	if err != nil || exists && bytes.Equal(there, own) {
 		return err
 	}
-	users := to + ".before-ram"
-	if _, err = as.Lstat(users); errors.Is(err, fs.ErrNotExist) {
-		err = as.Rename(to, users)
-	} else if err == nil {
-		err = as.Remove(to) // an older copy
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := keepBeside(as, to); err != nil {
 		return err
 	}
 	return as.CopyFile(from, to)
+}
+
+// keepBeside renames a file, if there is one, to NAME.before-ram. If an earlier release has used that name, it adds a number.
+func keepBeside(as sysuser.User, path string) error {
+	kept := path + ".before-ram"
+	_, err := as.Lstat(kept)
+	for n := 2; err == nil; n++ {
+		kept = fmt.Sprintf("%s.before-ram.%d", path, n)
+		_, err = as.Lstat(kept)
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		err = as.Rename(path, kept)
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
 }
 
 // patroniHost returns what Patroni needs to know of the server. It has the primary create the role with which Patroni replicates: one

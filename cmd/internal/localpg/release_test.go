@@ -91,4 +91,10 @@ func TestCertificateOfTheOperatorOutlastsRepeatedReleases(t *testing.T) {
 			}
 		}
 	}
+	if err := errors.Join(os.WriteFile(to, []byte("the operator's next"), 0o600), copyCertificate(sysuser.User{}, own, to)); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := os.ReadFile(to + ".before-ram.3"); err != nil || string(got) != "the operator's next" {
+		t.Errorf("of the certificate that the operator has put there since, %q is left; %v", got, err)
+	}
 }
