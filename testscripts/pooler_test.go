@@ -220,6 +220,7 @@ func clientsNoticeNoPlannedChange(t *testing.T, c *cluster.Cluster) {
 		}
 	})
 	c.Part("a pooler that was killed starts again, and a port that is taken is named", poolerStartsAgain(c))
+	c.Part("poolers listen on a new port when apply ends, or it says why not", applyAwaitsPoolers(c))
 	c.Part("planned changes are given up for transactions if the spec says so", changesAreGivenUp(c))
 }
 
@@ -250,6 +251,32 @@ func poolerStartsAgain(c *cluster.Cluster) func(t *testing.T) {
 		stranger.Close()
 		connectPooled(t, c, node).Close(t.Context())
 		c.CheckHealthy()
+	}
+}
+
+func applyAwaitsPoolers(c *cluster.Cluster) func(t *testing.T) {
+	return func(t *testing.T) {
+		stranger, err := net.Listen("tcp", c.Host("b")+":6434")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer stranger.Close()
+		moved := pooled
+		moved.Parameters = "max_connections = 123"
+		moved.Cluster = strings.Replace(pooled.Cluster, "6433", "6434", 1)
+		r := c.TryApply(moved.String())
+		for _, node := range others(abc, "b") {
+			conn, err := net.Dial("tcp", c.Host(node)+":6434")
+			if err != nil {
+				t.Fatal(err)
+			}
+			conn.Close()
+		}
+		if r.Code != 0 || strings.Count(r.Stderr, "applications cannot use") != 1 || !strings.Contains(r.Stderr, "cannot use port 6434 of node b") {
+			t.Errorf("apply: %s", r)
+		}
+		moved.Cluster = pooled.Cluster
+		c.Apply(moved.String())
 	}
 }
 

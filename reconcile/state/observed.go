@@ -151,6 +151,8 @@ func NewCertificate(use CertificateUse, file string, ends, now time.Time) Certif
 type PoolerReport struct {
 	// Problem says why applications cannot use it; empty if they can.
 	Problem string `json:"problem,omitempty"`
+	// Port is the one on which it listens, or should. Earlier versions of ramd leave it out.
+	Port int `json:"port,omitempty"`
 	// Version is that of PgBouncer, and Server the node to which it connects its clients.
 	Version string `json:"version,omitempty"`
 	Server  string `json:"server,omitempty"`
@@ -164,6 +166,9 @@ type PoolerReport struct {
 	// Connections is the number of connections to PostgreSQL.
 	Connections int `json:"connections,omitempty"`
 }
+
+// PoolerStarting is the only Problem of a PoolerReport that ends by itself.
+const PoolerStarting = "PgBouncer is starting"
 
 // HookReport says how the commands fare that hold the clients of poolers that ramd does not run.
 type HookReport struct {

@@ -31,7 +31,7 @@ func poolerStateOf(p *PoolerReport) PoolerReport {
 	if p == nil {
 		return PoolerReport{}
 	}
-	return PoolerReport{Problem: p.Problem, Held: p.Held}
+	return PoolerReport{Problem: p.Problem, Port: p.Port, Held: p.Held}
 }
 
 func hookOf(r Report) HookReport {

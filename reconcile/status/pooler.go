@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 // poolerWarnings names the nodes whose pooler applications cannot use, or no more of them.
@@ -31,4 +32,29 @@ func poolerWarnings(rec *state.Record, obs state.Observed, nodes []NodeStatus) [
 
 func isFull(rec *state.Record, p *state.PoolerReport) bool {
 	return p != nil && rec.Spec != nil && rec.Spec.Pooler != nil && p.Clients >= rec.Spec.Pooler.MaxClientConn
+}
+
+// PoolersMissing returns a sentence for each PgBouncer of a spec that applications cannot use. Starting is set if one of them is
+// expected to listen in a moment. Nodes that do not answer are left out.
+func (s Status) PoolersMissing(c *spec.Cluster) (reasons []string, starting bool) {
+	if c.Pooler == nil || c.Pooler.Hook != nil {
+		return nil, false
+	}
+	check := func(node string, port int, p *state.PoolerReport) {
+		problem := state.PoolerStarting
+		if p != nil && (p.Port == port || p.Port == 0) {
+			problem = p.Problem
+		}
+		if port != 0 && problem != "" {
+			reasons = append(reasons, fmt.Sprintf("applications cannot use port %d of node %s: %s", port, node, problem))
+			starting = starting || problem == state.PoolerStarting
+		}
+	}
+	for _, n := range s.Nodes {
+		if wanted, ok := c.Node(n.Name); ok && !wanted.Witness && n.State != NodeUnreachable {
+			check(n.Name, c.Pooler.Port, n.Pooler)
+			check(n.Name, c.Pooler.ReadPort, n.ReadPooler)
+		}
+	}
+	return reasons, starting
 }

@@ -26,3 +26,29 @@ func TestStatusNamesAPoolerThatIsFull(t *testing.T) {
 		t.Errorf("the warnings are:\n%s", got)
 	}
 }
+
+func TestPoolersThatDoNotListenAsTheSpecSaysAreMissing(t *testing.T) {
+	for _, test := range []struct {
+		rule     string
+		state    status.NodeState
+		report   *state.PoolerReport
+		missing  bool
+		starting bool
+	}{
+		{"it listens", status.NodeRunning, &state.PoolerReport{Port: 6432}, false, false},
+		{"an earlier ramd does not say where", status.NodeRunning, &state.PoolerReport{}, false, false},
+		{"its node has yet to hear of it", status.NodeRunning, nil, true, true},
+		{"it has its former port", status.NodeRunning, &state.PoolerReport{Port: 6000}, true, true},
+		{"it could not have its former port", status.NodeRunning, &state.PoolerReport{Port: 6000, Problem: "taken"}, true, true},
+		{"it starts", status.NodeRunning, &state.PoolerReport{Port: 6432, Problem: state.PoolerStarting}, true, true},
+		{"it cannot start", status.NodeRunning, &state.PoolerReport{Port: 6432, Problem: "taken"}, true, false},
+		{"its node does not answer", status.NodeUnreachable, nil, false, false},
+	} {
+		pooler := spec.NewPooler()
+		c := &spec.Cluster{Pooler: &pooler, Nodes: []spec.Node{{Name: "a"}, {Name: "w", Witness: true}}}
+		s := status.Status{Nodes: []status.NodeStatus{{Name: "a", State: test.state, Pooler: test.report}, {Name: "w"}}}
+		if reasons, starting := s.PoolersMissing(c); len(reasons) > 1 || len(reasons) == 1 != test.missing || starting != test.starting {
+			t.Errorf("%s: %q, starting: %v", test.rule, reasons, starting)
+		}
+	}
+}

@@ -121,7 +121,7 @@ func (n *Node) update(ctx context.Context, s *service) (again bool) {
 	}
 	status, err := n.keepRunning(ctx, rec, s)
 	if !errors.Is(ctx.Err(), context.Canceled) {
-		s.note(status, err)
+		s.note(rec.Spec.Pooler, status, err)
 	}
 	return true
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/reconcile/pooling"
+	"github.com/ramhq/ram/reconcile/state"
 )
 
 // process is the state of the process that runs PgBouncer. Its methods may be called concurrently.
@@ -151,7 +152,7 @@ func (p *process) status(ctx context.Context) Status {
 		return s
 	}
 	pid, problem := p.bouncer.state()
-	s.PID, s.Problem = pid, cmp.Or(problem, starting)
+	s.PID, s.Problem = pid, cmp.Or(problem, state.PoolerStarting)
 	if pid == 0 {
 		return s
 	}

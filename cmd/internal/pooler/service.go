@@ -54,15 +54,18 @@ func (s *service) setReport(r *state.PoolerReport) {
 }
 
 // note reports a state, and logs a problem that is new.
-func (s *service) note(status Status, err error) {
+func (s *service) note(p *spec.Pooler, status Status, err error) {
 	report := state.PoolerReport{
-		Problem: status.Problem, Version: status.Version, Server: status.Server, Held: status.Held,
+		Problem: status.Problem, Port: p.Port, Version: status.Version, Server: status.Server, Held: status.Held,
 		Clients: status.Clients, Waiting: status.Waiting, LongestWait: status.LongestWait, Connections: status.Connections,
+	}
+	if s.reads {
+		report.Port = p.ReadPort
 	}
 	if err != nil {
 		report.Problem = err.Error()
 	}
-	if report.Problem != "" && report.Problem != s.logged {
+	if report.Problem != "" && report.Problem != state.PoolerStarting && report.Problem != s.logged {
 		s.cfg.Logger.Warn().Str("reason", report.Problem).Bool("read_port", s.reads).Msg("the pooler of this node does not work as it should")
 	}
 	s.logged = report.Problem
@@ -74,7 +77,7 @@ func (s *service) keepRunning(ctx context.Context, settings Settings, as sysuser
 	a, err := call(ctx, s.dir, request{Op: opSettings, Settings: &settings})
 	switch hook := settings.Hook != nil; {
 	case err == nil && a.Status.Hook != hook:
-		return Status{Problem: starting}, s.stop(ctx) // the next call starts it
+		return Status{Problem: state.PoolerStarting}, s.stop(ctx) // the next call starts it
 	case err == nil && (hook || a.Status.Version != ""):
 		return a.Status, nil
 	}
@@ -92,10 +95,8 @@ func (s *service) keepRunning(ctx context.Context, settings Settings, as sysuser
 	if err := s.spawn(ctx, settings, as); err != nil {
 		return Status{}, err
 	}
-	return Status{Problem: starting}, nil
+	return Status{Problem: state.PoolerStarting}, nil
 }
-
-const starting = "PgBouncer is starting"
 
 // isOwn reports whether the process that has the port is the one that this node has just started.
 func isOwn(holder string, s Status) bool {

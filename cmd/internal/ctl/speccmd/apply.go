@@ -38,7 +38,8 @@ func (a app) applyCommand() *cobra.Command {
 		Short: "Change the cluster to match the spec",
 		Long: `Show the plan, ask for confirmation, and have the cluster carry out the plan as a run.
 ramctrl follows the run until it ends, but the run does not depend on ramctrl: it
-continues after Ctrl-C, and when any single node fails.
+continues after Ctrl-C, and when any single node fails. After the run, ramctrl waits
+until new poolers listen, and warns of those that cannot.
 
 ramctrl finds SPEC as ramctrl plan does. PLANFILE is a plan that ramctrl plan --out
 has saved. It is applied as it was shown, or refused if the cluster or the file has
@@ -108,7 +109,11 @@ func (a app) apply(ctx context.Context, p proposal, f applyFlags) error {
 		}
 	}
 	for range maxReplans {
-		plan, err := a.confirmPlan(ctx, client, p, f)
+		planned, err := client.Plan(ctx, api.PlanRequest{Spec: p.spec})
+		if err != nil {
+			return err
+		}
+		plan, err := a.confirmPlan(ctx, &planned.Plan, p, f)
 		if err != nil || plan == nil {
 			return err
 		}
@@ -117,7 +122,10 @@ func (a app) apply(ctx context.Context, p proposal, f applyFlags) error {
 			Base: &plan.Base, AllowDestroy: f.allowDestroy, Cause: p.cause,
 		})
 		if err == nil {
-			return a.followApplied(ctx, client, answer, f.Flags)
+			if err = a.followApplied(ctx, client, answer, f.Flags); err == nil && !f.Detach {
+				a.awaitPoolers(ctx, client, answer.Plan, planned.Spec)
+			}
+			return err
 		}
 		if !a.isStale(ctx, client, err, p, plan.Base) {
 			return err
@@ -143,12 +151,7 @@ func (a app) waitingSpec(ctx context.Context, client *api.Client, p proposal) (p
 
 // confirmPlan shows the plan and asks for confirmation. It returns no plan when there is
 // nothing to do.
-func (a app) confirmPlan(ctx context.Context, client *api.Client, p proposal, f applyFlags) (*reconcile.Plan, error) {
-	answer, err := client.Plan(ctx, api.PlanRequest{Spec: p.spec})
-	if err != nil {
-		return nil, err
-	}
-	plan := &answer.Plan
+func (a app) confirmPlan(ctx context.Context, plan *reconcile.Plan, p proposal, f applyFlags) (*reconcile.Plan, error) {
 	if p.plan != nil {
 		if err := p.checkAgainst(*plan); err != nil {
 			return nil, err
