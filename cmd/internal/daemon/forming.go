@@ -78,6 +78,8 @@ const (
 	joinInterval = 300 * time.Millisecond
 	// askEachMember is how often one member is asked before the next: an impostor may have its port.
 	askEachMember = 10
+	// askAnyTimeout is how long to wait for a node that may well be down.
+	askAnyTimeout = time.Second
 )
 
 // run returns when this node is a member.
@@ -160,6 +162,8 @@ func (j *joiner) joinOrBootstrap(ctx context.Context) (reason string, err error)
 // askAll asks every other node of the spec who it is, all at once. silent says why the other
 // nodes did not answer under their own name.
 func (j *joiner) askAll(ctx context.Context) (answers map[string]peer.NodeInfo, silent map[string]error) {
+	ctx, cancel := context.WithTimeout(ctx, askAnyTimeout)
+	defer cancel()
 	type answer struct {
 		name string
 		info peer.NodeInfo
@@ -305,7 +309,10 @@ func (j *joiner) addMember(ctx context.Context, r peer.JoinRequest) (answer peer
 	if isUnproven(err) {
 		return answer, api.Errorf(http.StatusForbidden, "%s", refusedKey(j.start.Node.Name, r.Node, rec.Cluster))
 	}
-	if err != nil || info.Node != r.Node || info.Incarnation != r.Incarnation || info.HasState || info.JoinFingerprint != peer.Fingerprint(r.Nonce) {
+	if err != nil {
+		return answer, api.Errorf(http.StatusForbidden, "the leader gets no answer from %s, the address of node %s in the spec (%s): if this does not pass, check host and ports.api of the node, and the firewall", addr, r.Node, err)
+	}
+	if info.Node != r.Node || info.Incarnation != r.Incarnation || info.HasState || info.JoinFingerprint != peer.Fingerprint(r.Nonce) {
 		return answer, api.Errorf(http.StatusForbidden, "the ramd at %s, the address of node %s in the spec, does not confirm that it asks to join: if this does not pass, check host and ports.api of the node", addr, r.Node)
 	}
 	if known := max(1, info.RecordFormat); known < rec.Format || id.Encrypted && known < state.EncryptedCallsFormat {

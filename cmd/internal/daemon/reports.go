@@ -71,6 +71,8 @@ func checkSender(ctx context.Context, node string) error {
 // missedRotation reports whether another node shows that the cluster has replaced the token of this one. It does
 // that only when all members have the new token.
 func (m *membership) missedRotation(ctx context.Context, addr string) bool {
+	ctx, cancel := context.WithTimeout(ctx, askAnyTimeout)
+	defer cancel()
 	info, err := m.client.NodeInfo(ctx, addr)
 	return err == nil && slices.Contains(info.Replaced, state.ReplacedMark(m.identity.Token()))
 }

@@ -126,9 +126,12 @@ func (c Client) CallMember(ctx context.Context, to Node, path string, in, out an
 	return err
 }
 
+// nodeInfoTimeout is how long a ramd may take to say who it is. It is enough for a handshake with a host that is far away or busy.
+const nodeInfoTimeout = 5 * time.Second
+
 // NodeInfo asks the ramd at an address who it is.
 func (c Client) NodeInfo(ctx context.Context, addr string) (NodeInfo, error) {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	ctx, cancel := context.WithTimeout(ctx, nodeInfoTimeout)
 	defer cancel()
 	var info NodeInfo
 	err := c.Call(ctx, addr, http.MethodGet, PathNodeInfo, nil, &info)
@@ -138,7 +141,7 @@ func (c Client) NodeInfo(ctx context.Context, addr string) (NodeInfo, error) {
 // ProvenNodeInfo is NodeInfo for a ramd that has to prove first that it is that node, with the credentials of
 // transport.NewJoining.
 func ProvenNodeInfo(ctx context.Context, to Node, joining *transport.Credentials) (NodeInfo, error) {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	ctx, cancel := context.WithTimeout(ctx, nodeInfoTimeout)
 	defer cancel()
 	t := joining.MemberTransport(to.Name)
 	defer t.CloseIdleConnections()
