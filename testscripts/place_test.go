@@ -6,7 +6,9 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"os/user"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -46,6 +48,16 @@ func TestPlanTriesTheSpecOnTheHosts(t *testing.T) {
 	}
 	refused(base.String(), "5432", fmt.Sprintf("process %d", os.Getpid()))
 	listener.Close()
+	if as, err := user.Lookup("postgres"); err == nil && os.Geteuid() == 0 {
+		uid, _ := strconv.Atoi(as.Uid)
+		if err := os.Chown(c.Dir("a"), uid, -1); err != nil {
+			t.Fatal(err)
+		}
+		refused(base.String(), c.StateDir("a"), "system user postgres can change", "--data-dir")
+		if err := os.Chown(c.Dir("a"), 0, -1); err != nil {
+			t.Fatal(err)
+		}
+	}
 
 	c.Part("what does not exist yet can be corrected", func(t *testing.T) {
 		first := filepath.Join(c.Dir("a"), "first")

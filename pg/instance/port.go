@@ -1,6 +1,7 @@
 package instance
 
 import (
+	"bufio"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -30,14 +31,16 @@ func CheckPort(host string, port int, dataDirs ...string) error {
 // mayListen reports whether a process listens on an address, or whether that is not known. A server with the same port may listen
 // at other addresses of this host only.
 func mayListen(pid int, host string, port int) bool {
-	sockets := listening(host, port)
 	descriptors, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", pid))
 	if err != nil {
 		return true
 	}
-	for _, descriptor := range descriptors {
-		if target, _ := os.Readlink(fmt.Sprintf("/proc/%d/fd/%s", pid, descriptor.Name())); sockets[target] {
-			return true
+	for _, table := range socketTables {
+		sockets := listening(table, host, port)
+		for _, descriptor := range descriptors {
+			if target, _ := os.Readlink(fmt.Sprintf("/proc/%d/fd/%s", pid, descriptor.Name())); slices.Contains(sockets, target) {
+				return true
+			}
 		}
 	}
 	return false
@@ -65,14 +68,17 @@ func checkPort(host string, port int) error {
 // PortHolder describes the process that listens on an address, for example "process 4711,
 // postgres". It is empty if there is none. Only root sees processes of other users.
 func PortHolder(host string, number int) string {
-	sockets := listening(host, number)
+	var sockets []string
+	for _, table := range socketTables {
+		sockets = append(sockets, listening(table, host, number)...)
+	}
 	if len(sockets) == 0 {
 		return ""
 	}
 	descriptors, _ := filepath.Glob("/proc/[0-9]*/fd/*")
 	for _, descriptor := range descriptors {
 		target, err := os.Readlink(descriptor)
-		if err != nil || !sockets[target] {
+		if err != nil || !slices.Contains(sockets, target) {
 			continue
 		}
 		pid := strings.Split(descriptor, "/")[2]
@@ -94,29 +100,35 @@ func programName(pid string) string {
 	return name
 }
 
-// listening returns the sockets that listen on a port at an address, or at all addresses, as
-// the links in /proc/PID/fd name them.
-func listening(host string, number int) map[string]bool {
-	const listen = "0A"
-	found := make(map[string]bool)
-	for _, table := range []string{"/proc/net/tcp", "/proc/net/tcp6"} {
-		text, err := os.ReadFile(table)
-		if err != nil {
+// socketTables are the kernel's lists of TCP sockets. To make one, it searches a hash table that grows with the host's memory.
+var socketTables = []string{"/proc/net/tcp", "/proc/net/tcp6"}
+
+// listening returns the sockets in a table that listen on a port at an address, or at all addresses, as the links in /proc/PID/fd
+// name them. Listening sockets come first there, so it reads no further.
+func listening(table, host string, number int) (sockets []string) {
+	const listen, lineLength = "0A", 256
+	f, err := os.Open(table)
+	if err != nil {
+		return nil
+	}
+	defer f.Close()
+	lines := bufio.NewScanner(f)
+	lines.Buffer(make([]byte, lineLength), bufio.MaxScanTokenSize) // the kernel searches until the buffer is full
+	for heading := true; lines.Scan(); heading = false {
+		if heading {
 			continue
 		}
-		for line := range strings.Lines(string(text)) {
-			fields := strings.Fields(line)
-			if len(fields) < 10 || fields[3] != listen {
-				continue
-			}
-			address, number16, _ := strings.Cut(fields[1], ":")
-			at, err := strconv.ParseInt(number16, 16, 32)
-			if err == nil && int(at) == number && covers(address, host) {
-				found["socket:["+fields[9]+"]"] = true
-			}
+		fields := strings.Fields(lines.Text())
+		if len(fields) < 10 || fields[3] != listen {
+			break
+		}
+		address, number16, _ := strings.Cut(fields[1], ":")
+		at, err := strconv.ParseInt(number16, 16, 32)
+		if err == nil && int(at) == number && covers(address, host) {
+			sockets = append(sockets, "socket:["+fields[9]+"]")
 		}
 	}
-	return found
+	return sockets
 }
 
 // covers reports whether a listening socket's address includes host. The kernel prints addresses in hexadecimal, in words whose

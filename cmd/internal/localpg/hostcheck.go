@@ -74,7 +74,7 @@ func (h *hostCheck) tryServer(ctx context.Context, m *Manager, c *spec.Cluster, 
 	if refused.any() != nil {
 		return
 	}
-	programs.Binaries, err = program.Find(c.Postgres.BinDir, c.Postgres.Version, programs.User)
+	programs.Binaries, err = m.findPrograms(state.ServerOf(c, n), programs.User)
 	h.add(err, "postgres", "bin_dir", "version")
 	h.add(tryFiles(c, n, programs.User), "postgres", fileAttributes()...)
 	if authorities := c.Postgres.TLSCAFile; authorities != "" && c.ManagesTLS() {
@@ -89,6 +89,7 @@ func (h *hostCheck) tryServer(ctx context.Context, m *Manager, c *spec.Cluster, 
 		return
 	}
 	dir := datadir.New(datadir.Config{Cluster: c.Name, Node: n.Name, Path: path, StateDir: m.stateDir, Major: c.Postgres.Version, Runner: programs})
+	h.add(dir.CheckStatePlace(), "postgres", "user")
 	if h.Data, err = dir.Read(ctx); err != nil {
 		h.add(err, node, "data_dir")
 		return
@@ -103,6 +104,17 @@ func (h *hostCheck) tryServer(ctx context.Context, m *Manager, c *spec.Cluster, 
 	if !instance.KeepsPort(m.stateDir) {
 		h.add(instance.CheckPort(n.Host, n.Ports.Postgres, m.dataDir(), path), node, "ports.postgres", "host")
 	}
+}
+
+// findPrograms is program.Find. Every plan asks for it, so programs that are in use already are not run again.
+func (m *Manager) findPrograms(want state.Server, as program.User) (program.Binaries, error) {
+	m.mu.Lock()
+	inst, opened := m.inst, m.instServer
+	m.mu.Unlock()
+	if inst != nil && opened == want && inst.Binaries().CheckFiles() == nil {
+		return inst.Binaries(), nil
+	}
+	return program.Find(want.BinDir, want.Version, as)
 }
 
 // fileSettings are PostgreSQL's settings that name a file without which it does not start with SSL.

@@ -20,7 +20,7 @@ func (d *Dir) SocketDir() string { return filepath.Join(d.StateDir, "run") }
 // so the name is quoted: it may contain a comma or a space.
 func (d *Dir) SocketDirSetting() string { return pg.QuoteListItem(d.SocketDir()) }
 
-// PrepareStateDir creates the directories below StateDir. PostgreSQL's user owns SocketDir, and
+// PrepareState creates the directories below StateDir. PostgreSQL's user owns SocketDir, and
 // may pass through StateDir but not read it.
 func (d *Dir) PrepareState() error {
 	if err := os.MkdirAll(d.StateDir, 0o700); err != nil {
@@ -35,6 +35,16 @@ func (d *Dir) PrepareState() error {
 		return fmt.Errorf("create the directory for PostgreSQL's socket: %w", err)
 	}
 	return d.User.CheckReach(d.SocketDir())
+}
+
+// CheckStatePlace returns an error if PostgreSQL's user could replace StateDir or what is in it. That directory has the cluster's
+// secrets, and root makes nothing for the user in such a place.
+func (d *Dir) CheckStatePlace() error {
+	if !d.User.Decides(d.SocketDir()) {
+		return nil
+	}
+	return fmt.Errorf("ramd's directory %s is in a place that system user %s can change, or belongs to that user: "+
+		"move it to a directory of root's, such as /var/lib/ram, and start ramd with that --data-dir", d.StateDir, d.User.Name)
 }
 
 // WriteState writes a state file into StateDir, as JSON, atomically and durably.

@@ -76,14 +76,8 @@ func find(dirs []string, major int, as User) (Binaries, error) {
 
 // check returns the installation in one directory.
 func check(ctx context.Context, dir string, major int, as User) (Binaries, error) {
-	if _, err := os.Stat(dir); err != nil {
-		return Binaries{}, errors.New("not there")
-	}
-	for _, name := range programs {
-		info, err := os.Stat(filepath.Join(dir, name))
-		if err != nil || info.IsDir() || info.Mode()&0o111 == 0 {
-			return Binaries{}, fmt.Errorf("no %s", name)
-		}
+	if err := (Binaries{Dir: dir}).CheckFiles(); err != nil {
+		return Binaries{}, err
 	}
 	var out bytes.Buffer
 	runner := Runner{Binaries: Binaries{Dir: dir}, User: as}
@@ -99,6 +93,20 @@ func check(ctx context.Context, dir string, major int, as User) (Binaries, error
 	}
 	_, full, _ := strings.Cut(strings.TrimSpace(out.String()), ") ")
 	return Binaries{Dir: dir, Version: version.String(), ServerVersion: full, Major: major}, nil
+}
+
+// CheckFiles returns an error if one of the programs that ram runs is missing. It runs none of them.
+func (b Binaries) CheckFiles() error {
+	if _, err := os.Stat(b.Dir); err != nil {
+		return errors.New("not there")
+	}
+	for _, name := range programs {
+		info, err := os.Stat(b.Path(name))
+		if err != nil || info.IsDir() || info.Mode()&0o111 == 0 {
+			return fmt.Errorf("no %s", name)
+		}
+	}
+	return nil
 }
 
 // Path is the absolute path of one of the programs.
