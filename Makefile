@@ -28,6 +28,9 @@ PREFIX       = /usr/local
 export CGO_ENABLED := 0
 export GORACE      := atexit_sleep_ms=0 $(GORACE)
 
+# Without the checkout's path in them, compiled packages serve every clone, and both make build and make test.
+export GOFLAGS := -trimpath $(shell go env GOFLAGS 2>/dev/null)
+
 # Stamps describe the commit, never the moment, so that a commit always gives
 # the same bytes. safe.directory: the checkout may belong to another user.
 GIT     = git -c safe.directory='*'
@@ -37,10 +40,16 @@ DATE    = $(shell TZ=UTC $(GIT) show -s --date=format-local:%Y-%m-%dT%H:%M:%SZ -
 STAMP   = github.com/ramhq/ram/cmd/internal/buildinfo
 LDFLAGS = -s -w -X $(STAMP).Version=$(VERSION) -X $(STAMP).Commit=$(COMMIT) -X $(STAMP).Date=$(DATE)
 
-# Whole clusters wait more than they compute: four tests at once suit two cores, and the other packages run
-# in the time that they leave. The package of the clusters counts them itself, so that tests which let time
-# pass run beside them. The simulations take what is left then; they have no goroutines, so they go without
-# the race detector. Whole clusters do because it takes half of the machine: RACE=all is for them.
+# Whole clusters come first. They wait more than they compute: four tests at once suit two cores. Their package counts
+# them itself, so that tests which let time pass run beside them. The race detector would take half of the machine,
+# so only RACE=all has it for them.
+#
+# In the time that they leave, a process may stand still for seconds. So it goes only to packages that do not mind:
+# PURE ones, which have no use for the race detector either, and PATIENT ones. All others have real time limits, and
+# run afterwards, beside the one cluster of the faults.
+PURE    = /reconcile(/(sim|backups|failover|state|status))?$$
+PATIENT = /ram/(reconcile|spec)\b|/cmd/ramctrl$$|/cmd/internal/(api|ctl|render|specfile|metrics|patroni|operator|ramdconf)\b
+
 # Go's test cache does not see PostgreSQL change, hence -count=1. make check runs all of go vet, not only the part that go test does.
 TESTFLAGS = -count=1 -vet=off -timeout $(TEST_TIMEOUT) -p 2 -parallel 4
 
@@ -61,7 +70,7 @@ help: ## this list
 .PHONY: build
 build: ## static bin/ramd and bin/ramctrl
 	@mkdir -p bin
-	@go build -v -trimpath -buildvcs=false -ldflags '$(LDFLAGS)' -o bin/ ./cmd/ramd ./cmd/ramctrl 2>&1 | awk "$$PROGRESS"
+	@go build -v -buildvcs=false -ldflags '$(LDFLAGS)' -o bin/ ./cmd/ramd ./cmd/ramctrl 2>&1 | awk "$$PROGRESS"
 	@echo 'built bin/ramd and bin/ramctrl'
 
 # Debian and RPM sort versions with a ~ before those without, so a release replaces every build before it.
@@ -75,7 +84,7 @@ packages: ## deb and rpm for $(ARCHITECTURES), in bin/packages
 	@gzip -9n bin/packages/man/*.1
 	@for arch in $(ARCHITECTURES); do \
 	  echo "packages: $$arch"; \
-	  GOARCH=$$arch go build -trimpath -buildvcs=false -ldflags '$(LDFLAGS)' -o bin/packages/programs/ ./cmd/ramd ./cmd/ramctrl; \
+	  GOARCH=$$arch go build -buildvcs=false -ldflags '$(LDFLAGS)' -o bin/packages/programs/ ./cmd/ramd ./cmd/ramctrl; \
 	  for format in deb rpm; do \
 	    ARCH=$$arch PACKAGE_VERSION='$(PACKAGE_VERSION)' SOURCE_DATE_EPOCH=$$(date -d '$(DATE)' +%s) \
 	      go tool -modfile=cmd/packages/tools.mod nfpm package --config cmd/packages/nfpm.yaml --packager $$format --target bin/packages/; \
@@ -95,27 +104,22 @@ test: prerequisites ## every test, with real PostgreSQL; race detector (RACE=all
 	if [ -z '$(RACE)' ] || [ '$(RACE)' = 0 ]; then \
 	  echo 'test: without the race detector (it needs gcc and libc6-dev, and RACE=1)'; race=; cgo=0; \
 	fi; \
-	packages=$$(go list $(PKG)); \
-	simulated=$$(grep '/reconcile/sim' <<<"$$packages" || true); \
-	others=$$(grep -v '/reconcile/sim' <<<"$$packages" || true); \
-	faults=$$(grep '/testscripts/faults$$' <<<"$$others" || true); \
-	others=$$(grep -v '/testscripts/faults$$' <<<"$$others" || true); \
-	whole=; \
-	if [ '$(RACE)' != all ]; then \
-	  whole=$$(grep '/testscripts$$' <<<"$$others" || true); \
-	  others=$$(grep -v '/testscripts$$' <<<"$$others" || true); \
-	fi; \
-	out=$$(mktemp -d); trap 'rm -rf "$$out"' EXIT; failed=; sim=; rest=; \
-	if [ -n "$$simulated" ]; then \
-	  nice -n 19 go test $(TESTFLAGS) -timeout $(SIM_TIMEOUT) -run '$(RUN)' $$simulated >"$$out/simulated" 2>&1 & sim=$$!; \
-	fi; \
-	if [ -n "$$others" ]; then \
-	  CGO_ENABLED=$$cgo nice -n 10 go test $$race $(TESTFLAGS) -run '$(RUN)' $$others >"$$out/others" 2>&1 & rest=$$!; \
-	fi; \
-	[ -z "$$whole" ] || go test $(TESTFLAGS) -parallel 8 -run '$(RUN)' $$whole || failed=1; \
-	[ -z "$$faults" ] || CGO_ENABLED=$$cgo go test $$race $(TESTFLAGS) -run '$(RUN)' $$faults || failed=1; \
-	[ -z "$$rest" ] || { wait "$$rest" || failed=1; cat "$$out/others"; }; \
-	[ -z "$$sim" ] || { wait "$$sim" || failed=1; cat "$$out/simulated"; }; \
+	rest=$$(go list $(PKG)); \
+	pick() { picked=$$(grep -E "$$1" <<<"$$rest" || true); rest=$$(grep -vE "$$1" <<<"$$rest" || true); }; \
+	pick '$(PURE)'; pure=$$picked; \
+	pick '$(PATIENT)'; patient=$$picked; \
+	pick '/testscripts/faults$$'; faults=$$picked; \
+	pick '/testscripts$$'; whole=$$picked; \
+	watched() { CGO_ENABLED=$$cgo nice -n "$$1" go test $$race $(TESTFLAGS) -run '$(RUN)' "$${@:2}"; }; \
+	plain() { nice -n "$$1" go test $(TESTFLAGS) -run '$(RUN)' "$${@:2}"; }; \
+	out=$$(mktemp -d); trap 'rm -rf "$$out"' EXIT; failed=; beside=(); \
+	[ -z "$$pure" ] || { plain 19 -timeout $(SIM_TIMEOUT) $$pure >"$$out/pure" 2>&1 & beside+=($$!); }; \
+	[ -z "$$patient" ] || { watched 10 $$patient >"$$out/patient" 2>&1 & beside+=($$!); }; \
+	[ -z "$$whole" ] || $(if $(filter all,$(RACE)),watched,plain) 0 -parallel 8 $$whole || failed=1; \
+	[ -z "$$rest" ] || { watched 5 -p 3 $$rest >"$$out/rest" 2>&1 & beside+=($$!); }; \
+	[ -z "$$faults" ] || watched 0 $$faults || failed=1; \
+	for pid in "$${beside[@]}"; do wait "$$pid" || failed=1; done; \
+	find "$$out" -type f -exec cat {} +; \
 	[ -z "$$failed" ]
 
 .PHONY: check

@@ -120,8 +120,8 @@ main() {
   export -f download
   for version in "$@"; do fetch "$version" & done
   mkdir "$work/programs"
-  CGO_ENABLED=0 go build -o "$work/programs/" ./cmd/ramd ./cmd/ramctrl
-  CGO_ENABLED=0 go test -c -o "$work/programs/cluster.test" ./testscripts
+  CGO_ENABLED=0 go build -trimpath -ldflags=-w -o "$work/programs/" ./cmd/ramd ./cmd/ramctrl
+  CGO_ENABLED=0 go test -trimpath -ldflags=-w -c -o "$work/programs/cluster.test" ./testscripts
   wait
   for version in "$@"; do
     [[ -d $work/$version ]] || continue

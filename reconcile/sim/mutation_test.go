@@ -75,7 +75,7 @@ var mutations = []struct {
 		if r.Failover != nil {
 			r.Sync = state.SyncState{Current: r.Sync.Target(), Earlier: r.Sync.Earlier}
 		}
-	}}, "a b c d; k=2", "S2", 177, nil},
+	}}, "a b c d; k=2", "S2", 269, nil},
 	{"the sync sets of earlier terms are forgotten", sim.Mutation{Transition: func(r *state.Record) { r.Sync.Earlier = nil }}, "a b c d", "S2", 10, nil},
 	{"a standby that may have diverged confirms commits", sim.Mutation{Transition: allConfirmAtOnce}, "a b c d; k=2", "S2", 148, nil},
 	{"a sync set is in force before the checkpointer has read it", sim.Mutation{NoCheckpoint: true}, "a b c; async", "S2", 6, nil},

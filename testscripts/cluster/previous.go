@@ -35,7 +35,6 @@ func BuildRamd(t testing.TB, commit string) string {
 		t.Fatalf("unpack commit %s: %v", commit, err)
 	}
 	program := filepath.Join(shared.dir, "ramd-"+commit[:12])
-	// With -trimpath, Go would compile its standard library and all dependencies again.
 	build := exec.Command("go", "build", "-buildvcs=false", "-o", program, "./cmd/ramd")
 	build.Dir = source
 	if out, err := build.CombinedOutput(); err != nil {
