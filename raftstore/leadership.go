@@ -213,7 +213,8 @@ func (s *Store) HasQuorum() bool {
 
 // TransferLeadership transfers leadership to the named voter, or to the one with the most log entries
 // if the name is empty. It returns when this node no longer leads, which may be before the other node
-// does, and fails after an election timeout. It does nothing if the named node is the leader already.
+// does. It fails if the other node has not caught up within an election timeout, or not begun its election
+// within another one. It does nothing if the named node is the leader already.
 func (s *Store) TransferLeadership(ctx context.Context, to string) error {
 	if !s.IsLeader() {
 		return s.whyNotLeader()
@@ -248,17 +249,20 @@ const allEntries = math.MaxInt64
 // Entries that are on their way are committed first, and new ones wait (Ongaro's dissertation, section
 // 3.10). Otherwise nobody could say whether a command that met the transfer was applied.
 func (s *Store) transferTo(ctx context.Context, term uint64, to raft.Server) error {
-	ctx, cancel := context.WithTimeout(ctx, s.timeouts.Election)
-	defer cancel()
-	if err := s.appending.Acquire(ctx, allEntries); err != nil {
-		return fmt.Errorf("transfer raft leadership to %s: %w", memberOf(to).Name, err)
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	timeout := time.AfterFunc(s.timeouts.Election, func() { cancel(context.DeadlineExceeded) })
+	defer timeout.Stop()
+	if s.appending.Acquire(ctx, allEntries) != nil {
+		return fmt.Errorf("transfer raft leadership to %s: %w", memberOf(to).Name, context.Cause(ctx))
 	}
 	defer s.appending.Release(allEntries)
 	answer := make(chan error, 1) // the request cannot be cancelled, so nobody may be left to read this
 	for sent := false; s.IsLeader() && s.raft.CurrentTerm() == term; {
 		// A node that lacks log entries would not be elected.
-		if !sent && s.transport.contacts.lastEntry(term, to.ID) >= s.raft.LastIndex() {
+		if !sent && s.transport.contacts.lastEntry(term, to.ID) >= s.raft.LastIndex() && timeout.Stop() {
 			sent = true
+			timeout.Reset(s.timeouts.Election) // entries must not be appended while its election is about to begin
 			go func() { answer <- s.sendTimeoutNow(to) }()
 		}
 		select {
@@ -267,7 +271,7 @@ func (s *Store) transferTo(ctx context.Context, term uint64, to raft.Server) err
 				return fmt.Errorf("transfer raft leadership to %s: %w", memberOf(to).Name, err)
 			}
 		case <-ctx.Done():
-			return fmt.Errorf("transfer raft leadership to %s: %w", memberOf(to).Name, ctx.Err())
+			return fmt.Errorf("transfer raft leadership to %s: %w", memberOf(to).Name, context.Cause(ctx))
 		case <-s.stopped:
 			return s.stopReason()
 		case <-time.After(transferPoll):

@@ -277,7 +277,7 @@ func (s *Store) shutdown() error {
 func (s *Store) finishCalls() {
 	if s.raft.State() == raft.Leader && s.otherVoters() {
 		s.setHeartbeatRate(false)
-		_ = s.TransferLeadership(context.Background(), "") // fails after an election timeout at the latest
+		_ = s.TransferLeadership(context.Background(), "") // fails after two election timeouts at the latest
 	}
 	s.waitCalls(2*s.timeouts.Election + s.timeouts.Lease)
 }

@@ -62,3 +62,26 @@ func TestASwitchoverThatIsGivenUpChangesNothing(t *testing.T) {
 		t.Errorf("clients held: %t, answer: %v", held, err)
 	}
 }
+
+// leavingLeader transfers its leadership while the primary is prepared for a switchover.
+type leavingLeader struct {
+	fixedLeader
+	left bool
+}
+
+func (l *leavingLeader) PrepareChange(context.Context) func() {
+	l.left = true
+	return func() {}
+}
+
+func (l *leavingLeader) ReadyToDecide() bool { return !l.left }
+
+func TestASwitchoverThatMeetsATransferIsForTheNextLeader(t *testing.T) {
+	w := reconciletest.SettledWorld(t, "a b c")
+	fsm := statestore.NewFSM()
+	fsm.Set(w.Record)
+	b := &Backend{Store: statestore.Store{FSM: fsm}, Leader: &leavingLeader{fixedLeader: fixedLeader{w.Observed()}}}
+	if _, err := b.Failover(t.Context(), state.KindSwitchover, api.FailoverRequest{}); api.HTTPStatus(err) != http.StatusMisdirectedRequest {
+		t.Errorf("HTTP %d, which ramctrl does not repeat: %v", api.HTTPStatus(err), err)
+	}
+}

@@ -80,7 +80,8 @@ func (s Store) encode(ctx context.Context, cmd state.Command) ([]byte, error) {
 }
 
 func proposalError(err error) error {
-	if errors.Is(err, raftstore.ErrNotLeader) && !errors.Is(err, raftstore.ErrOutcomeUnknown) {
+	leadsNoMore := errors.Is(err, raftstore.ErrNotLeader) || errors.Is(err, raftstore.ErrClosed)
+	if leadsNoMore && !errors.Is(err, raftstore.ErrOutcomeUnknown) {
 		return fmt.Errorf("%w: %w", errLeadershipLost, err)
 	}
 	return err
