@@ -51,9 +51,13 @@ func (d *Dir) SaveCertificate(files pg.ConfigFiles) error {
 	}
 	err = d.forgetCertificate()
 	for name, relative := range d.certificateFiles(files) {
-		path := d.followInside(filepath.Join(d.Path, relative))
+		target := d.followInside(relative)
+		path, copied := filepath.Join(d.Path, target), filepath.Join(saved, name)
 		if _, missing := d.User.Lstat(path); missing == nil && err == nil {
-			err = errors.Join(d.User.WithRoot().MakeDir(saved), d.copyPrivately(path, filepath.Join(saved, name)))
+			err = errors.Join(d.User.WithRoot().MakeDir(saved), d.copyPrivately(path, copied))
+			if target != relative {
+				err = errors.Join(err, d.User.WriteFile(copied+targetSuffix, []byte(target)))
+			}
 		}
 	}
 	if err != nil {
@@ -62,10 +66,16 @@ func (d *Dir) SaveCertificate(files pg.ConfigFiles) error {
 	return nil
 }
 
-// followInside follows a link as long as it leads to a place in the data directory, where its target does not outlast a rewind.
-func (d *Dir) followInside(path string) string {
+// targetSuffix ends the name of a file beside a saved one, if the setting names a link. It has the path to which that leads, as seen
+// from the data directory.
+const targetSuffix = ".target"
+
+// followInside follows a link as long as it leads to a place in the data directory, where its target does not outlast a rewind. Both
+// paths are relative to that directory.
+func (d *Dir) followInside(relative string) string {
 	const maxLinks = 40 // as in Linux
 	for range maxLinks {
+		path := filepath.Join(d.Path, relative)
 		target, err := d.User.Readlink(path)
 		if err != nil {
 			break
@@ -73,12 +83,13 @@ func (d *Dir) followInside(path string) string {
 		if !filepath.IsAbs(target) {
 			target = filepath.Join(filepath.Dir(path), target)
 		}
-		if _, inside := d.relative(target); !inside {
+		next, inside := d.relative(target)
+		if !inside {
 			break
 		}
-		path = target
+		relative = next
 	}
-	return path
+	return relative
 }
 
 // relative returns a path as seen from the data directory, and whether it is in there. Links before its last element are followed.
@@ -93,12 +104,16 @@ func (d *Dir) relative(path string) (relative string, inside bool) {
 // RemoveCertificate removes from the data directory what SaveCertificate has kept. pg_rewind fails at a file that it may not write,
 // and at a link.
 func (d *Dir) RemoveCertificate(files pg.ConfigFiles) error {
-	return d.withSavedCertificate(d.Path, files, func(_, path string) error {
-		if err := d.User.Remove(path); !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-		return nil
+	return d.withSavedCertificate(d.Path, files, func(_, path, target string) error {
+		return errors.Join(d.removeIfThere(path), d.removeIfThere(target))
 	})
+}
+
+func (d *Dir) removeIfThere(path string) error {
+	if err := d.User.Remove(path); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
 }
 
 // RestoreCertificate puts what SaveCertificate has kept into the data directory again.
@@ -107,19 +122,31 @@ func (d *Dir) RestoreCertificate(files pg.ConfigFiles) error {
 }
 
 func (d *Dir) restoreCertificateTo(dir string, files pg.ConfigFiles) error {
-	return d.withSavedCertificate(dir, files, func(saved, path string) error {
-		return errors.Join(d.User.MakeParents(path), d.copyPrivately(saved, path))
+	return d.withSavedCertificate(dir, files, func(saved, path, target string) error {
+		if err := errors.Join(d.User.MakeParents(target), d.copyPrivately(saved, target)); err != nil || path == target {
+			return err
+		}
+		link, err := filepath.Rel(filepath.Dir(path), target)
+		return errors.Join(err, d.User.MakeParents(path), d.removeIfThere(path), d.User.Symlink(link, path))
 	})
 }
 
-// withSavedCertificate calls fn with each file that SaveCertificate has kept, and with its place in a data directory.
-func (d *Dir) withSavedCertificate(dir string, files pg.ConfigFiles, fn func(saved, path string) error) error {
+// withSavedCertificate calls fn with each file that SaveCertificate has kept, and with two places in a data directory: the one that
+// the setting names, and the one of the file. They differ if the first is a link.
+func (d *Dir) withSavedCertificate(dir string, files pg.ConfigFiles, fn func(saved, path, target string) error) error {
 	for name, relative := range d.certificateFiles(files) {
-		saved := filepath.Join(d.savedCertificateDir(), name)
+		saved, target := filepath.Join(d.savedCertificateDir(), name), relative
 		if _, err := d.User.Lstat(saved); err != nil {
 			continue
 		}
-		if err := fn(saved, filepath.Join(dir, relative)); err != nil {
+		text, _, err := d.User.ReadFile(saved + targetSuffix)
+		if filepath.IsLocal(string(text)) { // PostgreSQL's user could have written it
+			target = string(text)
+		}
+		if err == nil {
+			err = fn(saved, filepath.Join(dir, relative), filepath.Join(dir, target))
+		}
+		if err != nil {
 			return fmt.Errorf("%s of this server: %w", name, err)
 		}
 	}

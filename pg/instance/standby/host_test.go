@@ -12,11 +12,13 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
+const keyTarget = "tls/2026.key"
+
 // giveCertificate gives a node a link to a read-only key in its data directory, and one to a certificate elsewhere. No server reads them.
 func giveCertificate(t *testing.T, n *pgtest.Node) {
 	t.Helper()
-	as, key := n.SystemUser(), filepath.Join(n.DataDir(), n.Config.Name+"-2026.key")
-	if err := errors.Join(as.WriteFile(key, []byte(n.Config.Name)), as.Chmod(key, 0o400), as.Symlink(filepath.Base(key), filepath.Join(n.DataDir(), "server.key")),
+	as, key := n.SystemUser(), filepath.Join(n.DataDir(), keyTarget)
+	if err := errors.Join(as.MakeParents(key), as.WriteFile(key, []byte(n.Config.Name)), as.Chmod(key, 0o400), as.Symlink(keyTarget, filepath.Join(n.DataDir(), "server.key")),
 		as.Symlink("/etc/"+n.Config.Name, filepath.Join(n.DataDir(), "own.crt"))); err != nil {
 		t.Fatal(err)
 	}
@@ -28,6 +30,9 @@ func wantCertificate(t *testing.T, n *pgtest.Node) {
 	link, _ := os.Readlink(filepath.Join(n.DataDir(), "own.crt"))
 	if string(key) != n.Config.Name || link != "/etc/"+n.Config.Name {
 		t.Errorf("node %s has the key of %q and the certificate %q", n.Config.Name, key, link)
+	}
+	if to, err := os.Readlink(filepath.Join(n.DataDir(), "server.key")); to != keyTarget {
+		t.Errorf("a key that is renewed at %s would not be used: server.key leads to %q, %v", keyTarget, to, err)
 	}
 }
 
