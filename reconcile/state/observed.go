@@ -167,7 +167,7 @@ type PoolerReport struct {
 	Connections int `json:"connections,omitempty"`
 }
 
-// PoolerStarting is the only Problem of a PoolerReport that ends by itself.
+// PoolerStarting is the Problem of a PoolerReport while PgBouncer is on its way.
 const PoolerStarting = "PgBouncer is starting"
 
 // HookReport says how the commands fare that hold the clients of poolers that ramd does not run.

@@ -16,6 +16,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/pooling"
 )
 
@@ -107,6 +108,14 @@ func (b *bouncer) kill() {
 	if b.child != nil {
 		_ = b.child.Process.Kill()
 	}
+}
+
+// restart ends PgBouncer so that run starts it again. Until then its problem is that it starts, and not that it was killed.
+func (b *bouncer) restart() {
+	b.mu.Lock()
+	b.problem = state.PoolerStarting
+	b.mu.Unlock()
+	b.kill()
 }
 
 // ownLogin is what PgBouncer logs each time this process uses its console, which is every second. No setting turns it off.

@@ -198,7 +198,7 @@ func (p *process) apply(ctx context.Context, s Settings) error {
 			return err
 		}
 		p.log.Info().Msg("starting PgBouncer again, because it cannot load the new settings")
-		p.bouncer.kill()
+		p.bouncer.restart()
 		return nil
 	case p.outdated:
 		return p.load(ctx)

@@ -122,10 +122,10 @@ func (a app) apply(ctx context.Context, p proposal, f applyFlags) error {
 			Base: &plan.Base, AllowDestroy: f.allowDestroy, Cause: p.cause,
 		})
 		if err == nil {
-			if err = a.followApplied(ctx, client, answer, f.Flags); err == nil && !f.Detach {
-				a.awaitPoolers(ctx, client, answer.Plan, planned.Spec)
+			if err := a.followApplied(ctx, client, answer, f.Flags); err != nil || f.Detach || !concernsPoolers(answer.Plan, planned.Spec) {
+				return err
 			}
-			return err
+			return a.awaitPoolers(ctx, client, planned.Spec, f.Timeout)
 		}
 		if !a.isStale(ctx, client, err, p, plan.Base) {
 			return err

@@ -1,7 +1,9 @@
 package speccmd
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -12,27 +14,33 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// awaitPoolers waits until the poolers listen that a plan has added or changed, so that a script can connect to them after
-// ramctrl apply. They are no steps of a run: each node starts its own. The spec is in force in any case, so what goes wrong here
-// is a warning.
-func (a app) awaitPoolers(ctx context.Context, client *api.Client, plan reconcile.Plan, c *spec.Cluster) {
-	concerned := slices.ContainsFunc(plan.Changes, func(change reconcile.Change) bool {
+// concernsPoolers reports whether a plan for a spec has poolers start, or start again.
+func concernsPoolers(plan reconcile.Plan, c *spec.Cluster) bool {
+	return c != nil && c.Pooler != nil && c.ReleaseTo == "" && slices.ContainsFunc(plan.Changes, func(change reconcile.Change) bool {
 		return change.Object == "pooler" || strings.HasPrefix(change.Object, "node ")
 	})
-	if !concerned || c == nil || c.Pooler == nil || c.ReleaseTo != "" {
-		return
-	}
-	for deadline := time.Now().Add(a.Timing.Stuck); ctx.Err() == nil; clock.Sleep(ctx, a.Timing.Poll) {
+}
+
+// awaitPoolers waits until the poolers of a spec listen, so that a script can connect to them after ramctrl apply. They are no steps
+// of a run: each node starts its own. The spec is in force in any case, so a pooler that does not start is only a warning. Timeout
+// is that of the operator, or zero.
+func (a app) awaitPoolers(ctx context.Context, client *api.Client, c *spec.Cluster, timeout time.Duration) error {
+	deadline := time.Now().Add(min(a.Timing.Stuck, cmp.Or(timeout, a.Timing.Stuck)))
+	for {
 		now, err := client.Status(ctx)
-		if err != nil {
+		reasons, starting := now.PoolersMissing(c)
+		switch {
+		case ctx.Err() != nil:
+			return errors.New("stopped waiting for the poolers; the spec is in force. See ramctrl status")
+		case err != nil:
 			a.Warn("could not find out whether the poolers listen: %s", err)
-			return
-		}
-		if reasons, starting := now.PoolersMissing(c); !starting || time.Now().After(deadline) {
+			return nil
+		case !starting || time.Now().After(deadline):
 			for _, reason := range reasons {
 				a.Warn("%s", reason)
 			}
-			return
+			return nil
 		}
+		clock.Sleep(ctx, a.Timing.Poll)
 	}
 }
