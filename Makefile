@@ -29,7 +29,8 @@ export CGO_ENABLED := 0
 export GORACE      := atexit_sleep_ms=0 $(GORACE)
 
 # Without the checkout's path in them, compiled packages serve every clone, and both make build and make test.
-export GOFLAGS := -trimpath $(shell go env GOFLAGS 2>/dev/null)
+override GOFLAGS := -trimpath $(or $(GOFLAGS),$(shell go env GOFLAGS 2>/dev/null))
+export GOFLAGS
 
 # Stamps describe the commit, never the moment, so that a commit always gives
 # the same bytes. safe.directory: the checkout may belong to another user.
