@@ -57,7 +57,7 @@ var direct = map[string]string{
 	"pg/instance/outside/service.go letSystemdStop":      "/run/systemd",
 	"pg/instance/outside/service.go runToFile":           "a temporary file of its own",
 	"pg/instance/port.go":                                "/proc",
-	"pg/instance/program/binaries.go check":              "PostgreSQL's programs",
+	"pg/instance/program/binaries.go CheckFiles":         "PostgreSQL's programs",
 	"pg/instance/program/loaded.go Refresh":              "PostgreSQL's programs",
 	"pg/instance/program/loaded.go isScript":             "within User.Do",
 	"pg/instance/program/loaded.go loadedBy":             "/proc",
