@@ -16,8 +16,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/pg/clock"
-	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/pooling"
+	"github.com/ramhq/ram/reconcile/state"
 )
 
 // bouncer is the child process PgBouncer.
