@@ -176,6 +176,19 @@ func TestAPoolerThatCannotHaveItsNewPortSaysSoAndTriesAgain(t *testing.T) {
 	pgtest.WaitFor(t, "the report says that the port is taken", func() bool {
 		return strings.Contains(h.node.writes.currentReport().Problem, fmt.Sprintf("port %d is taken", port))
 	})
+	free := pgtest.FreePort(t)
+	h.change("pool_mode = transaction", func(p *spec.Pooler) { p.Port = free }) // the file has the port only at the next start
+	pgtest.WaitFor(t, "it listens on a free port", func() bool {
+		r := h.node.writes.currentReport()
+		if r.Port == free && strings.Contains(r.Problem, fmt.Sprint(":", port)) {
+			t.Fatalf("the new port is reported with the problem of the former one: %s", r.Problem)
+		}
+		return r.Port == free && r.Problem == ""
+	})
+	h.change(fmt.Sprintf("listen_port = %d", port), func(p *spec.Pooler) { p.Port = port })
+	pgtest.WaitFor(t, "the report says so again", func() bool {
+		return strings.Contains(h.node.writes.currentReport().Problem, fmt.Sprintf("port %d is taken", port))
+	})
 	stranger.Close()
 	pgtest.WaitFor(t, "clients get in", func() bool {
 		conn, err := h.connect(port, "app", "secret")

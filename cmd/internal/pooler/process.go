@@ -182,7 +182,8 @@ func (p *process) apply(ctx context.Context, s Settings) error {
 		}
 		return nil
 	}
-	p.restart = p.restart || pooling.NeedsRestart(before.Config, s.Config) || before.Program != s.Program
+	startsAnew := pooling.NeedsRestart(before.Config, s.Config) || before.Program != s.Program
+	p.restart = p.restart || startsAnew
 	p.outdated = p.outdated || before.Config != s.Config || before.Password != s.Password || p.certificate != identify(s.Config)
 	if moved, ok := s.server(p.target.Node); ok && moved != p.target && p.hold == nil {
 		p.target, p.outdated = moved, true
@@ -192,6 +193,9 @@ func (p *process) apply(ctx context.Context, s Settings) error {
 	}
 	switch {
 	case !p.bouncer.running(): // it reads its files when it starts
+		if startsAnew {
+			p.bouncer.restart() // why it did not start with the former settings says nothing any more
+		}
 		return nil
 	case p.restart:
 		if err := p.writeFiles(); err != nil {
