@@ -3,6 +3,7 @@ package reconcile
 import (
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -56,12 +57,36 @@ func (d *planner) refusedRelease() []Obstacle {
 	case len(now.Blocked) > 0:
 		return refuse("the cluster has to be in order first: %s", now.Blocked[0].Reason)
 	case len(now.Steps) > 0:
-		return refuse("the cluster has to match its spec first, and this is left to do: %s", now.Steps[0].Summary)
+		return refuse("the cluster has to match its spec first, and this is left to do: %s. Try again when ramctrl status says converged", now.Steps[0].Summary)
+	}
+	if a, b, found := sharedSocket(d.desired); found {
+		return refuse("without ram, PostgreSQL on %s and on %s would need the same Unix socket, since they share a machine and a port: "+
+			"first apply a spec in which each node has its own ports.postgres, or its own unix_socket_directories in parameters", a, b)
 	}
 	if primary, _ := d.desired.Node(d.rec.Primary); d.rec.Spec.ReleaseTo == "" && d.noRoomForSlots(primary) != "" {
 		return refuse("%s", d.noRoomForSlots(primary))
 	}
 	return nil
+}
+
+// sharedSocket returns two nodes on one machine, as in ramctrl dev up, that differ only in their loopback address. Servers that ram
+// took over have run side by side before.
+func sharedSocket(c *spec.Cluster) (a, b string, found bool) {
+	if state.ExistingData(c) != nil {
+		return "", "", false
+	}
+	owners := map[string]string{}
+	for _, n := range c.Nodes {
+		if address, err := netip.ParseAddr(n.Host); n.Witness || err != nil || !address.IsLoopback() {
+			continue
+		}
+		socket := fmt.Sprint(n.Ports.Postgres, " ", c.Parameter(n, pgconf.SocketDirsSetting))
+		if owner, taken := owners[socket]; taken {
+			return owner, n.Name, true
+		}
+		owners[socket] = n.Name
+	}
+	return "", "", false
 }
 
 func withSpec(rec *state.Record, c *spec.Cluster) *state.Record {

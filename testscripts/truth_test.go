@@ -30,6 +30,12 @@ func TestWhatRamSaysIsSo(t *testing.T) {
 			}
 		}
 	})
+	c.Part("a release that would stop halfway is refused", func(t *testing.T) {
+		c.AwaitConverged()
+		if r := c.Ctl("release", "--auto-approve"); r.Code != 1 || !strings.Contains(r.Stdout, "on a and on b would need the same Unix socket") {
+			t.Fatalf("release: %s", r)
+		}
+	})
 	c.Part("every time that PostgreSQL prints can be pasted", pastedTimes(c))
 	c.Part("positions and lag in one status fit together", func(t *testing.T) {
 		c.Exec("a", "CREATE TABLE bulk AS SELECT g, repeat('x', 200) AS t FROM generate_series(1, 200000) g")
