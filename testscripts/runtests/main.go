@@ -1,0 +1,89 @@
+// Runtests runs go test for the Makefile's test targets.
+//
+// Usage:
+//
+//	go run ./testscripts/runtests [-strict] [-tests] [-jsonfile FILE] -- [go test flags] packages
+//
+// It prints each package as it finishes, then the output of failed tests, the skipped tests by reason, and
+// one line with the numbers of passed, failed and skipped tests.
+//
+// The tests run in a temporary directory of their own, and as descendants of this process even if they
+// daemonize. When go test exits or is interrupted, the remaining processes are killed and the directory is
+// removed. After a failure the directory stays, because it holds the logs of the failed tests.
+//
+// The exit code is 0 if all tests passed, 1 if not, and 130 after an interrupt.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"syscall"
+)
+
+// options are the command-line flags.
+type options struct {
+	strict   bool
+	tests    bool
+	jsonFile string
+}
+
+func main() {
+	var o options
+	flag.BoolVar(&o.strict, "strict", false, `fail if a test is skipped, unless the reason begins with "`+optionalPrefix+`"`)
+	flag.BoolVar(&o.tests, "tests", false, "print each top-level test as it finishes")
+	flag.StringVar(&o.jsonFile, "jsonfile", "", "write the events of go test -json to `FILE`")
+	flag.Parse()
+
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
+	defer stop()
+	// A reader that exits first, as in "make test | tee log" at Ctrl-C, must not prevent the cleanup.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
+
+	passed, err := run(ctx, os.Stdout, o, flag.Args())
+	switch {
+	case errors.Is(err, context.Canceled):
+		fmt.Fprintln(os.Stderr, "runtests: interrupted; all test processes have been stopped")
+		os.Exit(130)
+	case err != nil:
+		fmt.Fprintln(os.Stderr, "runtests:", err)
+		os.Exit(1)
+	case !passed:
+		os.Exit(1)
+	}
+}
+
+// run runs go test with args, writes the report to out, and reports whether all tests passed.
+// If ctx is canceled, it cleans up and returns ctx.Err().
+func run(ctx context.Context, out io.Writer, o options, args []string) (passed bool, err error) {
+	events := io.Discard
+	if o.jsonFile != "" {
+		file, err := os.Create(o.jsonFile)
+		if err != nil {
+			return false, err
+		}
+		defer file.Close()
+		events = file
+	}
+	box, err := newSandbox()
+	if err != nil {
+		return false, err
+	}
+	r := newReport(out, o)
+	result, err := box.run(ctx, append([]string{"go", "test", "-json"}, args...), func(stdout io.Reader) error {
+		return r.scan(io.TeeReader(stdout, events))
+	})
+	if err != nil {
+		return false, errors.Join(err, box.remove())
+	}
+	if result.failed && !box.empty() {
+		r.keptDir = box.dir
+	} else if err := box.remove(); err != nil {
+		return false, err
+	}
+	return r.summarize(result), nil
+}

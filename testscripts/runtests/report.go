@@ -1,0 +1,120 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"gotest.tools/gotestsum/testjson"
+)
+
+// optionalPrefix begins the skip reason of a test that runs only on request, such as one that takes hours.
+const optionalPrefix = "optional:"
+
+// shortReason is the skip reason of tests that -short leaves to make test-integration. They are counted, not named.
+const shortReason = "integration test"
+
+// A report prints the progress and the summary of one run of go test.
+type report struct {
+	out       io.Writer
+	options   options
+	formatter testjson.EventFormatter
+	execution *testjson.Execution
+	// keptDir is the directory with the files of failed tests, or empty.
+	keptDir string
+}
+
+func newReport(out io.Writer, o options) *report {
+	format := "pkgname"
+	if o.tests {
+		format = "testname"
+	}
+	formatter := testjson.NewEventFormatter(out, format, testjson.FormatOptions{HideEmptyPackages: true, Icons: "text"})
+	return &report{out: out, options: o, formatter: formatter}
+}
+
+// scan reads the output of go test -json to its end.
+func (r *report) scan(events io.Reader) (err error) {
+	r.execution, err = testjson.ScanTestOutput(testjson.ScanConfig{Stdout: events, Handler: r, IgnoreNonJSONOutputLines: true})
+	return err
+}
+
+// Event implements testjson.EventHandler.
+func (r *report) Event(event testjson.TestEvent, execution *testjson.Execution) error {
+	if event.Action.IsTerminal() && testjson.TestName(event.Test).IsSubTest() {
+		return nil
+	}
+	return r.formatter.Format(event, execution)
+}
+
+// Err implements testjson.EventHandler.
+func (r *report) Err(text string) error {
+	_, err := fmt.Fprintln(r.out, text)
+	return err
+}
+
+// summarize prints the summary and reports whether the run has passed. A leaked process counts as a failed
+// test, and so does a skipped test in strict mode.
+func (r *report) summarize(run result) bool {
+	testjson.PrintSummary(r.out, r.execution, testjson.SummarizeFailed|testjson.SummarizeErrors|testjson.SummarizeOutput)
+	passed := 0
+	for _, name := range r.execution.Packages() {
+		passed += len(r.execution.Package(name).Passed)
+	}
+	forbidden := r.printSkips()
+	failed := len(r.execution.Failed()) + forbidden + len(run.leaked)
+	for _, process := range run.leaked {
+		fmt.Fprintf(r.out, "FAIL: a test left this process running: %s\n", process)
+	}
+	if failed == 0 && run.failed {
+		fmt.Fprintln(r.out, "FAIL: go test reported an error")
+		failed++
+	}
+	if r.keptDir != "" {
+		fmt.Fprintf(r.out, "The files of failed tests are kept in %s\n", r.keptDir)
+	}
+	fmt.Fprintf(r.out, "%d passed, %d failed, %d skipped\n", passed, failed, len(r.execution.Skipped())-forbidden)
+	return failed == 0
+}
+
+// printSkips lists the skipped tests by reason, and returns how many of them strict mode forbids.
+func (r *report) printSkips() (forbidden int) {
+	byReason := map[string][]string{}
+	for _, test := range r.execution.Skipped() {
+		reason := skipReason(r.execution.OutputLines(test))
+		byReason[reason] = append(byReason[reason], testjson.RelativePackagePath(test.Package)+" "+test.Test.Name())
+	}
+	for _, reason := range slices.Sorted(maps.Keys(byReason)) {
+		tests := byReason[reason]
+		switch {
+		case r.options.strict && !strings.HasPrefix(reason, optionalPrefix):
+			forbidden += len(tests)
+			fmt.Fprintf(r.out, "FAIL: %d must run, but skipped: %s\n", len(tests), reason)
+		case reason == shortReason:
+			fmt.Fprintf(r.out, "%d skipped: %s (make test-integration runs them)\n", len(tests), reason)
+			continue
+		default:
+			fmt.Fprintf(r.out, "%d skipped: %s\n", len(tests), reason)
+		}
+		for _, test := range tests {
+			fmt.Fprintf(r.out, "    %s\n", test)
+		}
+	}
+	return forbidden
+}
+
+// logLine matches the first line of a message from t.Log or t.Skip.
+var logLine = regexp.MustCompile(`^\s+\S+\.go:\d+: (.*)`)
+
+// skipReason returns the first line of the last message in the output of a skipped test.
+func skipReason(output []string) string {
+	for _, line := range slices.Backward(output) {
+		if match := logLine.FindStringSubmatch(line); match != nil {
+			return match[1]
+		}
+	}
+	return "no reason given"
+}
