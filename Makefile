@@ -1,5 +1,5 @@
 # `make` prints what there is. Variables may be set on the command line:
-#   make test PKG=./pg/... RUN=TestLSN      make test RACE=0        make test RACE=all
+#   make test PKG=./pg/... RUN=TestLSN      make test-integration AREA=clusters RUN='Patroni|Repmgr'
 #   make bench PKG=./reconcile BENCH=Diff BENCHTIME=2s
 #   make sim SEEDS=10000                    make faults HOURS=1 SEED=7 NODES=5
 #   make install PREFIX=/usr DESTDIR=/tmp/package VERSION=v1.2.0
@@ -13,9 +13,8 @@ PKG          = ./...
 RUN          = .
 BENCH        = .
 BENCHTIME    = 1s
-TEST_TIMEOUT = 30m
-# The simulations get a processor only when no other test wants one, so their time includes that of all others.
-SIM_TIMEOUT  = 60m
+AREA         = clusters race faults versions sim
+TEST_TIMEOUT = 45m
 SEEDS        = 2000
 HOURS        = 0.1
 FUZZTIME     = 1m
@@ -41,32 +40,14 @@ DATE    = $(shell TZ=UTC $(GIT) show -s --date=format-local:%Y-%m-%dT%H:%M:%SZ -
 STAMP   = github.com/ramhq/ram/cmd/internal/buildinfo
 LDFLAGS = -s -w -X $(STAMP).Version=$(VERSION) -X $(STAMP).Commit=$(COMMIT) -X $(STAMP).Date=$(DATE)
 
-# Whole clusters come first. They wait more than they compute: four tests at once suit two cores. Their package counts
-# them itself, so that tests which let time pass run beside them. The race detector would take half of the machine,
-# so only RACE=all has it for them.
-#
-# In the time that they leave, a process may stand still for seconds. So it goes only to packages that do not mind:
-# PURE ones, which have no use for the race detector either, and PATIENT ones. All others have real time limits, and
-# run afterwards, beside the one cluster of the faults.
-PURE    = /reconcile(/(sim|backups|failover|state|status))?$$
-PATIENT = /ram/(reconcile|spec)\b|/cmd/ramctrl$$|/cmd/internal/(api|ctl|render|specfile|metrics|patroni|operator|ramdconf)\b
-
 # Go's test cache does not see PostgreSQL change, hence -count=1. make check runs all of go vet, not only the part that go test does.
-TESTFLAGS = -count=1 -vet=off -timeout $(TEST_TIMEOUT) -p 2 -parallel 4
-
-# Tests write to memory where /dev/shm has 8 GB to spare: PostgreSQL, Raft and Go wait for a disk thousands of
-# times, and no test learns anything from it. TMPDIR=/var/tmp keeps them on a disk.
-IN_MEMORY = $(shell [ "$$(df -m --output=avail /dev/shm 2>/dev/null | tail -n 1)" -ge 8000 ] 2>/dev/null && \
-              ! grep -q ' /dev/shm [^ ]* [^ ]*noexec' /proc/mounts && echo /dev/shm)
-TEST_TMP  = $(or $(TMPDIR),$(IN_MEMORY),/tmp)
-
-# Empty where a C compiler and its headers are missing.
-CC_WORKS  = $(shell echo '\#include <stdlib.h>' | $$(go env CC) -E - >/dev/null 2>&1 && echo 1)
-RACE      = $(CC_WORKS)
+TESTFLAGS = -count=1 -vet=off -timeout $(TEST_TIMEOUT) -p 3 -parallel 4
+# GOGC is for the compiler and the tests; the ramd processes of clusters run without it.
+RUNTESTS  = GOGC=400 go run ./testscripts/runtests
 
 .PHONY: help
 help: ## this list
-	@awk -F ':.*## ' '/^[a-z]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' Makefile
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' Makefile
 
 .PHONY: build
 build: ## static bin/ramd and bin/ramctrl
@@ -96,38 +77,42 @@ packages: ## deb and rpm for $(ARCHITECTURES), in bin/packages
 demo: prerequisites build ## a cluster on this machine, from nothing to a changed spec (KEEP=1 leaves it running)
 	@bash examples/demo.sh
 
+# The cluster tests take longest, so they start first.
 .PHONY: test
-test: export TMPDIR := $(TEST_TMP)
-# For compilers and tests: the ramds of clusters run without it.
-test: export GOGC := 400
-test: prerequisites ## every test, with real PostgreSQL; race detector (RACE=all for whole clusters too) when a C compiler is there
-	@race=-race; cgo=1; \
-	if [ -z '$(RACE)' ] || [ '$(RACE)' = 0 ]; then \
-	  echo 'test: without the race detector (it needs gcc and libc6-dev, and RACE=1)'; race=; cgo=0; \
-	fi; \
-	rest=$$(go list $(PKG)); \
-	pick() { picked=$$(grep -E "$$1" <<<"$$rest" || true); rest=$$(grep -vE "$$1" <<<"$$rest" || true); }; \
-	pick '$(PURE)'; pure=$$picked; \
-	pick '$(PATIENT)'; patient=$$picked; \
-	pick '/testscripts/faults$$'; faults=$$picked; \
-	pick '/testscripts$$'; whole=$$picked; \
-	watched() { CGO_ENABLED=$$cgo nice -n "$$1" go test $$race $(TESTFLAGS) -run '$(RUN)' "$${@:2}"; }; \
-	plain() { nice -n "$$1" go test $(TESTFLAGS) -run '$(RUN)' "$${@:2}"; }; \
-	out=$$(mktemp -d); trap 'rm -rf "$$out"' EXIT; failed=; beside=(); \
-	[ -z "$$pure" ] || { plain 19 -timeout $(SIM_TIMEOUT) $$pure >"$$out/pure" 2>&1 & beside+=($$!); }; \
-	[ -z "$$patient" ] || { watched 10 $$patient >"$$out/patient" 2>&1 & beside+=($$!); }; \
-	[ -z "$$whole" ] || $(if $(filter all,$(RACE)),watched,plain) 0 -parallel 8 $$whole || failed=1; \
-	[ -z "$$rest" ] || { watched 5 -p 3 $$rest >"$$out/rest" 2>&1 & beside+=($$!); }; \
-	[ -z "$$faults" ] || watched 0 $$faults || failed=1; \
-	for pid in "$${beside[@]}"; do wait "$$pid" || failed=1; done; \
-	find "$$out" -type f -exec cat {} +; \
-	[ -z "$$failed" ]
+test: prerequisites ## unit tests, and the main paths on real PostgreSQL; run it before each commit
+	@$(RUNTESTS) -- -short $(TESTFLAGS) -run '$(RUN)' $(if $(filter ./...,$(PKG)),./testscripts) $(PKG)
+
+.PHONY: test-integration
+test-integration: ## all other tests (root); AREA selects among clusters, race, faults, versions and sim
+	@$(MAKE) --keep-going --jobs 2 $(addprefix integration-,$(AREA))
+
+# Packages without goroutines have no use for the race detector.
+PURE = $(addprefix ./reconcile,/. /backups /failover /sim /state /status)
+
+.PHONY: integration-clusters integration-race integration-faults integration-versions integration-sim
+integration-clusters: integration-prerequisites
+	@$(RUNTESTS) -strict -tests -- $(TESTFLAGS) -parallel 8 -run '$(RUN)' -skip '^TestMainPath' ./testscripts
+
+integration-race: integration-prerequisites
+	@$(RUNTESTS) -strict -- -race $(TESTFLAGS) -run '$(RUN)' \
+	  $(filter-out $(shell go list $(PURE) ./testscripts ./testscripts/faults),$(shell go list $(PKG)))
+
+integration-faults: integration-prerequisites
+	@$(RUNTESTS) -strict -tests -- -race $(TESTFLAGS) -run '$(RUN)' ./testscripts/faults
+
+integration-race integration-faults: export CGO_ENABLED := 1
+
+integration-versions: integration-prerequisites
+	@.ci/versions.sh
+
+integration-sim:
+	@$(RUNTESTS) -strict -- $(TESTFLAGS) -run '$(RUN)' $(PURE)
 
 .PHONY: check
 check: export GOGC := 400
-check: check-format check-vet check-static check-layering check-mod ## gofumpt, go vet, staticcheck, layering, go.mod tidy
+check: check-format check-vet check-static check-layering check-mod check-workflows ## gofumpt, go vet, staticcheck, layering, go.mod tidy, actionlint
 
-.PHONY: check-format check-vet check-static check-layering check-mod
+.PHONY: check-format check-vet check-static check-layering check-mod check-workflows
 check-format:
 	@echo 'check: gofumpt'
 	@unformatted=$$(go tool gofumpt -l .); \
@@ -144,6 +129,10 @@ check-static:
 check-layering:
 	@echo 'check: layering'
 	@go test -count=1 -run '^Test(Layering|Architecture)' ./testscripts
+
+check-workflows:
+	@echo 'check: actionlint'
+	@go tool -modfile=.ci/tools.mod actionlint
 
 # tidy wants even the modules that dependencies' tests import: without a
 # network they may be out of reach, which says nothing about go.mod.
@@ -163,7 +152,7 @@ golden: prerequisites ## rewrite golden files; commit only differences that you 
 	  go test $(TESTFLAGS) $$packages -update
 
 .PHONY: bench
-bench: prerequisites ## benchmarks, clusters included; figures in bin/bench.txt, pictures in bin/images
+bench: integration-prerequisites ## benchmarks, clusters included; figures in bin/bench.txt, pictures in bin/images
 	@mkdir -p bin
 	@go test -run '^$$' -bench '$(BENCH)' -benchtime $(BENCHTIME) -timeout $(TEST_TIMEOUT) -p 1 $(PKG) | tee bin/bench.txt | awk "$$READABLE"
 	@go run ./testscripts/plot -out bin/images bin/bench.txt
@@ -196,7 +185,7 @@ fuzz: ## each fuzz target for FUZZTIME; those of PKG='./raftstore ./cmd/...' alo
 	    go test "$$dir" -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 1s; done; done
 
 .PHONY: faults
-faults: prerequisites ## real faults on hosts made of network namespaces, for HOURS (root)
+faults: integration-prerequisites ## real faults on hosts made of network namespaces, for HOURS (root)
 	RAM_FAULTS_ALL=1 RAM_FAULTS_HOURS=$(HOURS) RAM_FAULTS_SEED=$(SEED) RAM_FAULTS_NODES=$(NODES) \
 	  go test -count=1 -v -timeout 0 -run 'TestFaults|TestSchedule' ./testscripts/faults
 
@@ -215,8 +204,12 @@ clean: ## remove what make has built
 	rm -rf bin
 
 .PHONY: prerequisites
-prerequisites: ## PostgreSQL from Debian's packages, without a cluster of Debian's own
+prerequisites: ## PostgreSQL from Debian's packages if it is missing, without a cluster of Debian's own
 	@.ci/prerequisites.sh
+
+.PHONY: integration-prerequisites
+integration-prerequisites:
+	@.ci/prerequisites.sh --integration
 
 # The first build downloads and compiles for a minute: one line on a terminal counts what is done, a log gets
 # a line now and then. Errors pass through.

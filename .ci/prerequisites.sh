@@ -1,8 +1,8 @@
 #!/bin/bash
-# Makes sure that there is a PostgreSQL that ram can run (13 to 19), and is
-# quiet when there is. As root on Debian it installs one; as an ordinary user
-# it names the command to run. PgBouncer, HAProxy, Patroni, etcd and repmgr,
-# which some tests run, are only installed as root.
+# Installs PostgreSQL from Debian's packages, unless a supported version (13 to
+# 19) is present. With --integration it also installs the other programs that
+# make test-integration runs. It prints nothing if nothing is missing. Run as an
+# ordinary user, it prints the command for root and fails.
 #
 # ram makes its own data directories, so Debian is kept from creating its
 # "main" cluster, and from starting anything, while the package is installed.
@@ -11,7 +11,14 @@
 set -euo pipefail
 
 readonly oldest=13 newest=19
-readonly others=(pgbouncer haproxy patroni etcd repmgr)
+# The programs that integration tests run, and their packages.
+declare -A others=()
+if [[ ${1:-} == --integration ]]; then
+  others=(
+    [pgbouncer]=pgbouncer [haproxy]=haproxy [patroni]=patroni [etcd]=etcd-server [repmgr]=repmgr
+    [prometheus]=prometheus [zstd]=zstd [lz4]=lz4 [ip]=iproute2 [git]=git [gcc]=build-essential
+  )
+fi
 readonly no_cluster=/etc/postgresql-common/createcluster.d/ram-no-main-cluster.conf
 readonly no_start=/usr/sbin/policy-rc.d
 readonly mark='written by prerequisites.sh of ram; gone when the installation ends'
@@ -41,15 +48,16 @@ have_postgres() {
   return 1
 }
 
-# missing prints those of the other programs that are not here.
-missing() {
+# missing_others prints those of the other programs that are not installed.
+missing_others() {
   local program
-  for program in "${others[@]}"; do
+  for program in "${!others[@]}"; do
     [[ -x /usr/sbin/$program ]] || type -P "$program" >/dev/null || echo "$program"
   done
 }
 
-have_all() { have_postgres && { [[ -z $(missing) ]] || ((EUID != 0)) || ! type -P apt-get >/dev/null; }; }
+# missing prints everything that is not installed, on one line.
+missing() { { have_postgres || echo "PostgreSQL ($oldest to $newest)"; missing_others; } | paste -sd, | sed 's/,/, /g'; }
 
 # offered PACKAGE: whether the package sources have it.
 offered() { [[ $(apt-cache policy "$1" 2>/dev/null) =~ Candidate:\ [^\(] ]]; }
@@ -104,7 +112,7 @@ let_debian_go() {
 
 install_missing() {
   local program
-  say "reading Debian's package lists"
+  say "missing: $(missing); installing from Debian's packages"
   apt-get -q -y -o DPkg::Lock::Timeout=300 update >/dev/null 2>&1 </dev/null ||
     say "apt-get update failed; going on with the lists that are here"
   trap let_debian_go EXIT
@@ -112,9 +120,9 @@ install_missing() {
   trap 'exit 143' TERM HUP
   hold_debian_back
   if ! have_postgres; then install_postgres; fi
-  for program in $(missing); do
-    say "installing $program, without Debian's own service"
-    apt_install "${program/%etcd/etcd-server}"
+  for program in $(missing_others); do
+    say "installing ${others[$program]}, without starting a service"
+    apt_install "${others[$program]}"
     systemctl disable "$program" >/dev/null 2>&1 || true # it would start with the machine
   done
 }
@@ -136,18 +144,18 @@ install_postgres() {
 }
 
 main() {
-  if have_all && [[ $EUID != 0 || -z $(left_behind) ]]; then return 0; fi
+  if [[ -z $(missing) ]] && [[ $EUID != 0 || -z $(left_behind) ]]; then return 0; fi
   type -P apt-get >/dev/null ||
-    fail "PostgreSQL is missing; install the server of any version from $oldest to $newest with this system's package manager"
+    fail "missing: $(missing); install with this system's package manager"
   ((EUID == 0)) ||
-    fail "PostgreSQL is missing; run once as root: $(realpath "$0")"
+    fail "missing: $(missing); run once as root: $(realpath "$0") $*"
 
   # One installation at a time; the second finds the work done.
   exec 9<"$0"
   flock 9
   let_debian_go
-  if have_all; then return 0; fi
+  if [[ -z $(missing) ]]; then return 0; fi
   install_missing
 }
 
-main
+main "$@"

@@ -1,11 +1,12 @@
 #!/bin/bash
 # Runs TestOneVersion, with whole clusters, on the oldest and on the newest
 # PostgreSQL that ram supports, beside the installed one that all other tests
-# use. It says which versions it ran. Packages that cannot be had are no failure.
+# use. It fails if a version cannot be installed.
 #
 # Each version comes from the Debian release that has it. Its packages are
 # unpacked in a directory of their own, which becomes the root directory of the
-# tests; they have a network, processes and shared memory of their own.
+# tests; they have a network, processes and shared memory of their own. The
+# directory is cached for a week.
 #
 #   .ci/versions.sh            both
 #   .ci/versions.sh 19         one
@@ -14,9 +15,15 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 readonly run=${RUN:-TestOneVersion\$}
-readonly patience=${PATIENCE:-120} # seconds to get the packages of one version
+readonly download_timeout=600 # seconds, for one version
+readonly cache=${XDG_CACHE_HOME:-$HOME/.cache}/ram-test
 
 say() { echo "versions: $*"; }
+
+fail() {
+  say "$*" >&2
+  exit 1
+}
 
 # find_mirror prints the address of this machine's mirror of Debian.
 find_mirror() { apt-get indextargets --format '$(REPO_URI)' 'Origin: Debian' 'Label: Debian' | sort -u | head -n1; }
@@ -73,23 +80,26 @@ unpack() {
   chroot "$2" /sbin/ldconfig
 }
 
-# fetch VERSION: makes the root directory of a version.
+# fetch VERSION: makes the root directory of a version, unless a recent one is cached.
 fetch() {
-  local releases log=$work/$1.log
-  releases=$(release_of "$1") || { say "no Debian release is known for PostgreSQL $1"; return 0; }
+  local releases root=$cache/postgresql-$1 log=$work/$1.log
+  [[ ! $(find "$root" -maxdepth 0 -mtime -7 2>/dev/null) ]] || return 0
+  releases=$(release_of "$1") || fail "no Debian release is known for PostgreSQL $1"
+  say "downloading PostgreSQL $1 from Debian $releases"
   # timeout can only end another program: a shell with the exported function.
   # shellcheck disable=SC2086 # the releases are words
-  if ! timeout "$patience" bash -c 'download "$@"' - "$1" "$work/$1.apt" $releases >"$log" 2>&1 ||
+  if ! timeout "$download_timeout" bash -c 'download "$@"' - "$1" "$work/$1.apt" $releases >"$log" 2>&1 ||
     ! unpack "$work/$1.apt" "$work/$1" >>"$log" 2>&1; then
-    say "PostgreSQL $1 could not be had within $patience s: $(grep -m1 '^E:' "$log" || tail -n1 "$log")"
-    rm -rf "${work:?}/$1"
+    fail "cannot install PostgreSQL $1: $(grep -m1 '^E:' "$log" || tail -n1 "$log")"
   fi
-  rm -rf "$work/$1.apt"
+  rm -rf --one-file-system "$root"
+  touch "$work/$1"
+  mv "$work/$1" "$root"
 }
 
 # run_in VERSION: runs the tests with the version's root directory.
 run_in() {
-  root=$work/$1 programs=$work/programs source=$PWD unshare --mount --pid --fork --kill-child --net --ipc bash -euc '
+  root=$cache/postgresql-$1 programs=$work/programs source=$PWD unshare --mount --pid --fork --kill-child --net --ipc bash -euc '
     ip link set lo up
     mount -t proc proc "$root/proc"
     mount --rbind /dev "$root/dev"
@@ -106,25 +116,24 @@ run_in() {
 
 main() {
   local version running=() ran=() failed=()
-  ((EUID == 0)) || { say "only root can run other versions beside the installed one"; return 0; }
-  type -P apt-get dpkg-deb unshare ip >/dev/null || { say "this needs apt-get, dpkg-deb, unshare and ip"; return 0; }
+  ((EUID == 0)) || fail "only root can run other versions beside the installed one"
+  type -P apt-get dpkg-deb unshare ip >/dev/null || fail "this needs apt-get, dpkg-deb, unshare and ip"
   mirror=$(find_mirror)
   # apt knows whose packages a source has once it has read their lists.
   if [[ ! $mirror ]] && apt-get -q update >/dev/null; then mirror=$(find_mirror); fi
-  [[ $mirror ]] || { say "apt has no source of Debian's packages"; return 0; }
+  [[ $mirror ]] || fail "apt has no source of Debian's packages"
   shopt -s extglob
-  work=$(mktemp -d)
+  mkdir -p "$cache"
+  work=$(mktemp -d -p "$cache") # on the file system of the cache, so that mv is atomic
   trap 'rm -rf --one-file-system "$work"' EXIT
   chmod 755 "$work"
   export mirror
   export -f download
-  for version in "$@"; do fetch "$version" & done
+  for version in "$@"; do fetch "$version"; done
   mkdir "$work/programs"
   CGO_ENABLED=0 go build -trimpath -ldflags=-w -o "$work/programs/" ./cmd/ramd ./cmd/ramctrl
   CGO_ENABLED=0 go test -trimpath -ldflags=-w -c -o "$work/programs/cluster.test" ./testscripts
-  wait
   for version in "$@"; do
-    [[ -d $work/$version ]] || continue
     run_in "$version" >"$work/$version.log" 2>&1 &
     running[version]=$!
   done

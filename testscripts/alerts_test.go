@@ -45,17 +45,13 @@ func TestEveryAlertHasARunbook(t *testing.T) {
 // TestAlertsAndDashboard has a real Prometheus watch a cluster through a failover.
 func TestAlertsAndDashboard(t *testing.T) {
 	t.Parallel()
-	for _, program := range []string{"prometheus", "pgbouncer"} {
-		if _, err := exec.LookPath(program); err != nil {
-			t.Skip(program + " is not installed")
-		}
-	}
+	cluster.NeedPrograms(t, "prometheus", "pgbouncer")
 	prometheusAccepts(t)
 	_, repository := emptyRepository(t)
 	s, r := backedUp(threeNodes, repositoryAt(repository)), newReceiver(t)
 	r.up = true
 	s.Cluster += pooled.Cluster + r.block()
-	c := applied(t, s)
+	c := applied(t, withFailover(s))
 	p := startPrometheus(t, c)
 	backUp(c)
 	c.CtlOK("backup", "verify")

@@ -17,7 +17,7 @@ func TestArchiveHasNoGapAfterFailovers(t *testing.T) {
 	told := newReceiver(t)
 	s := backedUp(threeNodes, repositoryAt(url))
 	s.Cluster += told.block()
-	c := applied(t, s)
+	c := applied(t, withFailover(s))
 	fill(c, primaryOf(c), 1)
 	first := backUp(c)
 	c.Part("a standby gets the WAL from the archive without which it is not consistent", func(t *testing.T) {

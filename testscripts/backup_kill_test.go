@@ -90,7 +90,7 @@ func TestBackupsAreStruck(t *testing.T) {
 	spec := backedUp(threeNodes, repositoryAt(url))
 	// A backup takes more than two seconds, so that it is struck before its end.
 	spec.Cluster = strings.Replace(spec.Cluster, "schedule =", "max_rate = \"16MB\"\nschedule =", 1)
-	c := applied(t, spec)
+	c := applied(t, withFailover(spec))
 	fill(c, primaryOf(c), 6)
 	first := backUp(c, "--name", "first")
 

@@ -45,7 +45,7 @@ func TestBackupAndRestore(t *testing.T) {
 
 func backUpAndRestore(t *testing.T, dir, url string) (was history) {
 	t.Helper()
-	c := applied(t, backedUp(threeNodes, repositoryAt(url)))
+	c := applied(t, withFailover(backedUp(threeNodes, repositoryAt(url))))
 	home := primaryOf(c)
 	fill(c, home, 4)
 

@@ -44,7 +44,7 @@ func TestTablespacesAreBackedUpAndCopied(t *testing.T) {
 	t.Parallel()
 	_, url := emptyRepository(t)
 	one := cluster.Spec{Nodes: []string{"a"}, Cluster: "replication {\n  mode = \"async\"\n}\n"}
-	c := applied(t, backedUp(one, repositoryAt(url)))
+	c := applied(t, withFailover(backedUp(one, repositoryAt(url))))
 	fill(c, "a", 2)
 	place := newTablespace(t, c, "a")
 

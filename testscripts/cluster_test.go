@@ -29,6 +29,18 @@ func TestMain(m *testing.M) {
 
 var threeNodes = cluster.Spec{Nodes: []string{"a", "b", "c"}}
 
+// withFailover enables automatic failover, for a test that expects a failover or asserts that there is none.
+func withFailover(s cluster.Spec) cluster.Spec {
+	s.AutoFailover = true
+	return s
+}
+
+// withDefaults is withFailover, and also uses the installed programs, initdb among them.
+func withDefaults(s cluster.Spec) cluster.Spec {
+	s.Initdb = true
+	return withFailover(s)
+}
+
 // applied is a healthy cluster of a spec.
 func applied(t *testing.T, s cluster.Spec) *cluster.Cluster {
 	t.Helper()
@@ -167,7 +179,7 @@ func nodeState(node string, want status.NodeState) cluster.Condition {
 
 func TestClusterOutlivesItsDaemons(t *testing.T) {
 	t.Parallel()
-	c := applied(t, threeNodes)
+	c := applied(t, withFailover(threeNodes))
 	const started = "SELECT pg_postmaster_start_time()::text"
 
 	for how, end := range map[string]func(...string){"is stopped": c.Stop, "is killed": c.Kill9} {

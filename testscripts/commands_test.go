@@ -27,7 +27,7 @@ func TestCommandsOnARunningCluster(t *testing.T) {
 		s.Parameters = parameters
 		return s.String()
 	}
-	c := settled(t, base)
+	c := settled(t, withFailover(base))
 	specFile := func(t *testing.T, name, spec string) string {
 		t.Helper()
 		path := filepath.Join(t.TempDir(), name)

@@ -18,7 +18,7 @@ func TestRaftFollowsAChangedDetect(t *testing.T) {
 	s := threeNodes
 	tells := "notify \"page\" {\n  command = [\"" + leavesAProcess(t) + "\"]\n  events  = [\"all\"]\n}\n"
 	s.Cluster = tells
-	c := applied(t, s)
+	c := applied(t, withDefaults(s))
 	primary, seq := primaryOf(c), c.LastEvent()
 	var checks []*healthChecks
 	for _, node := range s.Nodes {

@@ -28,7 +28,7 @@ type devCluster struct {
 
 func newDev(t *testing.T, s cluster.Spec) *devCluster {
 	t.Helper()
-	c := cluster.New(t, s.String())
+	c := cluster.New(t, withDefaults(s).String())
 	c.WriteSpec("specs", s.String())
 	return &devCluster{Cluster: c, t: t, dir: c.Dir("dev"), spec: c.SpecFile("specs")}
 }

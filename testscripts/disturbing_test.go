@@ -24,7 +24,7 @@ var disturbing = []string{
 // With db_user_namespace, which PostgreSQL has until version 16, the role postgres is called postgres@postgres.
 func TestAServerThatKeepsRamdOutGetsItsConfiguration(t *testing.T) {
 	t.Parallel()
-	c := settled(t, cluster.Spec{Nodes: abc})
+	c := settled(t, withFailover(cluster.Spec{Nodes: abc}))
 	if len(c.Query("a", "SELECT name FROM pg_settings WHERE name = 'db_user_namespace'")) == 0 {
 		t.Skip("this version of PostgreSQL has no setting that keeps ramd out")
 	}
@@ -51,7 +51,7 @@ func TestAServerThatKeepsRamdOutGetsItsConfiguration(t *testing.T) {
 func TestSettingsForEverybodyDoNotDisturbRamd(t *testing.T) {
 	t.Parallel()
 	spec := cluster.Spec{Nodes: abc, Parameters: strings.ReplaceAll(strings.Join(disturbing, "\n"), "'", `"`)}
-	c := settled(t, spec)
+	c := settled(t, withFailover(spec))
 
 	c.Part("a former primary is rewound", func(t *testing.T) {
 		c.CtlOK("switchover", "--to", "b", "--auto-approve")

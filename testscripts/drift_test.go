@@ -204,7 +204,7 @@ func TestDriftOfConfiguration(t *testing.T) {
 
 func TestDriftOfServers(t *testing.T) {
 	t.Parallel()
-	c := settled(t, cluster.Spec{Nodes: abc})
+	c := settled(t, withFailover(cluster.Spec{Nodes: abc}))
 	var postmaster int // before the part
 	guarded := func(node string) func(*testing.T, *cluster.Cluster) {
 		return func(t *testing.T, c *cluster.Cluster) {

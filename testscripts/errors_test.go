@@ -15,7 +15,7 @@ import (
 
 // oneNode is a spec of node a alone, with further lines in its block and in postgres.
 func oneNode(node, postgres string) cluster.Spec {
-	return cluster.Spec{Nodes: []string{"a"}, Node: map[string]string{"a": node}, Postgres: postgres}
+	return cluster.Spec{Nodes: []string{"a"}, Node: map[string]string{"a": node}, Postgres: postgres, Initdb: true}
 }
 
 func TestRamdThatCannotStartSaysWhatToDo(t *testing.T) {

@@ -33,7 +33,7 @@ func moveAway(t *testing.T, c *cluster.Cluster, node string) {
 
 func TestNothingIsSetUpWhereSomebodysServerWas(t *testing.T) {
 	t.Parallel()
-	c := cluster.New(t, threeNodes.String())
+	c := cluster.New(t, withDefaults(threeNodes).String())
 	c.Start("a", "b", "c")
 	c.AwaitFormed()
 

@@ -13,11 +13,9 @@ import (
 
 // The spec that ramctrl import prints is applied as it is. The servers keep their settings, and clients find them where they were.
 func TestImportedSpecIsApplied(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root, so that PostgreSQL has a user of its own")
-	}
+	cluster.NeedRoot(t) // so that PostgreSQL has a user of its own
 	t.Parallel()
-	c := cluster.New(t, threeNodes.String())
+	c := cluster.New(t, withDefaults(threeNodes).String())
 	c.InitOutside("a")
 	// The superuser has another name, and postgres only replicates.
 	c.SQLOutside("a", "postgres", "CREATE ROLE helper SUPERUSER LOGIN")

@@ -149,7 +149,7 @@ func TestKill(t *testing.T) {
 			t.Run(fmt.Sprintf("%s, seed %d", s.name, seed), func(t *testing.T) {
 				t.Parallel()
 				random := rand.New(rand.NewPCG(seed, uint64(i)))
-				c := cluster.New(t, threeNodes.String())
+				c := cluster.New(t, withDefaults(threeNodes).String())
 				c.Start(threeNodes.Nodes...)
 				c.AwaitFormed()
 				c.Part("while the first data is set up", func(t *testing.T) {
@@ -212,7 +212,7 @@ func mustHaveTidied(t *testing.T, c *cluster.Cluster, nodes []string) {
 
 func TestKillAfterTheLogWasCompacted(t *testing.T) {
 	t.Parallel()
-	c := applied(t, threeNodes)
+	c := applied(t, withFailover(threeNodes))
 	floodLog(t, c, 9000)
 	snapshots := func(name string) []string {
 		found, _ := filepath.Glob(filepath.Join(c.StateDir(name), "raft", "snapshots", "*", "state.bin"))

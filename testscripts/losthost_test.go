@@ -19,7 +19,7 @@ func TestRollingRestartGoesOnWithoutALostHost(t *testing.T) {
 	t.Parallel()
 	nodes := []string{"a", "b", "c", "d"}
 	s := cluster.Spec{Nodes: nodes}
-	c := settled(t, s)
+	c := settled(t, withFailover(s))
 	before := c.StartedAt("a", "c", "d")
 	seq := c.LastEvent()
 	s.Parameters = "max_files_per_process = 900"
@@ -59,6 +59,7 @@ func TestEverybodyIsToldThatWritesWait(t *testing.T) {
 		}
 	}
 	c := settled(t, cluster.Spec{
+		AutoFailover: true,
 		Nodes: []string{"a", "b", "w"}, Witnesses: []string{"w"}, Cluster: "notify \"page\" {\n  url = \"" + receiver.URL + "\"\n}\n",
 	})
 	const waits = "WRITES WAIT: commits need 1 of b, and 0 of them replicate"

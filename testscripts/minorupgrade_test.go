@@ -3,7 +3,6 @@ package testscripts
 import (
 	"errors"
 	"fmt"
-	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -17,13 +16,11 @@ import (
 
 func TestAMinorUpgrade(t *testing.T) {
 	t.Parallel()
-	if _, err := exec.LookPath("pgbouncer"); err != nil {
-		t.Skip("without PgBouncer, clients notice an upgrade")
-	}
+	cluster.NeedPrograms(t, "pgbouncer")
 	installed := pgtest.CopyInstallation(t)
 	s := pooled
 	s.BinDir = installed.BinDir
-	c := applied(t, s)
+	c := applied(t, withFailover(s))
 	readyShop(t, c)
 	runs := func(version string) cluster.Condition {
 		return func(s status.Status) error {

@@ -43,7 +43,7 @@ func psqlWorks(t *testing.T, c *cluster.Cluster, role string) {
 
 func TestWhatRamNeedsInTheDatabasesIsPutRight(t *testing.T) {
 	t.Parallel()
-	c := settled(t, cluster.Spec{Nodes: abc})
+	c := settled(t, withFailover(cluster.Spec{Nodes: abc}))
 
 	for _, change := range []struct{ name, sql, shows string }{
 		{"ramd's own role has other attributes", "ALTER ROLE ram_superuser NOLOGIN NOSUPERUSER PASSWORD 'x'", "ram_superuser (role)"},

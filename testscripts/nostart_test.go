@@ -28,7 +28,7 @@ func TestSettingsWithWhichPostgreSQLDoesNotStart(t *testing.T) {
 		s.Parameters = parameters
 		return s.String()
 	}
-	c := settled(t, base)
+	c := settled(t, withFailover(base))
 	term := c.AwaitConverged().Term
 	started := c.StartedAt(abc...)
 	// unharmed checks that every server still runs, that none was started except those of the

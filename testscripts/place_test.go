@@ -78,7 +78,7 @@ func TestPlanTriesTheSpecOnTheHosts(t *testing.T) {
 
 func TestNodesMove(t *testing.T) {
 	t.Parallel()
-	c := applied(t, threeNodes)
+	c := applied(t, withFailover(threeNodes))
 	s := threeNodes
 	s.Node = map[string]string{}
 

@@ -101,7 +101,7 @@ func startHandmadePooler(b *testing.B, h byHand, host string, port int) {
 	}
 	program, err := exec.LookPath("pgbouncer")
 	if err != nil {
-		b.Fatalf("%v: run .ci/prerequisites.sh", err)
+		b.Fatalf("%v: run .ci/prerequisites.sh --integration", err)
 	}
 	var log bytes.Buffer
 	cmd := exec.Command(program, config)

@@ -127,12 +127,7 @@ func hookWarns(c *cluster.Cluster, text string) {
 
 func TestPoolersThatOperatorsRun(t *testing.T) {
 	t.Parallel()
-	if _, err := exec.LookPath("pgbouncer"); err != nil {
-		if os.Geteuid() == 0 {
-			t.Fatalf("%v: run .ci/prerequisites.sh", err)
-		}
-		t.Skip(err)
-	}
+	cluster.NeedPrograms(t, "pgbouncer")
 	o := newOwnPoolers(t)
 	c := cluster.New(t, o.spec("30s"))
 	for _, node := range abc {

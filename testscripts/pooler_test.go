@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -159,13 +158,7 @@ func readyShop(t *testing.T, c *cluster.Cluster) {
 
 // clientsNoticeNoPlannedChange are parts of a test on a cluster with the spec pooled.
 func clientsNoticeNoPlannedChange(t *testing.T, c *cluster.Cluster) {
-	if _, err := exec.LookPath("pgbouncer"); err != nil {
-		if os.Geteuid() == 0 {
-			t.Fatalf("%v: run .ci/prerequisites.sh", err)
-		}
-		t.Logf("%v, so the parts about poolers are left out", err)
-		return
-	}
+	cluster.NeedPrograms(t, "pgbouncer")
 	readyShop(t, c)
 	c.Part("clients of poolers notice no switchover", func(t *testing.T) {
 		s := openShop(t, c, 2, abc...)
@@ -199,11 +192,14 @@ func clientsNoticeNoPlannedChange(t *testing.T, c *cluster.Cluster) {
 		r.close(t)
 	})
 	c.Part("nor that a ramd is killed while they wait", func(t *testing.T) {
-		now := c.AwaitConverged()
+		c.AwaitConverged()
+		now := c.Await("Raft leadership leaves the primary's host", func(s status.Status) error {
+			if s.Raft.Leader == "" || s.Raft.Leader == s.Primary {
+				return fmt.Errorf("the Raft leader is %q", s.Raft.Leader)
+			}
+			return nil
+		})
 		leader := now.Raft.Leader
-		if leader == now.Primary {
-			t.Skip("the Raft leader is still on the primary's host")
-		}
 		other := others(others(abc, now.Primary), leader)[0]
 		for _, killed := range []string{other, leader} {
 			s := openShop(t, c, 2, abc...)

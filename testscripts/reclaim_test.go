@@ -17,7 +17,7 @@ func TestTheLastCopyIsAFormerPrimary(t *testing.T) {
 	t.Parallel()
 	_, url := emptyRepository(t)
 	spec := backedUp(cluster.Spec{Nodes: []string{"a", "b", "w"}, Witnesses: []string{"w"}}, repositoryAt(url))
-	c := applied(t, spec)
+	c := applied(t, withFailover(spec))
 	former := primaryOf(c)
 	newer := others([]string{"a", "b"}, former)[0]
 	for range 3 {

@@ -102,7 +102,7 @@ func says(t *testing.T, text string, parts ...string) {
 
 func TestPrimaryIsLeftOfAMajorityThatIsLost(t *testing.T) {
 	t.Parallel()
-	c := applied(t, threeNodes)
+	c := applied(t, withFailover(threeNodes))
 	s, _ := c.Status()
 	left := s.Primary
 	lost := others(threeNodes.Nodes, left)
@@ -209,7 +209,7 @@ func TestPrimaryIsLeftOfAMajorityThatIsLost(t *testing.T) {
 
 func TestStandbyIsLeftOfAMajorityThatIsLost(t *testing.T) {
 	t.Parallel()
-	c := applied(t, threeNodes)
+	c := applied(t, withFailover(threeNodes))
 	s, _ := c.Status()
 	left := others(threeNodes.Nodes, s.Primary)[0]
 	lost := others(threeNodes.Nodes, left)

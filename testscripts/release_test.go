@@ -63,7 +63,7 @@ func (w *client) checkReleasedLedger(t *testing.T, c *cluster.Cluster, names ...
 func TestServerThatWasTakenOverIsReleased(t *testing.T) {
 	t.Parallel()
 	one := cluster.Spec{Nodes: []string{"a"}}
-	c := cluster.New(t, one.String())
+	c := cluster.New(t, withDefaults(one).String())
 	c.InitOutside("a")
 	spec := existing(c, withSockets(c, one), "a")
 	c.SetSpec(spec)
@@ -132,7 +132,7 @@ func TestServerThatWasTakenOverIsReleased(t *testing.T) {
 
 func TestClusterIsReleasedUnderLoad(t *testing.T) {
 	t.Parallel()
-	c := cluster.New(t, threeNodes.String())
+	c := cluster.New(t, withDefaults(threeNodes).String())
 	s := withSockets(c, threeNodes)
 	s.Postgres = "    hba = [\"host all all 127.0.0.0/8 trust\"]\n"
 	c.SetSpec(s.String())

@@ -106,7 +106,7 @@ func TestSettings(t *testing.T) {
 		s.Parameters = parameters
 		return s.String()
 	}
-	c := settled(t, base)
+	c := settled(t, withFailover(base))
 
 	c.Part("a parameter that reloads restarts nothing", func(t *testing.T) {
 		change(t, c, with(`work_mem = "5MB"`))

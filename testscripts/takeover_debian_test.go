@@ -15,9 +15,10 @@ import (
 // Debian has the configuration outside of the data directory, lets the superuser in only from the account postgres, and starts the
 // server at boot. After its release, Debian's service has it again, with the files in /etc/postgresql.
 func TestDebiansServersAreTakenOverAndReleased(t *testing.T) {
+	cluster.NeedRoot(t)
 	cluster.NeedPrograms(t, "pg_createcluster")
 	t.Parallel()
-	c := cluster.New(t, cluster.Spec{Nodes: []string{"a", "b"}}.String())
+	c := cluster.New(t, withDefaults(cluster.Spec{Nodes: []string{"a", "b"}}).String())
 	etc := c.CreateDebian("a")
 	ofStandby := c.CopyDebian("a", "b")
 	files := func(etc string) (texts []string) {

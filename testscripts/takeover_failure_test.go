@@ -33,7 +33,7 @@ func checkGoesOnWithoutRamd(t *testing.T, c *cluster.Cluster, node string) {
 func TestExistingServerRunsOnWhenItsNewConfigurationDoesNot(t *testing.T) {
 	t.Parallel()
 	one := cluster.Spec{Nodes: []string{"a"}}
-	c := cluster.New(t, one.String())
+	c := cluster.New(t, withDefaults(one).String())
 	c.InitOutside("a")
 	spec := existing(c, one, "a")
 	c.SetSpec(spec)
@@ -116,7 +116,7 @@ func isOnHold(process *exec.Cmd) bool {
 func TestExistingServerComesBackWhenItsPortIsTaken(t *testing.T) {
 	t.Parallel()
 	one := cluster.Spec{Nodes: []string{"a"}}
-	c := cluster.New(t, one.String())
+	c := cluster.New(t, withDefaults(one).String())
 	c.InitOutside("a")
 	stops, taken := filepath.Join(c.Dir("a"), "outside", "stops"), filepath.Join(c.Dir("a"), "outside", "taken")
 	archive := fmt.Sprintf("touch %s; until test -e %s; do sleep 0.01; done", stops, taken)

@@ -15,11 +15,9 @@ import (
 // A cluster that has grown over the years: c replicates from b, commits wait for x, which gets no node, and other programs have slots
 // and archive the WAL. The primary came from a point-in-time recovery.
 func TestGrownClusterIsTakenOverAndReleased(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root, so that PostgreSQL has a user of its own")
-	}
+	cluster.NeedRoot(t) // so that PostgreSQL has a user of its own
 	t.Parallel()
-	c := cluster.New(t, threeNodes.With("x").String())
+	c := cluster.New(t, withDefaults(threeNodes.With("x")).String())
 	nodes := threeNodes.Nodes
 	c.GiveHomes("a", "b", "c", "x")
 	archive := c.Home("x")

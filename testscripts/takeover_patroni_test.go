@@ -22,7 +22,7 @@ import (
 func TestClusterUnderPatroniIsTakenOver(t *testing.T) {
 	t.Parallel()
 	three := threeNodes
-	c := cluster.New(t, three.String())
+	c := cluster.New(t, withDefaults(three).String())
 	patroni := c.StartPatroni(three.Nodes...)
 	// Other tests share the machine: a host that gets no CPU for a while is no failure.
 	imported := c.CtlOK("import", patroni.File("b"), "--name", cluster.Name)

@@ -14,7 +14,7 @@ import (
 func TestClusterUnderRepmgrIsTakenOver(t *testing.T) {
 	t.Parallel()
 	all := cluster.Spec{Nodes: []string{"a", "b", "w"}, Witnesses: []string{"w"}}
-	c := cluster.New(t, all.String())
+	c := cluster.New(t, withDefaults(all).String())
 	repmgr := c.StartRepmgr("a", "b")
 	imported := c.CtlOK("import", fmt.Sprintf("host=%s user=repmgr dbname=postgres", c.Host("b")), "--name", cluster.Name)
 	witness := fmt.Sprintf("  node \"w\" {\n    host    = %q\n    witness = true\n  }\n\n", c.Host("w"))

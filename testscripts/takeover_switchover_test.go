@@ -14,7 +14,7 @@ import (
 // The servers have neither checksums nor wal_log_hints, without which pg_rewind does nothing for the former primary.
 func TestStandbyTakesThePlaceOfThePrimaryThatIsTakenOver(t *testing.T) {
 	t.Parallel()
-	c := cluster.New(t, threeNodes.String())
+	c := cluster.New(t, withDefaults(threeNodes).String())
 	c.InitOutside("a")
 	for _, name := range []string{"b", "c"} {
 		c.CopyOutside("a", name)

@@ -126,7 +126,7 @@ func existing(c *cluster.Cluster, s cluster.Spec, from string) string {
 func TestRunningServerIsTakenOver(t *testing.T) {
 	t.Parallel()
 	one := cluster.Spec{Nodes: []string{"a"}}
-	c := cluster.New(t, one.String())
+	c := cluster.New(t, withDefaults(one).String())
 	c.InitOutside("a")
 	spec := existing(c, one, "a")
 	c.SetSpec(spec)
@@ -166,7 +166,7 @@ func TestRunningServerIsTakenOver(t *testing.T) {
 
 func TestExistingClusterIsTakenOver(t *testing.T) {
 	t.Parallel()
-	c := cluster.New(t, threeNodes.String())
+	c := cluster.New(t, withDefaults(threeNodes).String())
 	c.InitOutside("a")
 	for _, name := range []string{"b", "c"} {
 		c.CopyOutside("a", name)
@@ -222,7 +222,7 @@ func TestExistingClusterIsTakenOver(t *testing.T) {
 func TestStandbyIsTakenOverAfterItsPrimary(t *testing.T) {
 	t.Parallel()
 	one := cluster.Spec{Nodes: []string{"a"}}
-	c := cluster.New(t, one.String())
+	c := cluster.New(t, withDefaults(one).String())
 	c.InitOutside("a")
 	c.CopyOutside("a", "b")
 	first, both, all := existing(c, one, "a"), existing(c, cluster.Spec{Nodes: []string{"a", "b"}}, "a"), existing(c, threeNodes, "a")

@@ -55,7 +55,7 @@ func mustHaveLeft(t *testing.T, c *cluster.Cluster, name string) {
 
 func TestTopologyNodesComeAndGo(t *testing.T) {
 	t.Parallel()
-	c := applied(t, threeNodes)
+	c := applied(t, withFailover(threeNodes))
 	four := threeNodes.With("d")
 
 	c.Part("a node is added and removed in SQL", func(t *testing.T) { changesNodesInSQL(t, c) })
@@ -155,7 +155,7 @@ func incarnations(t *testing.T, c *cluster.Cluster) map[string]string {
 
 func TestTopologyWipedDisks(t *testing.T) {
 	t.Parallel()
-	c := applied(t, threeNodes)
+	c := applied(t, withFailover(threeNodes))
 	systemID := c.Query("a", "SELECT system_identifier::text FROM pg_control_system()")[0]
 
 	wiped := func(part, name string, wipe func()) {
@@ -237,7 +237,7 @@ func TestTopologyWipedDisks(t *testing.T) {
 	})
 	c.Part("PostgreSQL's data of a standby, while it runs", func(t *testing.T) {
 		if seeds() == 1 {
-			t.Skip("a server looks for its files once a minute: RAM_TEST_SEEDS=2 waits for it")
+			t.Skip("optional: PostgreSQL checks its lock file once a minute; RAM_TEST_SEEDS=2 waits for that")
 		}
 		c.WipeData("b")
 		c.CheckHealthy()
@@ -293,7 +293,7 @@ func fingerprint(t *testing.T, dir string) string {
 
 func TestTopologyForeignDataIsNeverTouched(t *testing.T) {
 	t.Parallel()
-	c := cluster.New(t, threeNodes.String())
+	c := cluster.New(t, withFailover(threeNodes).String())
 	c.Start("a", "b", "c")
 	c.AwaitFormed()
 	moveAway := func(t *testing.T, name string) {

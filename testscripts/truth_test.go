@@ -17,7 +17,7 @@ import (
 func TestWhatRamSaysIsSo(t *testing.T) {
 	t.Parallel()
 	base := cluster.Spec{Nodes: abc}
-	c := settled(t, base)
+	c := settled(t, withFailover(base))
 
 	c.Part("a node that waited to become a member says that it is one", func(t *testing.T) {
 		for _, node := range abc {

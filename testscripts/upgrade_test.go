@@ -29,7 +29,7 @@ func TestRollingUpgrade(t *testing.T) {
 	previous := cluster.BuildRamd(t, previousBuild)
 	_, url := emptyRepository(t)
 	key := filepath.Join(t.TempDir(), "backup.key")
-	c := cluster.New(t, threeNodes.String())
+	c := cluster.New(t, withDefaults(threeNodes).String())
 	spec := func(workMem int) string {
 		s := threeNodes
 		s.Parameters = fmt.Sprintf("work_mem = \"%dMB\"\n", workMem)

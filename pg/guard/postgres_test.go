@@ -77,7 +77,7 @@ var template struct {
 
 func templateDir(t *testing.T) string {
 	template.once.Do(func() {
-		dir, err := os.MkdirTemp(scratch(), "ram-guard-template")
+		dir, err := os.MkdirTemp("", "ram-guard-template")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -117,23 +117,12 @@ type testServer struct {
 	port int // 5432 if it is zero
 }
 
-// scratch returns the parent directory for test servers: in memory if there is enough, because
-// they write much that nobody reads again.
-func scratch() string {
-	const memory = "/dev/shm"
-	var fs syscall.Statfs_t
-	if syscall.Statfs(memory, &fs) != nil || uint64(fs.Bsize)*fs.Bavail < 4<<30 {
-		return ""
-	}
-	return memory
-}
-
 // newTestServer prepares a data directory. At the end of the test its server is killed.
 func newTestServer(t *testing.T, args ...string) *testServer {
 	t.Helper()
 	source := templateDir(t)
 	// t.TempDir contains the name of the test, which would make the paths of sockets too long.
-	dir, err := os.MkdirTemp(scratch(), "ram")
+	dir, err := os.MkdirTemp("", "ram")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -24,7 +24,7 @@ type ArchivedPrimary struct {
 // NewArchivedPrimary starts a primary that archives into a directory.
 func NewArchivedPrimary(t *testing.T) *ArchivedPrimary {
 	t.Helper()
-	dir, err := os.MkdirTemp(scratch(), "ram-archive")
+	dir, err := os.MkdirTemp("", "ram-archive")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,7 +13,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -77,22 +76,11 @@ func (n *Node) BuildDir() string { return n.DataDir() + ".ram-new" }
 // BuildData is the new data directory in BuildDir.
 func (n *Node) BuildData() string { return filepath.Join(n.BuildDir(), "data") }
 
-// scratch returns the parent directory for test servers: in memory if there is enough, because
-// they write much that nobody reads again.
-func scratch() string {
-	const memory = "/dev/shm"
-	var fs syscall.Statfs_t
-	if syscall.Statfs(memory, &fs) != nil || uint64(fs.Bsize)*fs.Bavail < 4<<30 {
-		return ""
-	}
-	return memory
-}
-
 // New returns a node without a data directory. At the end of the test its server is killed.
 func New(t *testing.T, name string, change ...func(*instance.Config)) *Node {
 	t.Helper()
 	// t.TempDir contains the name of the test, which would make the paths of sockets too long.
-	dir, err := os.MkdirTemp(scratch(), "ram")
+	dir, err := os.MkdirTemp("", "ram")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -204,7 +192,7 @@ func NewPrimary(t *testing.T, settings ...string) *Node {
 		if err := n.Init(t.Context(), datadir.InitOptions{Generation: 1, Files: Files()}); err != nil {
 			t.Fatal(err)
 		}
-		dir, err := os.MkdirTemp(scratch(), "ram-instance-template")
+		dir, err := os.MkdirTemp("", "ram-instance-template")
 		if err != nil {
 			t.Fatal(err)
 		}

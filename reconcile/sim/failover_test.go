@@ -11,11 +11,14 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// seeds returns the number of seeds to test: standard, or a share of RAM_SIM_SEEDS.
+// seeds returns the number of seeds to test: standard, a sixteenth of it with -short, or a share of RAM_SIM_SEEDS.
 func seeds(t *testing.T, standard, share uint64) uint64 {
 	t.Helper()
 	text := os.Getenv("RAM_SIM_SEEDS")
-	if text == "" {
+	switch {
+	case text == "" && testing.Short():
+		return (standard + 15) / 16
+	case text == "":
 		return standard
 	}
 	n, err := strconv.ParseUint(text, 10, 32)

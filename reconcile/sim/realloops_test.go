@@ -11,11 +11,14 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// realLoopsSeeds returns how many seeds the real loops are tested with: 100, or half of RAM_SIM_SEEDS.
+// realLoopsSeeds returns how many seeds the real loops are tested with: 100, 8 with -short, or half of RAM_SIM_SEEDS.
 func realLoopsSeeds(t *testing.T) uint64 {
 	t.Helper()
 	text := os.Getenv("RAM_SIM_SEEDS")
-	if text == "" {
+	switch {
+	case text == "" && testing.Short():
+		return 8
+	case text == "":
 		return 100
 	}
 	n, err := strconv.ParseUint(text, 10, 32)

@@ -18,7 +18,7 @@ func TestMain(m *testing.M) { os.Exit(cluster.Main(m)) }
 func TestLivePage(t *testing.T) {
 	pictures := os.Getenv("RAM_BROWSER")
 	if pictures == "" {
-		t.Skip("this needs a browser: make browser")
+		t.Skip("optional: make browser runs it in Chromium")
 	}
 	program, found := Find()
 	if !found {

@@ -34,6 +34,8 @@ type Cluster struct {
 	rows  int      // written by Write
 	env   []string // of every ramd, beside that of the tests
 	homes []string // nodes of GiveHomes
+	// inherited replaces the placeholders in specs.
+	inherited *strings.Replacer
 	// release gives up the lock on dir.
 	release func()
 }
@@ -79,8 +81,17 @@ func NewIdle(t testing.TB, spec string) *Cluster {
 	return start(t, spec)
 }
 
+// skipIfShort skips a test under -short, unless it is one of the main paths.
+func skipIfShort(t testing.TB) {
+	t.Helper()
+	if testing.Short() && !strings.HasPrefix(t.Name(), "TestMainPath") {
+		t.Skip("integration test")
+	}
+}
+
 func needs(t testing.TB) {
 	t.Helper()
+	skipIfShort(t)
 	if _, err := postgres(); err != nil {
 		t.Fatal(err)
 	}
@@ -92,6 +103,7 @@ func needs(t testing.TB) {
 func start(t testing.TB, spec string) *Cluster {
 	t.Helper()
 	c := &Cluster{t: t, nodes: map[string]*node{}, http: &http.Client{Transport: &http.Transport{}}}
+	c.inherited = inherit(spec)
 	t.Cleanup(c.http.CloseIdleConnections)
 	var err error
 	if c.block, err = claimBlock(); err != nil {
@@ -165,6 +177,7 @@ var hostName = regexp.MustCompile(`"@([a-z0-9_-]+)"`)
 
 // Text is a spec with addresses in the place of "@name".
 func (c *Cluster) Text(spec string) string {
+	spec = c.inherited.Replace(spec)
 	return hostName.ReplaceAllStringFunc(spec, func(s string) string {
 		return `"` + c.Host(strings.Trim(s, `"@`)) + `"`
 	})

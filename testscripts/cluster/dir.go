@@ -52,8 +52,29 @@ func ClearLeftovers(prefix string, end func(dir string)) {
 // keptFile marks directories that are kept for somebody to look at.
 const keptFile = "kept"
 
-// Keep has a directory of MakeDir stay for somebody to look at.
-func Keep(dir string) { _ = os.WriteFile(filepath.Join(dir, keptFile), nil, 0o644) }
+// Keep preserves the logs and specs in a directory of MakeDir, and removes the other files unless
+// RAM_TEST_KEEP is set.
+func Keep(dir string) {
+	if os.Getenv("RAM_TEST_KEEP") == "" {
+		UnmountBelow(dir)
+		prune(dir)
+	}
+	_ = os.WriteFile(filepath.Join(dir, keptFile), nil, 0o644)
+}
+
+// prune removes everything from dir but logs and specs, and dir itself if it has none.
+func prune(dir string) {
+	entries, _ := os.ReadDir(dir)
+	for _, e := range entries {
+		switch path := filepath.Join(dir, e.Name()); {
+		case e.IsDir():
+			prune(path)
+		case filepath.Ext(path) != ".log" && filepath.Ext(path) != ".hcl":
+			_ = os.Remove(path)
+		}
+	}
+	_ = os.Remove(dir) // fails unless it is empty
+}
 
 // Tail is the last lines of a file.
 func Tail(path string, n int) string {

@@ -13,9 +13,13 @@
 //
 // At the end of the test every node is stopped as an operator stops it, and the
 // test fails when a process of the cluster is left, or when a ramd has crashed or
-// raced. When the test has failed already, everything is killed; RAM_TEST_KEEP=1
-// then keeps the directory. What a test run that was killed has left behind is
-// cleared by the next one.
+// raced. When the test has failed already, everything is killed and the logs are kept;
+// RAM_TEST_KEEP=1 keeps the data directories too. What a test run that was killed has
+// left behind is cleared by the next one.
+//
+// With -short, New skips all tests but those whose names begin with TestMainPath.
+// Unless a Spec requests otherwise, automatic failover is disabled and the first data
+// directory is copied from a template.
 //
 // The programs are built once for each run of a test binary, with the race
 // detector when the tests have it. RAM_TEST_PROGRAMS names a directory with others.

@@ -65,9 +65,9 @@ func (c *Cluster) finish() {
 	for _, n := range c.nodes {
 		<-n.ended
 	}
-	if c.t.Failed() && os.Getenv("RAM_TEST_KEEP") != "" {
+	if c.t.Failed() {
 		Keep(c.dir)
-		c.t.Logf("kept %s", c.dir)
+		c.t.Logf("the logs of the cluster are in %s", c.dir)
 		return
 	}
 	UnmountBelow(c.dir)

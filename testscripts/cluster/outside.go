@@ -40,7 +40,7 @@ func (c *Cluster) Import(conninfo string, nodes ...string) string {
 	for i, name := range nodes {
 		imported = strings.Replace(imported, fmt.Sprintf("node%d", i+1), name, 1)
 	}
-	return strings.Replace(imported, "  bootstrap {", patient+"  bootstrap {", 1)
+	return strings.Replace(imported, "  bootstrap {", failoverBlock("")+"  bootstrap {", 1)
 }
 
 // InitOutside makes the data of a node with initdb and starts its server, as somebody does who does not know ram. Everybody may

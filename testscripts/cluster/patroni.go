@@ -58,16 +58,24 @@ postgresql:
   authentication: {replication: {username: replicator, password: replicator}, superuser: {username: postgres, password: postgres}}
 `
 
-// NeedPrograms skips a test unless it runs as root, and fails it if a program is missing then: .ci/prerequisites.sh installs them.
+// NeedPrograms skips a test with -short, or if one of the programs is not on PATH. make test-integration
+// installs them, and fails if a test is skipped.
 func NeedPrograms(t testing.TB, programs ...string) {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skipf("needs root, and %s", strings.Join(programs, ", "))
-	}
+	skipIfShort(t)
 	for _, program := range programs {
 		if _, err := exec.LookPath(program); err != nil {
-			t.Fatalf("%v: run .ci/prerequisites.sh", err)
+			t.Skipf("needs %s: run .ci/prerequisites.sh --integration as root", program)
 		}
+	}
+}
+
+// NeedRoot skips a test with -short, or unless it runs as root.
+func NeedRoot(t testing.TB) {
+	t.Helper()
+	skipIfShort(t)
+	if os.Geteuid() != 0 {
+		t.Skip("needs root")
 	}
 }
 

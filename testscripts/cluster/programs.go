@@ -32,6 +32,7 @@ var shared struct {
 	once    sync.Once
 	err     error
 	dir     string // holds ramd and ramctrl; empty before they are built
+	binDir  string // of linkTemplateBinDir
 	release func() // gives up the lock on dir
 	turn    chan struct{}
 }
@@ -48,7 +49,9 @@ func prepare() error {
 			UnmountBelow(dir)
 			os.RemoveAll(dir)
 		})
-		shared.err = build()
+		if shared.err = build(); shared.err == nil {
+			shared.binDir, shared.err = linkTemplateBinDir(shared.dir)
+		}
 	})
 	return shared.err
 }
@@ -75,7 +78,7 @@ func build() error {
 	if raceEnabled {
 		args = append(args, "-race")
 	}
-	args = append(args, modulePath+"/cmd/ramd", modulePath+"/cmd/ramctrl")
+	args = append(args, modulePath+"/cmd/ramd", modulePath+"/cmd/ramctrl", modulePath+"/testscripts/cluster/initdb")
 	if out, err := exec.Command("go", args...).CombinedOutput(); err != nil {
 		return fmt.Errorf("go %s: %w\n%s", strings.Join(args, " "), err, out)
 	}

@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// Spec writes a spec for tests. The zero values leave everything at its default.
+// Spec writes a spec for tests. If the first spec of a cluster sets Initdb or AutoFailover, its later specs
+// inherit them.
 type Spec struct {
 	// Nodes in the order of the file.
 	Nodes []string
@@ -22,13 +23,45 @@ type Spec struct {
 	BinDir string
 	// Version is PostgreSQL's; zero means the newest that is installed.
 	Version int
-	// Swift leaves the block failover out, for a cluster that has the machine for itself.
-	// Others suspect nobody before they would have to on a machine that they share.
+	// Initdb creates the first data directory with the real initdb instead of copying a template.
+	Initdb bool
+	// AutoFailover enables automatic failover. Only tests about failover set it: on a busy machine,
+	// a primary that gets no CPU for a while looks like a failed one.
+	AutoFailover bool
+	// Swift omits the failover block, so that ram's defaults apply, and implies Initdb. It is for
+	// benchmarks, and for tests that write their own block.
 	Swift bool
 }
 
-// patient is such that a host that gets no CPU for a while is no failure.
-const patient = "  failover {\n    detect = \"3s\"\n    lease  = \"9s\"\n  }\n"
+// Placeholders for lines of a spec, which Cluster.Text replaces.
+const (
+	inheritedBinDir   = "    # bin_dir of the first spec\n"
+	inheritedFailover = "    # automatic of the first spec\n"
+)
+
+// inherit returns the replacements of the placeholders for a cluster, given its first spec.
+func inherit(first string) *strings.Replacer {
+	dir, automatic := binDir(), ""
+	if strings.Contains(first, inheritedBinDir) {
+		dir = shared.binDir
+	}
+	if strings.Contains(first, inheritedFailover) {
+		automatic = "    automatic = false\n"
+	}
+	return strings.NewReplacer(inheritedBinDir, binDirLine(dir), inheritedFailover, automatic)
+}
+
+// failoverBlock returns a block with more lines, and with timeouts that a busy machine meets.
+func failoverBlock(more string) string {
+	return "  failover {\n" + more + "    detect = \"3s\"\n    lease  = \"9s\"\n  }\n"
+}
+
+func binDirLine(dir string) string {
+	if dir == "" {
+		return ""
+	}
+	return fmt.Sprintf("    bin_dir = %q\n", dir)
+}
 
 // Name is that of every cluster of a Spec.
 const Name = "test"
@@ -53,8 +86,10 @@ func (s Spec) String() string {
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "cluster %q {\n  postgres {\n    version = %d\n%s", Name, version, s.Postgres)
-	if dir := cmp.Or(s.BinDir, binDir()); dir != "" {
-		fmt.Fprintf(&b, "    bin_dir = %q\n", dir)
+	if s.BinDir != "" || s.Initdb || s.Swift {
+		b.WriteString(binDirLine(cmp.Or(s.BinDir, binDir())))
+	} else {
+		b.WriteString(inheritedBinDir)
 	}
 	// Several clusters share the machine, and a server fills its WAL buffers when it starts.
 	fmt.Fprintf(&b, "    parameters = {\n      shared_buffers = \"16MB\"\n      wal_buffers = \"256kB\"\n      min_wal_size = \"32MB\"\n%s    }\n  }\n", lines(s.Parameters))
@@ -66,7 +101,11 @@ func (s Spec) String() string {
 		b.WriteString(lines(s.Node[name]) + "  }\n")
 	}
 	if !s.Swift {
-		b.WriteString(patient)
+		automatic := inheritedFailover
+		if s.AutoFailover {
+			automatic = "" // the default of ram
+		}
+		b.WriteString(failoverBlock(automatic))
 	}
 	b.WriteString(lines(s.Cluster) + "}\n")
 	return b.String()

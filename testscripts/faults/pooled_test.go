@@ -18,7 +18,7 @@ import (
 func primaryLostUnderPoolers(c *Cluster) {
 	c.t.Helper()
 	if _, err := exec.LookPath("pgbouncer"); err != nil {
-		c.t.Fatalf("%v: run .ci/prerequisites.sh", err)
+		c.t.Fatalf("%v: run .ci/prerequisites.sh --integration", err)
 	}
 	c.SetSpec(withPoolers(c.base))
 	if plan := c.Ctl("plan", c.applyFile()); !strings.Contains(plan.Stdout, "LISTEN") || strings.Contains(plan.Stdout, "not installed") {

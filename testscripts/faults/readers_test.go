@@ -14,7 +14,7 @@ import (
 func readersLoseTheirHost(c *Cluster) {
 	c.t.Helper()
 	if _, err := exec.LookPath("pgbouncer"); err != nil {
-		c.t.Fatalf("%v: run .ci/prerequisites.sh", err)
+		c.t.Fatalf("%v: run .ci/prerequisites.sh --integration", err)
 	}
 	withPoolers := c.base
 	withPoolers.Cluster += "  pooler {\n    read_port = 6433\n  }\n"

@@ -69,7 +69,7 @@ func build(ctx context.Context, dir string) error {
 	defer os.RemoveAll(temp)
 	install := exec.CommandContext(ctx, "go", "install", module+"/cmd/versitygw@"+version)
 	install.Dir = temp
-	install.Env = append(os.Environ(), "GOBIN="+temp, "CGO_ENABLED=0", "GOFLAGS=", "GOOS=", "GOARCH=")
+	install.Env = append(os.Environ(), "GOBIN="+temp, "CGO_ENABLED=0", "GOFLAGS=-trimpath", "GOOS=", "GOARCH=")
 	if out, err := install.CombinedOutput(); err != nil {
 		return fmt.Errorf("go install %s@%s: %w\n%s", module, version, err, out)
 	}

@@ -53,16 +53,16 @@ func (s Server) Setenv(t testing.TB) {
 	}
 }
 
-// Start starts a server, which ends with the test. It skips the test when
-// RAM_TEST_S3 is off, and fails it when the server cannot be built or started.
+// Start starts a server, which ends with the test. It skips the test under
+// -short, and fails it when the server cannot be built or started.
 func Start(t testing.TB) Server {
 	t.Helper()
-	if os.Getenv("RAM_TEST_S3") == "off" {
-		t.Skip("RAM_TEST_S3 is off")
+	if testing.Short() {
+		t.Skip("integration test")
 	}
 	path, err := program(t.Context())
 	if err != nil {
-		t.Fatalf("S3 server: %v\nRAM_TEST_S3=off skips the tests that need it", err)
+		t.Fatalf("S3 server: %v", err)
 	}
 	secret := rand.Text()
 	s := Server{Dir: t.TempDir(), Env: map[string]string{

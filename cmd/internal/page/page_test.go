@@ -23,7 +23,7 @@ import (
 func open(t *testing.T) *browser.Page {
 	t.Helper()
 	if os.Getenv("RAM_BROWSER") == "" {
-		t.Skip("this needs a browser: make browser")
+		t.Skip("optional: make browser runs it in Chromium")
 	}
 	program, found := browser.Find()
 	if !found {

@@ -74,8 +74,11 @@ type host struct {
 
 func newHost(t *testing.T) *host {
 	t.Helper()
-	if _, err := findProgram(); err != nil && os.Geteuid() != 0 {
-		t.Skip(err) // .ci/prerequisites.sh installs it as root only
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	if _, err := findProgram(); err != nil {
+		t.Skip("needs pgbouncer: run .ci/prerequisites.sh --integration as root")
 	}
 	h := &host{T: t, server: pgtest.NewPrimary(t).MustStart(t), pooler: spec.NewPooler()}
 	h.server.SQL(t, "CREATE ROLE app LOGIN PASSWORD 'secret'")

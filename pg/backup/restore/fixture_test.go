@@ -13,7 +13,6 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/rs/zerolog"
@@ -26,16 +25,11 @@ const testID = "20260102T020000Z-nightly"
 
 const testSegment = 1 << 16
 
-// tempDir returns a directory, in memory if there is enough: Fetch flushes its files, and that is
-// slow on a disk that others use too.
+// tempDir is like t.TempDir, but its path is short enough for a Unix socket and has no parent that is
+// closed to PostgreSQL's user.
 func tempDir(t *testing.T) string {
 	t.Helper()
-	const memory = "/dev/shm"
-	var stat syscall.Statfs_t
-	if syscall.Statfs(memory, &stat) != nil || uint64(stat.Bsize)*stat.Bavail < 4<<30 {
-		return t.TempDir()
-	}
-	dir, err := os.MkdirTemp(memory, "ramrestore")
+	dir, err := os.MkdirTemp("", "ramrestore")
 	if err != nil {
 		t.Fatal(err)
 	}

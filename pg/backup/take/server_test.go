@@ -142,7 +142,7 @@ func run(t testing.TB, program string, args ...string) {
 // of a socket is limited.
 func scratch(t testing.TB, pattern string) string {
 	t.Helper()
-	dir, err := os.MkdirTemp(scratchParent(), pattern)
+	dir, err := os.MkdirTemp("", pattern)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -152,20 +152,6 @@ func scratch(t testing.TB, pattern string) string {
 		}
 	}
 	return dir
-}
-
-// scratchParent returns the directory for servers and repositories: RAM_TEST_DIR, or a file
-// system in memory with enough space, or else the default for temporary files.
-func scratchParent() string {
-	if dir := os.Getenv("RAM_TEST_DIR"); dir != "" {
-		return dir
-	}
-	const memory = "/dev/shm"
-	var fs syscall.Statfs_t
-	if syscall.Statfs(memory, &fs) != nil || uint64(fs.Bsize)*fs.Bavail < 4<<30 {
-		return ""
-	}
-	return memory
 }
 
 // newServer returns a server without a data directory.

@@ -24,7 +24,7 @@ const testID = "20260102T020000Z-nightly"
 // newRepository returns a new repository in a temporary directory.
 func newRepository(t testing.TB, compression string, encrypted bool) (*backup.Repository, backup.Config) {
 	t.Helper()
-	place, err := os.MkdirTemp(scratchParent(), "ramtakerepository")
+	place, err := os.MkdirTemp("", "ramtakerepository")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -106,7 +106,7 @@ func TestWithoutRamd(t *testing.T) {
 
 func TestClientWaitsForALongPush(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes longer than a keepalive interval")
+		t.Skip("integration test") // takes longer than a keepalive interval
 	}
 	socket := newTestService(t, func(context.Context, string) error {
 		time.Sleep(keepaliveInterval + 500*time.Millisecond)

@@ -87,8 +87,11 @@ func TestHAProxyInContainersChecksAsTheExampleDoes(t *testing.T) {
 
 func TestExampleHAProxyKeepsSessionsWhileRamdRestarts(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	if _, err := exec.LookPath("haproxy"); err != nil {
-		t.Skip("there is no haproxy: run make prerequisites as root")
+		t.Skip("needs haproxy: run .ci/prerequisites.sh --integration as root")
 	}
 	postgres, ramd := listen(t), listen(t)
 	go func() {
