@@ -11,7 +11,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -33,10 +32,17 @@ func (r Result) String() string {
 	return fmt.Sprintf("exit code %d\n%s%s", r.Code, r.Stdout, r.Stderr)
 }
 
-func run(cmd *exec.Cmd, stdin []byte) Result {
+// run starts a command with start and waits for it. It kills the command after timeout, unless that is zero.
+func run(cmd *exec.Cmd, start func(*exec.Cmd) error, timeout time.Duration) Result {
 	var stdout, stderr bytes.Buffer
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(stdin), &stdout, &stderr
-	err := cmd.Run()
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(nil), &stdout, &stderr
+	err := start(cmd)
+	if err == nil {
+		if timeout > 0 {
+			defer time.AfterFunc(timeout, func() { _ = cmd.Process.Kill() }).Stop()
+		}
+		err = cmd.Wait()
+	}
 	r := Result{Stdout: stdout.String(), Stderr: stderr.String()}
 	var exit *exec.ExitError
 	switch {
@@ -71,7 +77,7 @@ func (c *Cluster) CtlAs(token string, args ...string) Result {
 func (c *Cluster) BeginCtl(args ...string) (kill func()) {
 	c.t.Helper()
 	cmd := c.ctlCommand(c.Running(), c.Token(), args)
-	c.must(cmd.Start())
+	c.must(c.network.StartClient(cmd))
 	kill = sync.OnceFunc(func() {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
@@ -80,8 +86,20 @@ func (c *Cluster) BeginCtl(args ...string) (kill func()) {
 	return kill
 }
 
+// CtlFor is Ctl for a command that is killed after a timeout.
+func (c *Cluster) CtlFor(timeout time.Duration, args ...string) Result {
+	return run(c.ctlCommand(c.Running(), c.Token(), args), c.network.StartClient, timeout)
+}
+
+// CtlEnv is the environment in which Ctl runs ramctrl.
+func (c *Cluster) CtlEnv() []string { return c.ctlCommand(c.Running(), c.Token(), nil).Env }
+
 func (c *Cluster) ctl(nodes []string, token string, args []string) Result {
-	return run(c.ctlCommand(nodes, token, args), nil)
+	var timeout time.Duration
+	if c.remote {
+		timeout = Patience
+	}
+	return run(c.ctlCommand(nodes, token, args), c.network.StartClient, timeout)
 }
 
 func (c *Cluster) ctlCommand(nodes []string, token string, args []string) *exec.Cmd {
@@ -108,8 +126,8 @@ func (c *Cluster) Token() string {
 	return ""
 }
 
-// specFile writes a spec for ramctrl; the empty one is that of SetSpec.
-func (c *Cluster) specFile(spec string) string {
+// ApplyFile writes a spec for ramctrl and returns its path; the empty one is that of SetSpec.
+func (c *Cluster) ApplyFile(spec string) string {
 	c.t.Helper()
 	if spec != "" {
 		c.SetSpec(spec)
@@ -134,13 +152,13 @@ func (c *Cluster) Apply(spec string, flags ...string) Result {
 // TryApply is one ramctrl apply, whatever comes of it.
 func (c *Cluster) TryApply(spec string, flags ...string) Result {
 	c.t.Helper()
-	return c.Ctl(append([]string{"apply", c.specFile(spec), "--auto-approve"}, flags...)...)
+	return c.Ctl(append([]string{"apply", c.ApplyFile(spec), "--auto-approve"}, flags...)...)
 }
 
 // Plan is the plan to a spec; the empty one is that of New, or the last one.
 func (c *Cluster) Plan(spec string) reconcile.Plan {
 	c.t.Helper()
-	r := c.Ctl("plan", c.specFile(spec), "-o", "json")
+	r := c.Ctl("plan", c.ApplyFile(spec), "-o", "json")
 	var p reconcile.Plan
 	if err := json.Unmarshal([]byte(r.Stdout), &p); err != nil {
 		c.t.Fatalf("plan: %s\n%s", r, c.Picture())
@@ -161,11 +179,36 @@ func (c *Cluster) AskAs(token, node, method, path string, in, out any) error {
 	ctx, cancel := c.context(15 * time.Second)
 	defer cancel()
 	for {
-		err := Request(ctx, c.http, token, method, "http://"+c.Addr(node)+"/api/v1"+path, in, out)
+		err := Request(ctx, c.http, token, method, c.apiURL(node, path), in, out)
 		if err == nil || !strings.HasPrefix(err.Error(), "421 ") || !clock.Sleep(ctx, 100*time.Millisecond) {
 			return err
 		}
 	}
+}
+
+func (c *Cluster) apiURL(node, path string) string {
+	if c.remote {
+		return "https://" + c.Addr(node) + "/api/v1" + path
+	}
+	return "http://" + c.Addr(node) + "/api/v1" + path
+}
+
+// askAny is Ask for the first running node that responds successfully.
+func (c *Cluster) askAny(path string, out any) error {
+	nodes := c.Running()
+	if c.remote {
+		// Do not wait for the timeout of a node that is partitioned or frozen.
+		if _, node := c.bestStatus(); node != "" {
+			nodes = append([]string{node}, nodes...)
+		}
+	}
+	err := errors.New("no ramd runs")
+	for _, name := range nodes {
+		if err = c.Ask(name, path, out); err == nil {
+			break
+		}
+	}
+	return err
 }
 
 // Request sends a request to a ramd's API and reads the answer's data.
@@ -208,14 +251,52 @@ func Request(ctx context.Context, client *http.Client, token, method, url string
 }
 
 // Status is the cluster's state as some node that runs tells it; false when none
-// answers.
+// answers. A cluster of NewOn prefers a node that has a quorum.
 func (c *Cluster) Status() (status.Status, bool) {
+	if c.remote {
+		s, node := c.bestStatus()
+		return s, node != ""
+	}
 	for _, name := range c.Running() {
 		if s, err := c.StatusOf(name); err == nil {
 			return s, true
 		}
 	}
 	return status.Status{}, false
+}
+
+// bestStatus queries all running nodes concurrently. It returns the first status with a quorum, or else any status,
+// and the node that sent it. The node is empty if none responds within two seconds.
+func (c *Cluster) bestStatus() (s status.Status, node string) {
+	type response struct {
+		status status.Status
+		node   string // empty on failure
+	}
+	running, token := c.Running(), c.Token()
+	responses := make(chan response, len(running))
+	for _, name := range running {
+		url := c.apiURL(name, "/status")
+		go func() {
+			// Slower requests are not cancelled when the first one succeeds, so that their connections are reused.
+			ctx, cancel := c.context(2 * time.Second)
+			defer cancel()
+			var r response
+			if Request(ctx, c.http, token, http.MethodGet, url, nil, &r.status) == nil {
+				r.node = name
+			}
+			responses <- r
+		}()
+	}
+	for range running {
+		switch r := <-responses; {
+		case r.node == "":
+		case r.status.Raft.HasQuorum:
+			return r.status, r.node
+		case node == "":
+			s, node = r.status, r.node
+		}
+	}
+	return s, node
 }
 
 // StatusOf asks one node.
@@ -230,22 +311,14 @@ func (c *Cluster) Events() []state.Event {
 	var answer struct {
 		Events []state.Event `json:"events"`
 	}
-	for _, name := range c.Running() {
-		if c.Ask(name, "/events?limit=1000", &answer) == nil {
-			break
-		}
-	}
+	_ = c.askAny("/events?limit=1000", &answer)
 	return answer.Events
 }
 
 // Runs are the executions of plans, oldest first.
 func (c *Cluster) Runs() []state.Run {
 	var runs []state.Run
-	for _, name := range c.Running() {
-		if c.Ask(name, "/runs", &runs) == nil {
-			break
-		}
-	}
+	_ = c.askAny("/runs", &runs)
 	return runs
 }
 
@@ -255,9 +328,7 @@ func (c *Cluster) Jobs() []state.Job {
 	var answer []struct {
 		Job state.Job `json:"job"`
 	}
-	c.Until("a node lists the jobs", Patience, func() bool {
-		return slices.ContainsFunc(c.Running(), func(name string) bool { return c.Ask(name, "/jobs", &answer) == nil })
-	})
+	c.Until("a node lists the jobs", Patience, func() bool { return c.askAny("/jobs", &answer) == nil })
 	var jobs []state.Job
 	for _, a := range answer {
 		jobs = append(jobs, a.Job)
@@ -288,15 +359,21 @@ func (c *Cluster) MoveLeader(to string) {
 		if leader == to {
 			return
 		}
-		c.Kill9(leader)
-		c.Await("another node leads", func(s status.Status) error {
-			if s.Raft.Leader == "" || s.Raft.Leader == leader {
-				return fmt.Errorf("the leader is %q", s.Raft.Leader)
-			}
-			return nil
-		})
-		c.Start(leader)
+		c.DeposeLeader(leader)
 		c.AwaitConverged()
 	}
 	c.t.Fatalf("node %s does not become the Raft leader\n%s", to, c.Picture())
+}
+
+// DeposeLeader kills the ramd of the Raft leader, waits until another node leads, and starts that ramd again.
+func (c *Cluster) DeposeLeader(leader string) {
+	c.t.Helper()
+	c.Kill9(leader)
+	c.Await("another node leads", func(s status.Status) error {
+		if s.Raft.Leader == "" || s.Raft.Leader == leader {
+			return fmt.Errorf("the leader is %q", s.Raft.Leader)
+		}
+		return nil
+	})
+	c.Start(leader)
 }

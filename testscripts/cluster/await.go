@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -68,13 +69,18 @@ func (c *Cluster) AwaitConverged() status.Status {
 	c.t.Helper()
 	begun := time.Now()
 	return c.Await("the cluster converges", func(s status.Status) error {
-		for _, n := range s.Nodes {
-			if n.LastSeen < 0 || n.LastSeen >= time.Since(begun).Milliseconds() {
-				return fmt.Errorf("node %s was seen %d ms ago", n.Name, n.LastSeen)
-			}
-		}
-		return Converged(s)
+		return cmp.Or(ReportedSince(s, begun), Converged(s))
 	})
+}
+
+// ReportedSince returns an error unless the Raft leader has received a report from every node since a time.
+func ReportedSince(s status.Status, since time.Time) error {
+	for _, n := range s.Nodes {
+		if n.LastSeen < 0 || n.LastSeen >= time.Since(since).Milliseconds() {
+			return fmt.Errorf("node %s was seen %d ms ago", n.Name, n.LastSeen)
+		}
+	}
+	return nil
 }
 
 // Converged is the condition of AwaitConverged.
@@ -125,7 +131,7 @@ func (c *Cluster) Picture() string {
 		fmt.Fprintf(&b, "%5d %s %s %s: %s\n", e.Seq, e.At.Format("15:04:05.000"), e.Severity, e.Message, e.Reason)
 	}
 	b.WriteString(c.tails(c.hosts...))
-	fmt.Fprintf(&b, "--- processes\n%s", describeProcesses(processesBelow(c.dir)))
+	fmt.Fprintf(&b, "--- processes\n%s", describeProcesses(c.network.Processes()))
 	return b.String()
 }
 

@@ -136,12 +136,8 @@ func (c *Cluster) ReceiveWAL(node, application string) (stop func()) {
 // itself, and returns what it left. It is killed when it does not end.
 func (c *Cluster) RamdStart(node string, flags ...string) Result {
 	c.t.Helper()
-	ctx, cancel := c.context(Patience)
-	defer cancel()
-	plain := c.ramd(node, append([]string{"start", "--data-dir", c.StateDir(node)}, flags...)...)
-	cmd := exec.CommandContext(ctx, plain.Path, plain.Args[1:]...)
-	cmd.Env, cmd.SysProcAttr = plain.Env, plain.SysProcAttr
-	return run(cmd, nil)
+	cmd := c.ramd(node, append([]string{"start", "--data-dir", c.StateDir(node)}, flags...)...)
+	return run(cmd, c.starter(node), Patience)
 }
 
 // Postmaster is the number of a node's postmaster; zero when none runs.
@@ -226,7 +222,7 @@ func (c *Cluster) StartedAt(nodes ...string) map[string]time.Time {
 	c.t.Helper()
 	started := make(map[string]time.Time, len(nodes))
 	for _, node := range nodes {
-		got, err := try[time.Time](c, node, "SELECT pg_postmaster_start_time()")
+		got, err := Column[time.Time](c, node, "SELECT pg_postmaster_start_time()")
 		if err != nil {
 			c.t.Fatalf("node %s: %v\n%s", node, err, c.Picture())
 		}

@@ -33,9 +33,14 @@ type Cluster struct {
 	http  *http.Client
 	rows  int      // written by Write
 	env   []string // of every ramd, beside that of the tests
-	homes []string // nodes of GiveHomes
 	// release gives up the lock on dir.
 	release func()
+
+	network     Network
+	remote      bool                // network is that of NewOn
+	credentials *Credentials        // cached if remote
+	dataDirs    map[string]string   // of SetDataDir
+	flags       map[string][]string // of SetFlags
 }
 
 // node is one host: what is there of it stays when its ramd is gone.
@@ -101,6 +106,7 @@ func start(t testing.TB, spec string) *Cluster {
 	if c.dir, c.release, err = MakeDir(dirPrefix); err != nil {
 		t.Fatal(err)
 	}
+	c.network, c.dataDirs, c.flags = loopback{c}, map[string]string{}, map[string][]string{}
 	t.Cleanup(c.finish)
 	c.must(AllowFiles(c.dir))
 	c.Setenv("RAMD_HOST_FILE", HostFile(c.dir))
@@ -120,13 +126,13 @@ func AllowFiles(dir string) error {
 // Dir is everything of a node: ramd's data directory, with its PostgreSQL in it.
 func (c *Cluster) Dir(node string) string { return filepath.Join(c.dir, node) }
 
-// DataDir is PostgreSQL's data directory, when the spec does not say another.
+// DataDir is PostgreSQL's data directory: the default one, or that of SetDataDir.
 func (c *Cluster) DataDir(node string) string {
-	if slices.Contains(c.homes, node) {
-		return filepath.Join(c.Home(node), "main")
-	}
-	return filepath.Join(c.StateDir(node), "postgres")
+	return cmp.Or(c.dataDirs[node], filepath.Join(c.StateDir(node), "postgres"))
 }
+
+// SetDataDir records that the spec gives a node another data_dir.
+func (c *Cluster) SetDataDir(node, dir string) { c.dataDirs[node] = dir }
 
 // StateDir is ramd's --data-dir.
 func (c *Cluster) StateDir(node string) string { return filepath.Join(c.Dir(node), "state") }
@@ -144,12 +150,10 @@ func (c *Cluster) TokenFile(node string) string {
 
 // Host is the address of a node, Addr that of its API.
 func (c *Cluster) Host(node string) string {
-	i := slices.Index(c.hosts, node)
-	if i < 0 {
-		i = len(c.hosts)
+	if !slices.Contains(c.hosts, node) {
 		c.hosts = append(c.hosts, node)
 	}
-	return c.block.addr(i)
+	return c.network.Addr(node)
 }
 
 // MoveHost gives a node another address from now on.
@@ -193,9 +197,12 @@ func (c *Cluster) must(err error) {
 func (c *Cluster) Start(names ...string) {
 	c.t.Helper()
 	for _, name := range names {
-		c.StartWith(name)
+		c.StartWith(name, c.flags[name]...)
 	}
 }
+
+// SetFlags sets further flags with which Start starts the ramd of a node from now on.
+func (c *Cluster) SetFlags(node string, flags ...string) { c.flags[node] = flags }
 
 // StartWith starts the ramd of one node with further flags. With --config, its spec file is not used.
 func (c *Cluster) StartWith(name string, flags ...string) {
@@ -217,7 +224,7 @@ func (c *Cluster) StartWith(name string, flags ...string) {
 	defer log.Close()
 	cmd.Stdout, cmd.Stderr = log, log
 	n := &node{name: name, cmd: cmd, ended: make(chan struct{})}
-	c.must(cmd.Start())
+	c.must(c.network.Start(name, cmd))
 	c.nodes[name] = n
 	go func() {
 		n.err = cmd.Wait()
@@ -252,7 +259,12 @@ func Environment(add ...string) []string {
 // directory, and returns what it printed.
 func (c *Cluster) Ramd(name string, args ...string) Result {
 	c.t.Helper()
-	return run(c.ramd(name, append(args, "--data-dir", c.StateDir(name))...), nil)
+	return run(c.ramd(name, append(args, "--data-dir", c.StateDir(name))...), c.starter(name), 0)
+}
+
+// starter returns a function that starts commands on the host of a node.
+func (c *Cluster) starter(node string) func(*exec.Cmd) error {
+	return func(cmd *exec.Cmd) error { return c.network.Start(node, cmd) }
 }
 
 // Running are the nodes whose ramd runs, sorted.

@@ -11,6 +11,9 @@
 // there are as many clusters as the machine takes at a time (RAM_TEST_CLUSTERS,
 // default 4). In a spec, "@a" stands for the address of node a.
 //
+// NewOn runs the same cluster on the hosts of another Network, such as the network
+// namespaces of package faults.
+//
 // At the end of the test every node is stopped as an operator stops it, and the
 // test fails when a process of the cluster is left, or when a ramd has crashed or
 // raced. When the test has failed already, everything is killed; RAM_TEST_KEEP=1

@@ -1,13 +1,9 @@
 package cluster
 
 import (
-	"maps"
 	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"time"
 )
@@ -16,19 +12,13 @@ import (
 // guard, PostgreSQL, and whatever they were running.
 func (c *Cluster) KillTree(names ...string) {
 	c.t.Helper()
-	dirs := make([]string, len(names))
-	for i, name := range names {
-		dirs[i] = c.Dir(name)
+	for _, name := range names {
 		if n := c.nodes[name]; n != nil {
 			n.meant = true
 		}
 	}
-	memory := c.mappedMemory(names...)
-	killBelow(dirs...)
-	for _, file := range memory {
-		if _, err := os.Stat(file); err == nil {
-			c.t.Errorf("%s is left in memory, and belongs to a killed server", file)
-		}
+	if err := c.network.Kill(names...); err != nil {
+		c.t.Error(err)
 	}
 	for _, name := range names {
 		if c.nodes[name] != nil {
@@ -36,22 +26,6 @@ func (c *Cluster) KillTree(names ...string) {
 		}
 	}
 	c.CheckNoProcess(names...)
-}
-
-// mappedMemory lists the files of shared memory that the processes of nodes use.
-func (c *Cluster) mappedMemory(names ...string) []string {
-	files := map[string]bool{}
-	for _, name := range names {
-		for _, p := range c.Processes(name) {
-			mapped, _ := os.ReadFile(filepath.Join("/proc", strconv.Itoa(p.PID), "maps"))
-			for line := range strings.Lines(string(mapped)) {
-				if at := strings.Index(line, "/dev/shm/PostgreSQL."); at >= 0 {
-					files[strings.TrimSpace(line[at:])] = true
-				}
-			}
-		}
-	}
-	return slices.Sorted(maps.Keys(files))
 }
 
 // finish ends everything and looks at what is left.
@@ -92,16 +66,16 @@ func (c *Cluster) endInOrder() {
 	stopping.Wait()
 	for name, n := range c.nodes {
 		if !slices.Contains(stopped, name) {
-			killBelow(c.Dir(name))
+			_ = c.network.Kill(name) // survivors are reported below
 		} else if code := c.AwaitEnd(name); code != 0 {
 			c.t.Errorf("ramd of node %s ended with exit code %d\n%s", n.name, code, c.tails(name))
 		}
 	}
-	deadline := time.Now().Add(20 * time.Second)
-	left := processesBelow(c.dir)
+	deadline := time.Now().Add(Patience)
+	left := c.network.Processes()
 	for len(left) > 0 && time.Now().Before(deadline) {
 		time.Sleep(50 * time.Millisecond)
-		left = processesBelow(c.dir)
+		left = c.network.Processes()
 	}
 	if len(left) > 0 {
 		c.t.Errorf("processes are left after ramd stop --postgres on every node:\n%s", describeProcesses(left))

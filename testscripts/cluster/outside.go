@@ -25,8 +25,8 @@ func (c *Cluster) GiveHomes(nodes ...string) {
 	for _, node := range nodes {
 		c.must(os.MkdirAll(c.Home(node), 0o755))
 		c.must(os.Chown(c.Home(node), int(as.UID), int(as.GID)))
+		c.SetDataDir(node, filepath.Join(c.Home(node), "main"))
 	}
-	c.homes = append(c.homes, nodes...)
 }
 
 // Home is the directory of GiveHomes.

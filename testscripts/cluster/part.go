@@ -2,6 +2,9 @@ package cluster
 
 import "testing"
 
+// T returns the test that the cluster reports failures to: the subtest while a Part runs.
+func (c *Cluster) T() testing.TB { return c.t }
+
 // Part runs one part of a test on a cluster that several parts share, as a subtest.
 // A part that fails ends the test: the next ones count on a cluster in order.
 func (c *Cluster) Part(name string, part func(t *testing.T)) {

@@ -20,12 +20,14 @@ import (
 // Process is one process of a cluster.
 type Process struct {
 	PID, Parent int
-	Command     string
+	// State is the letter in /proc/PID/stat, such as "S" for sleeping and "T" for stopped.
+	State   string
+	Command string
 }
 
 // String is the process for messages.
 func (p Process) String() string {
-	return fmt.Sprintf("%d (child of %d) %s", p.PID, p.Parent, p.Command)
+	return fmt.Sprintf("%d (child of %d, %s) %s", p.PID, p.Parent, p.State, p.Command)
 }
 
 // processesBelow finds every process that belongs to a directory: its program or
@@ -78,21 +80,29 @@ func processTable() []Process {
 		if err != nil {
 			continue
 		}
-		stat, err := os.ReadFile(filepath.Join("/proc", e.Name(), "stat"))
-		if err != nil {
-			continue
+		if p, ok := ReadProcess(pid); ok {
+			all = append(all, p)
 		}
-		// pid (command) state parent ...; the command may hold anything.
-		_, rest, _ := strings.Cut(string(stat[max(0, bytes.LastIndexByte(stat, ')')):]), ") ")
-		fields := strings.Fields(rest)
-		if len(fields) < 2 || fields[0] == "Z" || fields[0] == "X" {
-			continue
-		}
-		parent, _ := strconv.Atoi(fields[1])
-		command, _ := os.ReadFile(filepath.Join("/proc", e.Name(), "cmdline"))
-		all = append(all, Process{pid, parent, strings.TrimSpace(strings.ReplaceAll(string(command), "\x00", " "))})
 	}
 	return all
+}
+
+// ReadProcess describes a process. It returns false if the process has exited, even if it is still a zombie.
+func ReadProcess(pid int) (Process, bool) {
+	proc := filepath.Join("/proc", strconv.Itoa(pid))
+	stat, err := os.ReadFile(filepath.Join(proc, "stat"))
+	if err != nil {
+		return Process{}, false
+	}
+	// pid (command) state parent ...; the command may hold anything.
+	_, rest, _ := strings.Cut(string(stat[max(0, bytes.LastIndexByte(stat, ')')):]), ") ")
+	fields := strings.Fields(rest)
+	if len(fields) < 2 || fields[0] == "Z" || fields[0] == "X" {
+		return Process{}, false
+	}
+	parent, _ := strconv.Atoi(fields[1])
+	command, _ := os.ReadFile(filepath.Join(proc, "cmdline"))
+	return Process{pid, parent, fields[0], strings.TrimSpace(strings.ReplaceAll(string(command), "\x00", " "))}, true
 }
 
 // killBelow kills the processes of directories at one moment: they are all
@@ -124,7 +134,7 @@ func killBelow(dirs ...string) {
 }
 
 // Processes are those of one node.
-func (c *Cluster) Processes(node string) []Process { return processesBelow(c.Dir(node)) }
+func (c *Cluster) Processes(node string) []Process { return c.network.Processes(node) }
 
 // FindProcess waits for a process of a node whose command line has all the parts.
 func (c *Cluster) FindProcess(node string, parts ...string) Process {

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -65,8 +64,8 @@ func column[T any](s *Session, sql string, args ...any) ([]T, error) {
 	return pgx.CollectRows(rows, pgx.RowTo[T])
 }
 
-// try runs a query with one column in a session of its own.
-func try[T any](c *Cluster, node, sql string, args ...any) ([]T, error) {
+// Column runs a query with one column on a node, in a session of its own. It does not fail the test.
+func Column[T any](c *Cluster, node, sql string, args ...any) ([]T, error) {
 	s := &Session{c: c, node: node}
 	defer s.Close()
 	return column[T](s, sql, args...)
@@ -90,26 +89,44 @@ func (c *Cluster) ConnectTo(node, database string) *pgx.Conn {
 	return conn
 }
 
+// Credentials are those of PostgreSQL's superuser.
+type Credentials struct {
+	User     string `json:"user"`
+	Password string `json:"password"`
+}
+
+// Credentials fetches the superuser's credentials from a running ramd. A cluster of NewOn caches them, so that its
+// servers can be queried while all ramds are frozen or stopped.
+func (c *Cluster) Credentials() (Credentials, error) {
+	if c.credentials != nil {
+		return *c.credentials, nil
+	}
+	var role Credentials
+	if err := c.askAny("/credentials", &role); err != nil {
+		return Credentials{}, fmt.Errorf("credentials: %w", err)
+	}
+	if c.remote {
+		c.credentials = &role
+	}
+	return role, nil
+}
+
 func (c *Cluster) connect(node, database string) (*pgx.Conn, error) {
-	var role struct {
-		User     string `json:"user"`
-		Password string `json:"password"`
-	}
-	err := errors.New("no ramd runs that could tell the password")
-	for _, name := range c.Running() {
-		if err = c.Ask(name, "/credentials", &role); err == nil {
-			break
-		}
-	}
+	role, err := c.Credentials()
 	if err != nil {
-		return nil, fmt.Errorf("credentials: %w", err)
+		return nil, err
 	}
-	ctx, cancel := c.context(15 * time.Second)
-	defer cancel()
-	return pgx.Connect(ctx, pg.Conninfo{
+	config, err := pgx.ParseConfig(pg.Conninfo{
 		"host": c.Host(node), "port": "5432", "user": role.User, "password": role.Password, "dbname": database,
 		"sslmode": "prefer", "options": pg.CommandLineOptions(ownSettings),
 	}.String())
+	if err != nil {
+		return nil, err
+	}
+	config.DialFunc = c.network.Dial
+	ctx, cancel := c.context(15 * time.Second)
+	defer cancel()
+	return pgx.ConnectConfig(ctx, config)
 }
 
 // ownSettings keep what a test has the cluster set for everybody's sessions out of its own.

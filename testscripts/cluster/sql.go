@@ -20,7 +20,7 @@ import (
 // text.
 func (c *Cluster) Query(node, sql string, args ...any) []string {
 	c.t.Helper()
-	got, err := try[string](c, node, sql, args...)
+	got, err := Column[string](c, node, sql, args...)
 	if err != nil {
 		c.t.Fatalf("node %s: %s: %v\n%s", node, sql, err, c.Picture())
 	}

@@ -20,7 +20,7 @@ var byHand = []struct {
 }{
 	{"postmaster killed, by hand", (*Cluster).KillPostmaster},
 	{"switchover, by hand", func(c *Cluster, primary string) {
-		c.Exec("CHECKPOINT")
+		c.ExecPrimary("CHECKPOINT")
 		c.must(syscall.Kill(c.Postmaster(primary), syscall.SIGINT))
 		for c.Postmaster(primary) != 0 {
 			time.Sleep(time.Millisecond)
@@ -34,18 +34,18 @@ var byHand = []struct {
 // standby has more, or whether either still acknowledges to the old one. Less is hardly
 // possible with PostgreSQL, so it tells how fast the machine is.
 func (c *Cluster) measureByHand(strike func(*Cluster, string)) time.Duration {
-	c.t.Helper()
+	c.T().Helper()
 	primary := c.Primary()
 	next, other := c.standbys(primary)[0], c.standbys(primary)[1]
 	config := c.Superuser() // which asks a ramd
 	for _, name := range c.Nodes() {
-		c.must(c.stop(name))
+		c.stopRamd(name)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), cluster.Patience)
 	defer cancel()
 	sessions := map[string]*pgx.Conn{}
 	for _, name := range c.Nodes() {
-		conn, err := pgx.ConnectConfig(ctx, at(config, c.Host(name), c.Client))
+		conn, err := pgx.ConnectConfig(ctx, at(config, c.HostOf(name), c.Client))
 		c.must(err)
 		defer closeNow(conn.PgConn())
 		sessions[name] = conn
@@ -60,7 +60,7 @@ func (c *Cluster) measureByHand(strike func(*Cluster, string)) time.Duration {
 	}
 	var upstream string
 	c.must(sessions[other].QueryRow(ctx, "SHOW primary_conninfo").Scan(&upstream))
-	upstream = strings.ReplaceAll(upstream, c.Host(primary).Addr.String(), c.Host(next).Addr.String())
+	upstream = strings.ReplaceAll(upstream, c.Host(primary), c.Host(next))
 
 	w := c.StartWriter(Pace{})
 	c.AwaitAcknowledged(w, 100)

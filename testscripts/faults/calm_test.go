@@ -56,7 +56,7 @@ func (c *Cluster) stayCalm(b *testing.B, lasting time.Duration) {
 	c.AwaitAcknowledged(w, 1)
 	leader, led := before.Raft.Leader, 0
 	for end := time.Now().Add(lasting); time.Now().Before(end); time.Sleep(time.Second) {
-		if s, err := c.Status(); err == nil && s.Raft.Leader != "" && s.Raft.Leader != leader {
+		if s, ok := c.Status(); ok && s.Raft.Leader != "" && s.Raft.Leader != leader {
 			leader = s.Raft.Leader
 			led++
 		}
@@ -71,7 +71,7 @@ func (c *Cluster) stayCalm(b *testing.B, lasting time.Duration) {
 
 // underPgbench does something while pgbench keeps both cores busy.
 func (c *Cluster) underPgbench(do func()) {
-	c.t.Helper()
+	c.T().Helper()
 	ctx, stop := context.WithCancel(context.Background())
 	first := c.pgbench(ctx, "-i", "-q", "-s", "10")
 	c.must(c.Client.Start(first))
@@ -101,7 +101,7 @@ func (c *Cluster) underPgbench(do func()) {
 // pgbench is a run of pgbench on the client's host with whichever node takes writes. It
 // is killed with ctx.
 func (c *Cluster) pgbench(ctx context.Context, args ...string) *exec.Cmd {
-	c.t.Helper()
+	c.T().Helper()
 	path, err := cluster.Program("pgbench")
 	c.must(err)
 	config := c.Superuser()

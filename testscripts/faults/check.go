@@ -1,12 +1,8 @@
 package faults
 
 import (
-	"context"
 	"fmt"
 	"slices"
-	"time"
-
-	"github.com/jackc/pgx/v5"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/status"
@@ -25,7 +21,7 @@ type Watch struct {
 
 // Watch starts to watch.
 func (c *Cluster) Watch(p Pace) *Watch {
-	c.t.Helper()
+	c.T().Helper()
 	return &Watch{c, c.StartWriter(p), c.StartProbes(), c.startRegister(2)}
 }
 
@@ -34,32 +30,32 @@ func (c *Cluster) Watch(p Pace) *Watch {
 // at once, or when the register's history is not that of one register. It returns the
 // ledger of the client.
 func (w *Watch) Check() *Ledger {
-	w.c.t.Helper()
+	w.c.T().Helper()
 	ledgers, histories := w.stop()
 	s := w.c.CheckWhole()
 	for _, l := range ledgers {
 		w.c.CheckLedger(s.Primary, l)
 	}
 	if err := CheckOnePrimary(ledgers...); err != nil {
-		w.c.t.Error(err)
+		w.c.T().Error(err)
 	}
 	if err := CheckRegister(histories); err != nil {
-		w.c.t.Error(err)
+		w.c.T().Error(err)
 	}
-	w.c.t.Logf("%s; register: %d operations", ledgers[0], len(histories))
+	w.c.T().Logf("%s; register: %d operations", ledgers[0], len(histories))
 	return ledgers[0]
 }
 
 // CheckOnePrimary is Check for a cluster that may lose acknowledged writes: they are not
 // looked for.
 func (w *Watch) CheckOnePrimary() {
-	w.c.t.Helper()
+	w.c.T().Helper()
 	ledgers, _ := w.stop()
 	w.c.CheckWhole()
 	if err := CheckOnePrimary(ledgers...); err != nil {
-		w.c.t.Error(err)
+		w.c.T().Error(err)
 	}
-	w.c.t.Logf("%s", ledgers[0])
+	w.c.T().Logf("%s", ledgers[0])
 }
 
 // stop ends the watch. The first ledger is that of the client.
@@ -78,10 +74,10 @@ func (w *Watch) stop() ([]*Ledger, []Operation) {
 // CheckLedger fails the test when the table of a ledger is not as it says: on the
 // primary now, on every standby after a while.
 func (c *Cluster) CheckLedger(primary string, l *Ledger) {
-	c.t.Helper()
+	c.T().Helper()
 	present := c.numbers(primary, l.Table)
 	if err := l.Check(present); err != nil {
-		c.t.Errorf("node %s: %v\n%s", primary, err, c.Picture())
+		c.T().Errorf("node %s: %v\n%s", primary, err, c.Picture())
 	}
 	for _, name := range c.standbys(primary) {
 		c.until(fmt.Sprintf("node %s has the same rows in %s as the primary", name, l.Table), func() bool {
@@ -94,38 +90,38 @@ func (c *Cluster) CheckLedger(primary string, l *Ledger) {
 // itself says that there is one primary from which all others stream. All of it has to
 // hold at once: a connection that a fault has harmed may die when all seems well.
 func (c *Cluster) CheckWhole() status.Status {
-	c.t.Helper()
+	c.T().Helper()
 	var s status.Status
-	deadline := time.Now().Add(cluster.Patience)
-	for {
+	var missing error
+	defer func() {
+		if missing != nil {
+			c.T().Logf("converged, but %v", missing)
+		}
+	}()
+	c.until("all standbys stream from one primary, and the plan is empty", func() bool {
 		s = c.AwaitConverged()
-		missing := c.notWhole(s.Primary)
-		if missing == nil {
-			return s
-		}
-		if time.Now().After(deadline) {
-			c.t.Fatalf("converged, but %v\n%s", missing, c.Picture())
-		}
-		time.Sleep(50 * time.Millisecond)
-	}
+		missing = c.notWhole(s.Primary)
+		return missing == nil
+	})
+	return s
 }
 
 // notWhole says what a cluster that has converged lacks.
 func (c *Cluster) notWhole(primary string) error {
-	c.t.Helper()
+	c.T().Helper()
 	if r := c.Ctl("plan", "--detailed-exitcode"); r.Code != 0 {
 		return fmt.Errorf("the plan is not empty: %s", r)
 	}
 	var want []string
 	for _, name := range c.standbys(primary) {
 		want = append(want, pg.ApplicationName(name))
-		standby, err := column[bool](c, name, "SELECT pg_is_in_recovery()")
+		standby, err := cluster.Column[bool](c.Cluster, name, "SELECT pg_is_in_recovery()")
 		if err != nil || !standby[0] {
 			return fmt.Errorf("node %s takes writes, and the primary is %s: %w", name, primary, err)
 		}
 	}
 	slices.Sort(want)
-	got, err := column[string](c, primary, "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming' ORDER BY 1")
+	got, err := cluster.Column[string](c.Cluster, primary, "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming' ORDER BY 1")
 	if err != nil || !slices.Equal(got, want) {
 		return fmt.Errorf("%v stream from the primary, and %v should: %w", got, want, err)
 	}
@@ -134,38 +130,10 @@ func (c *Cluster) notWhole(primary string) error {
 
 // numbers are those that a node has in a table of newTable.
 func (c *Cluster) numbers(node, table string) []int64 {
-	c.t.Helper()
-	numbers, err := column[int64](c, node, "SELECT number FROM "+table+" ORDER BY number")
+	c.T().Helper()
+	numbers, err := cluster.Column[int64](c.Cluster, node, "SELECT number FROM "+table+" ORDER BY number")
 	if err != nil {
-		c.t.Fatalf("node %s: %v\n%s", node, err, c.Picture())
+		c.T().Fatalf("node %s: %v\n%s", node, err, c.Picture())
 	}
 	return numbers
-}
-
-// column is the one column of a query on a node.
-func column[T any](c *Cluster, node, sql string) ([]T, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-	defer cancel()
-	conn, err := pgx.ConnectConfig(ctx, at(c.Superuser(), c.Host(node), c.Client))
-	if err != nil {
-		return nil, err
-	}
-	defer conn.Close(ctx)
-	rows, err := conn.Query(ctx, sql)
-	if err != nil {
-		return nil, err
-	}
-	return pgx.CollectRows(rows, pgx.RowTo[T])
-}
-
-// until waits for a claim to become true, and fails the test when it does not.
-func (c *Cluster) until(claim string, holds func() bool) {
-	c.t.Helper()
-	deadline := time.Now().Add(cluster.Patience)
-	for !holds() {
-		if time.Now().After(deadline) {
-			c.t.Fatalf("not within %s: %s\n%s", cluster.Patience, claim, c.Picture())
-		}
-		time.Sleep(50 * time.Millisecond)
-	}
 }

@@ -8,7 +8,6 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
-	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -21,29 +20,31 @@ import (
 // clientsKeptOut has the cluster answer the test's own client and a monitoring system alone. A stranger gets nothing,
 // and none of the nodes has an allowed address: they go on as before.
 func clientsKeptOut(c *Cluster) {
-	c.t.Helper()
+	c.T().Helper()
 	monitoring, stranger := c.newClient("monitoring", 201), c.newClient("stranger", 202)
 	defer monitoring.Close()
 	defer stranger.Close()
 	primary := c.settled()
 	stranger.want(c, primary, "8080/primary", http.StatusOK)
 
-	if err := c.askBy(context.Background(), "http", primary, "/status", nil); err == nil || !strings.Contains(err.Error(), "403 Forbidden: token admin.token has come over the network in clear text") {
-		c.t.Errorf("a token in clear text: %v", err)
+	plain := &http.Client{Transport: &http.Transport{DialContext: c.Client.Dial, DisableKeepAlives: true}}
+	err := cluster.Request(c.T().Context(), plain, c.Token(), http.MethodGet, "http://"+c.Addr(primary)+"/api/v1/status", nil, nil)
+	if err == nil || !strings.Contains(err.Error(), "403 Forbidden: token admin.token has come over the network in clear text") {
+		c.T().Errorf("a token in clear text: %v", err)
 	}
 
 	limited := c.base
 	limited.Cluster += fmt.Sprintf("  api {\n    allow = [%q]\n    rate_limit = 100\n  }\n", monitoring.Addr)
-	c.SetSpec(limited)
-	if r := c.Ctl("plan", c.applyFile()); !strings.Contains(r.Stdout, "this spec refuses your own address, "+c.Client.Addr.String()) {
-		c.t.Errorf("plan does not warn the operator who locks themselves out: %s", r)
+	c.UseSpec(limited)
+	if r := c.Ctl("plan", c.ApplyFile("")); !strings.Contains(r.Stdout, "this spec refuses your own address, "+c.Client.Addr.String()) {
+		c.T().Errorf("plan does not warn the operator who locks themselves out: %s", r)
 	}
 	limited.Cluster = strings.Replace(limited.Cluster, "allow = [", fmt.Sprintf("allow = [%q, ", c.Client.Addr), 1)
-	c.SetSpec(limited)
-	if r := c.Ctl("plan", c.applyFile()); strings.Contains(r.Stdout, "refuses your own address") {
-		c.t.Errorf("plan warns an operator who is let in: %s", r)
+	c.UseSpec(limited)
+	if r := c.Ctl("plan", c.ApplyFile("")); strings.Contains(r.Stdout, "refuses your own address") {
+		c.T().Errorf("plan warns an operator who is let in: %s", r)
 	}
-	c.Apply()
+	c.Apply("")
 	for _, node := range c.Nodes() {
 		stranger.await(c, node, "8080/liveness", http.StatusForbidden)
 		for _, path := range []string{"8080/primary", "8080/api/v1/status", "9090/metrics"} {
@@ -64,48 +65,39 @@ func clientsKeptOut(c *Cluster) {
 	watch.Check()
 
 	alone := c.Others(c.settled())[0]
-	c.KillRamd(alone)
+	c.Kill9(alone)
 	c.Net.Split([]string{alone}, c.Others(alone))
 	c.Start(alone) // with the file from before the change
 	stranger.want(c, alone, "8080/liveness", http.StatusForbidden)
 	c.Mend()
 
-	c.SetSpec(c.base)
-	c.Apply()
+	c.UseSpec(c.base)
+	c.Apply("")
 	stranger.await(c, primary, "8080/liveness", http.StatusOK)
 }
 
 // replaceClusterKey gives the hosts a new key, one after the other, as status says, until the old one is gone.
 func replaceClusterKey(c *Cluster) {
-	c.t.Helper()
-	file := filepath.Join(c.dir, "cluster.key")
-	keygen := func(flag string) {
-		c.t.Helper()
-		if r := c.Ctl("keygen", flag, file); r.Code != 0 {
-			c.t.Fatalf("keygen %s: %s", flag, r)
-		}
-	}
+	c.T().Helper()
 	says := func(want string) {
-		c.t.Helper()
+		c.T().Helper()
 		c.until("status says of the cluster key: "+want, func() bool {
-			s, err := c.Status()
+			s, ok := c.Status()
 			warnings := strings.Join(s.Warnings, "; ")
-			return err == nil && (want == "" && !strings.Contains(warnings, "cluster key") || want != "" && strings.Contains(warnings, want))
+			return ok && (want == "" && !strings.Contains(warnings, "cluster key") || want != "" && strings.Contains(warnings, want))
 		})
 	}
 	c.settled()
 	says("")
-	keygen("--rotate")
-	c.keyOf("a")
+	c.CtlOK("keygen", "--rotate", c.clientFile(keyFile))
+	c.GiveKey("a")
 	says("nodes b, c have the old cluster key")
-	c.keyOf("b")
+	c.GiveKey("b")
 	says("node c has the old cluster key")
-	c.keyOf("c")
+	c.GiveKey("c")
 	says("all nodes have the new cluster key, and nodes a, b, c have the old one too")
-	keygen("--drop-old")
-	for _, node := range c.Nodes() {
-		c.keyOf(node)
-	}
+	c.CtlOK("keygen", "--drop-old", c.clientFile(keyFile))
+	c.GiveKey(c.Nodes()...)
 	says("")
 }
 
@@ -116,7 +108,7 @@ type client struct {
 }
 
 func (c *Cluster) newClient(name string, number byte) client {
-	c.t.Helper()
+	c.T().Helper()
 	host, err := NewHost(c.Net, name, netip.AddrFrom4([4]byte{10, 77, 1, number}))
 	c.must(err)
 	return client{host, &http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{DialContext: host.Dial, MaxIdleConnsPerHost: 8}}}
@@ -131,7 +123,7 @@ func (cl client) Close() {
 // get returns the status of an answer. The path begins with the port.
 func (cl client) get(c *Cluster, node, path string) (int, error) {
 	port, path, _ := strings.Cut(path, "/")
-	r, err := http.NewRequestWithContext(context.Background(), http.MethodGet, "http://"+net.JoinHostPort(c.Host(node).Addr.String(), port)+"/"+path, nil)
+	r, err := http.NewRequestWithContext(context.Background(), http.MethodGet, "http://"+net.JoinHostPort(c.Host(node), port)+"/"+path, nil)
 	if err != nil {
 		return 0, err
 	}
@@ -149,7 +141,7 @@ func (cl client) get(c *Cluster, node, path string) (int, error) {
 
 // await waits until the status of the answer changes to another one. Followers hear of a new spec a moment later.
 func (cl client) await(c *Cluster, node, path string, status int) {
-	c.t.Helper()
+	c.T().Helper()
 	c.until(fmt.Sprintf("%s gets %d for %s of node %s", cl.Name, status, path, node), func() bool {
 		got, err := cl.get(c, node, path)
 		return err == nil && got == status
@@ -158,7 +150,7 @@ func (cl client) await(c *Cluster, node, path string, status int) {
 
 // want waits for an answer, while the node's ramd may be starting, and checks its status.
 func (cl client) want(c *Cluster, node, path string, status int) {
-	c.t.Helper()
+	c.T().Helper()
 	var got int
 	c.until("node "+node+" answers "+cl.Name, func() (answered bool) {
 		var err error
@@ -166,13 +158,13 @@ func (cl client) want(c *Cluster, node, path string, status int) {
 		return err == nil
 	})
 	if got != status {
-		c.t.Errorf("%s gets %d for %s of node %s, want %d", cl.Name, got, path, node, status)
+		c.T().Errorf("%s gets %d for %s of node %s, want %d", cl.Name, got, path, node, status)
 	}
 }
 
 // exceedLimit sends requests until they are refused. Health checks still are not, nor are the requests of others.
 func (cl client) exceedLimit(c *Cluster, node string) {
-	c.t.Helper()
+	c.T().Helper()
 	deadline := time.Now().Add(cluster.Patience)
 	var refused atomic.Bool
 	var asking sync.WaitGroup
@@ -187,12 +179,12 @@ func (cl client) exceedLimit(c *Cluster, node string) {
 	}
 	asking.Wait()
 	if !refused.Load() {
-		c.t.Errorf("%s may send as many requests as it likes", cl.Name)
+		c.T().Errorf("%s may send as many requests as it likes", cl.Name)
 	}
 	for range 200 {
 		cl.want(c, node, "8080/primary", http.StatusOK)
 	}
-	if err := c.ask(node, "/status", &status.Status{}); err != nil {
-		c.t.Errorf("the limit of one client is also that of another: %v", err)
+	if err := c.Ask(node, "/status", &status.Status{}); err != nil {
+		c.T().Errorf("the limit of one client is also that of another: %v", err)
 	}
 }

@@ -32,7 +32,9 @@ func formed(t *testing.T) *Cluster {
 // that could become it.
 func TestFaultsWithoutFailover(t *testing.T) {
 	c := New(t, threeNodes)
-	c.keyless = true
+	for _, name := range c.Nodes() {
+		c.SetFlags(name, "--insecure") // instead of the cluster key
+	}
 	c.Form()
 	for _, p := range []struct {
 		rule string
@@ -54,14 +56,13 @@ func TestFaultsWithoutFailover(t *testing.T) {
 // hostsGetKey gives each host the cluster's key and starts its ramd again, one after the other, as the guide says. They are not killed:
 // voters that have just started renew no lease, so that the primary's would depend on how soon they elect another leader.
 func hostsGetKey(c *Cluster) {
-	c.t.Helper()
+	c.T().Helper()
 	watch := c.Watch(Pace{})
 	c.AwaitAcknowledged(watch.Writer, 20)
 	before := c.AwaitConverged()
-	c.keyless = false
 	for at, name := range c.Nodes() {
-		c.must(c.stop(name))
-		<-c.node(name).ended
+		c.stopRamd(name)
+		c.GiveKey(name)
 		c.Start(name)
 		c.Await("status names who has no key yet", func(s status.Status) error {
 			missing := c.Nodes()[at+1:]
@@ -72,16 +73,16 @@ func hostsGetKey(c *Cluster) {
 		})
 	}
 	if after := c.AwaitConverged(); after.Primary != before.Primary || after.Term != before.Term {
-		c.t.Errorf("the primary has changed: %s in term %d, %s in term %d\n%s", before.Primary, before.Term, after.Primary, after.Term, c.Picture())
+		c.T().Errorf("the primary has changed: %s in term %d, %s in term %d\n%s", before.Primary, before.Term, after.Primary, after.Term, c.Picture())
 	}
 	l := watch.Check()
 	if refused, unsure := l.numbers(Refused), l.numbers(Maybe); len(refused)+len(unsure) > 1 { // the last one is cut off
-		c.t.Errorf("%d writes were refused, and of %d nobody knows", len(refused), len(unsure))
+		c.T().Errorf("%d writes were refused, and of %d nobody knows", len(refused), len(unsure))
 	}
 }
 
 func standbyCutOff(c *Cluster) {
-	c.t.Helper()
+	c.T().Helper()
 	watch := c.Watch(Pace{})
 	c.AwaitAcknowledged(watch.Writer, 50)
 	standby := c.Others(c.Primary())[0]
@@ -96,23 +97,23 @@ func standbyCutOff(c *Cluster) {
 }
 
 func commitWithoutStandby(c *Cluster) {
-	c.t.Helper()
+	c.T().Helper()
 	w := c.StartWriter(Pace{Timeout: time.Minute})
 	c.AwaitAcknowledged(w, 10)
 	primary := c.Primary()
 
 	for _, standby := range c.Others(primary) {
-		if c.Host(standby).Signal(syscall.SIGSTOP, "walreceiver") != 1 {
-			c.t.Fatalf("no walreceiver on %s\n%s", standby, c.Picture())
+		if c.HostOf(standby).Signal(syscall.SIGSTOP, "walreceiver") != 1 {
+			c.T().Fatalf("no walreceiver on %s\n%s", standby, c.Picture())
 		}
 	}
 	c.until("a commit waits, and is told to wait no longer", func() bool {
-		cancelled, err := column[bool](c, primary, "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE 'INSERT%'")
+		cancelled, err := cluster.Column[bool](c.Cluster, primary, "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE 'INSERT%'")
 		return err == nil && len(cancelled) == 1
 	})
 	time.Sleep(50 * time.Millisecond)
 	for _, standby := range c.Others(primary) {
-		c.Host(standby).Signal(syscall.SIGCONT, "walreceiver")
+		c.HostOf(standby).Signal(syscall.SIGCONT, "walreceiver")
 	}
 	c.AwaitAcknowledged(w, 10)
 
@@ -121,53 +122,53 @@ func commitWithoutStandby(c *Cluster) {
 		return w.Outcome == Maybe && strings.Contains(w.Reason, "canceling wait for synchronous replication")
 	})
 	if unsure < 0 {
-		c.t.Errorf("the ledger (%s) has no write that came back with PostgreSQL's warning", l)
+		c.T().Errorf("the ledger (%s) has no write that came back with PostgreSQL's warning", l)
 	}
 	c.CheckLedger(c.CheckWhole().Primary, l)
 }
 
 func ramdReplaced(c *Cluster) {
-	c.t.Helper()
+	c.T().Helper()
 	watch := c.Watch(Pace{})
 	c.AwaitAcknowledged(watch.Writer, 20)
 	primary := c.Primary()
-	c.KillRamd(primary)
+	c.Kill9(primary)
 	time.Sleep(time.Second)
 	c.Start(primary)
 	c.AwaitConverged()
 	c.AwaitAcknowledged(watch.Writer, 20)
 	if reigns := watch.Check().Reigns(); len(reigns) != 1 {
-		c.t.Errorf("writes were acknowledged by %q, and one server goes on while its ramd is replaced", reigns)
+		c.T().Errorf("writes were acknowledged by %q, and one server goes on while its ramd is replaced", reigns)
 	}
 }
 
 func ramdFrozen(c *Cluster) {
-	c.t.Helper()
+	c.T().Helper()
 	primary := c.settled()
 	watch := c.Watch(Pace{})
 	c.AwaitAcknowledged(watch.Writer, 20)
-	c.Host(primary).Signal(syscall.SIGSTOP, "ramd start")
+	c.HostOf(primary).Signal(syscall.SIGSTOP, "ramd start")
 	time.Sleep(3 * time.Second)
 	c.Mend()
 	c.AwaitAcknowledged(watch.Writer, 20)
 	if reigns := watch.Check().Reigns(); len(reigns) != 1 {
-		c.t.Errorf("writes were acknowledged by %q, and PostgreSQL goes on while its ramd is frozen", reigns)
+		c.T().Errorf("writes were acknowledged by %q, and PostgreSQL goes on while its ramd is frozen", reigns)
 	}
 }
 
 func allHostsLosePower(c *Cluster) {
-	c.t.Helper()
+	c.T().Helper()
 	watch := c.Watch(Pace{})
 	c.AwaitAcknowledged(watch.Writer, 20)
 	c.Net.Cut(c.Nodes()...)
 	for _, name := range c.Nodes() {
-		shared := sharedBy(c.Host(name).PIDs()...)
+		shared := sharedBy(c.HostOf(name).PIDs()...)
 		if len(shared.files) == 0 || len(shared.segments) == 0 {
-			c.t.Errorf("PostgreSQL of node %s shares no memory: %v", name, shared)
+			c.T().Errorf("PostgreSQL of node %s shares no memory: %v", name, shared)
 		}
 		c.KillHost(name)
 		if left := shared.left(); len(left) > 0 {
-			c.t.Errorf("memory outlives the host of node %s: %q", name, left)
+			c.T().Errorf("memory outlives the host of node %s: %q", name, left)
 		}
 	}
 	c.Mend()

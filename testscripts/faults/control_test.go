@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ramhq/ram/testscripts/cluster"
 )
 
 // TestFaultsTwoPrimariesMadeByHandAreFound shows that what the other tests look for is
@@ -19,7 +21,7 @@ func TestFaultsTwoPrimariesMadeByHandAreFound(t *testing.T) {
 	primary := c.Primary()
 	second := c.Others(primary)[0]
 	for _, name := range c.Nodes() {
-		c.Host(name).Signal(syscall.SIGSTOP, "/ramd ")
+		c.HostOf(name).Signal(syscall.SIGSTOP, "/ramd ")
 	}
 	c.promoteByHand(second)
 	for i, name := range c.Nodes() {
@@ -49,14 +51,14 @@ func TestFaultsTwoPrimariesMadeByHandAreFound(t *testing.T) {
 
 // promoteByHand makes a standby a primary that waits for nobody.
 func (c *Cluster) promoteByHand(node string) {
-	c.t.Helper()
+	c.T().Helper()
 	for _, sql := range []string{"ALTER SYSTEM SET synchronous_standby_names = ''", "SELECT pg_reload_conf()"} {
-		if _, err := column[any](c, node, sql); err != nil {
-			c.t.Fatalf("node %s: %s: %v", node, sql, err)
+		if _, err := cluster.Column[any](c.Cluster, node, sql); err != nil {
+			c.T().Fatalf("node %s: %s: %v", node, sql, err)
 		}
 	}
 	c.until("the server has read its configuration", func() bool {
-		got, err := column[string](c, node, "SHOW synchronous_standby_names")
+		got, err := cluster.Column[string](c.Cluster, node, "SHOW synchronous_standby_names")
 		return err == nil && cmp.Equal(got, []string{""})
 	})
 	c.must(os.WriteFile(filepath.Join(c.DataDir(node), "promote"), nil, 0o644))

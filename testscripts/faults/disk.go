@@ -25,9 +25,9 @@ const (
 const filler = "filler"
 
 // GiveDisks gives every node two disks, in memory, that can be filled. It is called
-// before the first ramd starts, and changes the spec of SetSpec.
+// before the first ramd starts, and changes the spec of UseSpec.
 func (c *Cluster) GiveDisks() {
-	c.t.Helper()
+	c.T().Helper()
 	c.base.Node = maps.Clone(c.base.Node)
 	if c.base.Node == nil {
 		c.base.Node = map[string]string{}
@@ -38,19 +38,15 @@ func (c *Cluster) GiveDisks() {
 			c.must(os.MkdirAll(dir, 0o755))
 			c.must(unix.Mount("faults", dir, "tmpfs", 0, "size=1g,mode=0755"))
 		}
-		c.base.Node[name] += fmt.Sprintf("    data_dir = %q\n", c.diskData(name))
+		c.SetDataDir(name, filepath.Join(c.Dir(name), string(DataDisk), "postgres"))
+		c.base.Node[name] += fmt.Sprintf("    data_dir = %q\n", c.DataDir(name))
 	}
-	c.disks = true
-	c.SetSpec(c.base)
-}
-
-func (c *Cluster) diskData(node string) string {
-	return filepath.Join(c.Dir(node), string(DataDisk), "postgres")
+	c.UseSpec(c.base)
 }
 
 // LeaveSpace fills a disk of a node until so many bytes are free.
 func (c *Cluster) LeaveSpace(node string, disk Disk, size int64) {
-	c.t.Helper()
+	c.T().Helper()
 	dir := filepath.Join(c.Dir(node), string(disk))
 	file, err := os.Create(filepath.Join(dir, filler))
 	c.must(err)
@@ -62,7 +58,7 @@ func (c *Cluster) LeaveSpace(node string, disk Disk, size int64) {
 
 // FillDisk leaves no room on a disk of a node.
 func (c *Cluster) FillDisk(node string, disk Disk) {
-	c.t.Helper()
+	c.T().Helper()
 	c.must(cluster.FillDisk(filepath.Join(c.Dir(node), string(disk), filler)))
 }
 

@@ -16,7 +16,7 @@ import (
 // primaryDiskFills fills the primary's disk, which has 1 GB. PostgreSQL gets the reserve, a node with
 // room takes over before writes fail, and status says what is wrong until there is space again.
 func primaryDiskFills(c *Cluster) {
-	c.t.Helper()
+	c.T().Helper()
 	watch := c.Watch(Pace{})
 	c.AwaitAcknowledged(watch.Writer, 20)
 	full := c.Primary()
@@ -28,7 +28,7 @@ func primaryDiskFills(c *Cluster) {
 	c.LeaveSpace(full, DataDisk, 40<<20)
 	c.AwaitNewPrimary(full)
 	if reserved() {
-		c.t.Errorf("the reserve was not given up\n%s", c.Picture())
+		c.T().Errorf("the reserve was not given up\n%s", c.Picture())
 	}
 	c.FillDisk(full, DataDisk)
 	c.AwaitAcknowledged(watch.Writer, 100)
@@ -38,8 +38,9 @@ func primaryDiskFills(c *Cluster) {
 		}
 		return nil
 	})
+	balancer := &http.Client{Transport: &http.Transport{DialContext: c.Client.Dial, DisableKeepAlives: true}}
 	c.until("the health check fails", func() bool {
-		answer, err := c.http.Get("http://" + c.Host(full).Addr.String() + ":8080/health")
+		answer, err := balancer.Get("http://" + c.Addr(full) + "/health")
 		if err != nil {
 			return false
 		}
@@ -48,12 +49,12 @@ func primaryDiskFills(c *Cluster) {
 		return answer.StatusCode == http.StatusServiceUnavailable && strings.Contains(string(body), "is full")
 	})
 	if s.Converged || s.Primary == full {
-		c.t.Errorf("converged: %t, primary: %s\n%s", s.Converged, s.Primary, c.Picture())
+		c.T().Errorf("converged: %t, primary: %s\n%s", s.Converged, s.Primary, c.Picture())
 	}
 	c.Mend()
 	c.AwaitConverged()
 	if reigns := watch.Check().Reigns(); len(reigns) != 2 {
-		c.t.Errorf("writes were acknowledged by %q, and one switchover was enough", reigns)
+		c.T().Errorf("writes were acknowledged by %q, and one switchover was enough", reigns)
 	}
 	c.must(c.hasEvent(state.EventFailover, fmt.Sprintf("node %s has only", full)))
 	c.must(c.hasEvent(state.EventDisk, "free of"))
@@ -61,7 +62,7 @@ func primaryDiskFills(c *Cluster) {
 
 // primaryDiskFull leaves PostgreSQL no space at all before ramd can look, and without a reserve.
 func primaryDiskFull(c *Cluster) {
-	c.t.Helper()
+	c.T().Helper()
 	watch := c.Watch(Pace{})
 	c.AwaitAcknowledged(watch.Writer, 20)
 	full := c.Primary()
@@ -75,13 +76,7 @@ func primaryDiskFull(c *Cluster) {
 
 // hasEvent returns an error if no event of a kind has a reason that contains text.
 func (c *Cluster) hasEvent(kind state.EventKind, text string) error {
-	var answer struct {
-		Events []state.Event `json:"events"`
-	}
-	if err := c.askAny("/events?limit=1000", &answer); err != nil {
-		return err
-	}
-	if !slices.ContainsFunc(answer.Events, func(e state.Event) bool { return e.Kind == kind && strings.Contains(e.Reason, text) }) {
+	if !slices.ContainsFunc(c.Events(), func(e state.Event) bool { return e.Kind == kind && strings.Contains(e.Reason, text) }) {
 		return fmt.Errorf("no %s event says %q\n%s", kind, text, c.Picture())
 	}
 	return nil

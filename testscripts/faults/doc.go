@@ -1,5 +1,5 @@
-// Package faults runs whole clusters of real ramd processes and real PostgreSQL
-// servers on hosts that can fail, for tests only. A host is a network namespace;
+// Package faults runs the clusters of package cluster on hosts that can fail,
+// for tests only. A host is a network namespace;
 // the network between the hosts is a switch inside the test, which drops, loses
 // and delays packets as it is told.
 //

@@ -24,7 +24,7 @@ func TestFaultsFailover(t *testing.T) {
 		{"everything on the host killed", false, c.KillHost},
 		{"host cut off", true, func(p string) { c.Net.Cut(p) }},
 		{"host without power", false, func(p string) { c.Net.Cut(p); c.KillHost(p) }},
-		{"everything on the host frozen, and thawed", true, func(p string) { c.Host(p).StopAll() }},
+		{"everything on the host frozen, and thawed", true, func(p string) { c.HostOf(p).StopAll() }},
 		{"host cut off from the others, not from clients", true, func(p string) { c.Net.Split([]string{p}, c.Others(p)) }},
 		{"host hears the others and is not heard", false, func(p string) {
 			for _, other := range c.Others(p) {
@@ -69,12 +69,12 @@ func TestFaultsFailover(t *testing.T) {
 // postgresHangs stops every process of the primary's server. Nobody lets them go on: what
 // hangs has to be ended by its guard.
 func postgresHangs(c *Cluster) {
-	c.t.Helper()
+	c.T().Helper()
 	old := c.settled()
 	watch := c.Watch(Pace{})
 	c.AwaitAcknowledged(watch.Writer, 20)
-	if c.Host(old).Signal(syscall.SIGSTOP, "postgres") < 5 {
-		c.t.Fatalf("PostgreSQL does not run\n%s", c.Picture())
+	if c.HostOf(old).Signal(syscall.SIGSTOP, "postgres") < 5 {
+		c.T().Fatalf("PostgreSQL does not run\n%s", c.Picture())
 	}
 	c.AwaitNewPrimary(old)
 	c.AwaitAcknowledged(watch.Writer, 20)
@@ -82,7 +82,7 @@ func postgresHangs(c *Cluster) {
 }
 
 func twoFailovers(c *Cluster) {
-	c.t.Helper()
+	c.T().Helper()
 	watch := c.Watch(Pace{})
 	c.AwaitAcknowledged(watch.Writer, 20)
 	first := c.settled()
@@ -100,7 +100,7 @@ func twoFailovers(c *Cluster) {
 // primary. One that is struck while leadership is handed over may be started again in
 // its place.
 func (c *Cluster) settled() string {
-	c.t.Helper()
+	c.T().Helper()
 	c.AwaitConverged()
 	return c.Await("the Raft leader is not on the primary's host", func(s status.Status) error {
 		if s.Primary == "" || s.Raft.Leader == "" || s.Raft.Leader == s.Primary {
@@ -111,7 +111,7 @@ func (c *Cluster) settled() string {
 }
 
 func leaderAndPrimaryCutOff(c *Cluster) {
-	c.t.Helper()
+	c.T().Helper()
 	watch := c.Watch(Pace{})
 	c.AwaitAcknowledged(watch.Writer, 20)
 	old := c.PutLeaderBesidePrimary()
@@ -123,15 +123,13 @@ func leaderAndPrimaryCutOff(c *Cluster) {
 }
 
 func switchovers(c *Cluster) {
-	c.t.Helper()
+	c.T().Helper()
 	watch := c.Watch(Pace{})
 	c.AwaitAcknowledged(watch.Writer, 20)
 	for _, to := range c.Others(c.Primary()) {
-		if r := c.Ctl("switchover", "--to", to, "--auto-approve"); r.Code != 0 {
-			c.t.Fatalf("switchover: %s\n%s", r, c.Picture())
-		}
+		c.CtlOK("switchover", "--to", to, "--auto-approve")
 		if got := c.Primary(); got != to {
-			c.t.Fatalf("the primary is %s after a switchover to %s", got, to)
+			c.T().Fatalf("the primary is %s after a switchover to %s", got, to)
 		}
 		c.AwaitAcknowledged(watch.Writer, 20)
 		c.AwaitConverged()
@@ -142,10 +140,10 @@ func switchovers(c *Cluster) {
 // commandsDuringTransfer makes the Raft leader's node the primary. Leadership then moves at a moment that no operator can
 // know, so every command has to succeed, and only once: a second token of the same name would be refused.
 func commandsDuringTransfer(c *Cluster) {
-	c.t.Helper()
+	c.T().Helper()
 	c.settled()
 	leader := c.awaitHeard()
-	c.ctlOK("switchover", "--to", leader, "--auto-approve")
+	c.CtlOK("switchover", "--to", leader, "--auto-approve")
 	var moved atomic.Bool
 	var operators sync.WaitGroup
 	defer operators.Wait()
@@ -156,7 +154,7 @@ func commandsDuringTransfer(c *Cluster) {
 			for !moved.Load() {
 				for _, args := range [][]string{{"token", "create", name, "--role", "viewer"}, {"token", "revoke", name}} {
 					if r := c.Ctl(args...); r.Code != 0 {
-						c.t.Errorf("%v: %s", args, r)
+						c.T().Errorf("%v: %s", args, r)
 						return
 					}
 				}

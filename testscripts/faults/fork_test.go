@@ -12,6 +12,7 @@ import (
 
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/testscripts/cluster"
 )
 
 // TestFaultsFork is about servers that left the cluster's line of WAL behind ramd's
@@ -35,16 +36,16 @@ func TestFaultsFork(t *testing.T) {
 // clonedByHand puts a copy of one standby in the place of the other: its configuration,
 // its name and its slot are those of the one that it was made from.
 func clonedByHand(c *Cluster) {
-	c.t.Helper()
+	c.T().Helper()
 	primary := c.settled()
 	watch := c.Watch(Pace{})
 	c.AwaitAcknowledged(watch.Writer, 20)
 	from, to := c.Others(primary)[0], c.Others(primary)[1]
-	c.stopNode(from)
-	c.stopNode(to)
+	c.stopRamd(from, "--postgres")
+	c.stopRamd(to, "--postgres")
 	c.must(os.RemoveAll(c.DataDir(to)))
 	if out, err := exec.Command("cp", "-a", c.DataDir(from), c.DataDir(to)).CombinedOutput(); err != nil {
-		c.t.Fatalf("%v\n%s", err, out)
+		c.T().Fatalf("%v\n%s", err, out)
 	}
 	c.Start(to, from)
 	c.AwaitAcknowledged(watch.Writer, 20)
@@ -56,24 +57,17 @@ func clonedByHand(c *Cluster) {
 	watch.Check()
 }
 
-// stopNode stops ramd and PostgreSQL on a host in order.
-func (c *Cluster) stopNode(name string) {
-	c.t.Helper()
-	c.must(c.stop(name, "--postgres"))
-	<-c.node(name).ended
-}
-
 // promotedByHand writes on a standby that was promoted while its ramd could not look, but
 // does so soon. Writers that look for two primaries would find them.
 func promotedByHand(c *Cluster) {
-	c.t.Helper()
+	c.T().Helper()
 	primary := c.settled()
 	writer := c.StartWriter(Pace{})
 	c.AwaitAcknowledged(writer, 20)
 	fork := c.Others(primary)[0]
-	c.Host(fork).Signal(syscall.SIGSTOP, "/ramd ")
+	c.HostOf(fork).Signal(syscall.SIGSTOP, "/ramd ")
 	own := c.forkOff(fork)
-	c.Host(fork).ContAll()
+	c.HostOf(fork).ContAll()
 	c.AwaitAcknowledged(writer, 20)
 	c.giveUp(fork)
 	c.withoutFork(writer, own)
@@ -82,28 +76,20 @@ func promotedByHand(c *Cluster) {
 // forkOnThreeNodes has a standby promoted by hand while nobody looks, and the primary
 // fail over to the other standby meanwhile.
 func forkOnThreeNodes(c *Cluster) {
-	c.t.Helper()
+	c.T().Helper()
 	primary := c.settled()
 	writer := c.StartWriter(Pace{})
 	c.AwaitAcknowledged(writer, 20)
 	fork, next := c.Others(primary)[0], c.Others(primary)[1]
-	before := c.lastEvent()
-	c.KillRamd(fork)
+	before := c.LastEvent()
+	c.Kill9(fork)
 	own := c.forkOff(fork)
 	c.Net.Cut(fork)
-	c.until("commits wait for node "+next+" alone", func() bool {
-		var answer struct {
-			Events []state.Event `json:"events"`
-		}
-		_ = c.askAny("/events?limit=1000", &answer) // there may be no leader for a moment
-		return slices.ContainsFunc(answer.Events, func(e state.Event) bool {
-			return e.Seq > before && e.Kind == state.EventSync && e.Message == "commits wait for 1 of "+next
-		})
-	})
+	c.awaitSoleSyncStandby(before, next)
 	c.AwaitAcknowledged(writer, 20)
 	c.KillPostmaster(primary) // its ramd has to vote
 	if got := c.AwaitNewPrimary(primary); got != next {
-		c.t.Fatalf("the primary is %s, and only %s can be\n%s", got, next, c.Picture())
+		c.T().Fatalf("the primary is %s, and only %s can be\n%s", got, next, c.Picture())
 	}
 	c.AwaitAcknowledged(writer, 20)
 	c.Mend()
@@ -111,13 +97,23 @@ func forkOnThreeNodes(c *Cluster) {
 	c.withoutFork(writer, own)
 }
 
+// awaitSoleSyncStandby waits for an event after seq by which the sync set consists of one node.
+func (c *Cluster) awaitSoleSyncStandby(seq uint64, node string) {
+	c.T().Helper()
+	c.until("commits wait for node "+node+" alone", func() bool {
+		return slices.ContainsFunc(c.Since(seq), func(e state.Event) bool {
+			return e.Kind == state.EventSync && e.Message == "commits wait for 1 of "+node
+		})
+	})
+}
+
 // strayHistory leaves a standby the history of a timeline that began before its data.
 func strayHistory(c *Cluster) {
-	c.t.Helper()
+	c.T().Helper()
 	stray := c.Others(c.settled())[0]
-	on, err := column[int64](c, stray, "SELECT timeline_id FROM pg_control_checkpoint()")
+	on, err := cluster.Column[int64](c.Cluster, stray, "SELECT timeline_id FROM pg_control_checkpoint()")
 	c.must(err)
-	c.stopNode(stray)
+	c.stopRamd(stray, "--postgres")
 	history := filepath.Join(c.DataDir(stray), "pg_wal", fmt.Sprintf("%08X.history", on[0]+1))
 	c.must(os.WriteFile(history, fmt.Appendf(nil, "%d\t0/100\tno recovery target specified\n", on[0]), 0o644))
 	c.Start(stray)
@@ -127,7 +123,7 @@ func strayHistory(c *Cluster) {
 // forkOff promotes a standby by hand, and writes on it what nobody else has: a table,
 // whose name it returns, and rows in it.
 func (c *Cluster) forkOff(node string) (own string) {
-	c.t.Helper()
+	c.T().Helper()
 	c.tables++
 	own = fmt.Sprintf("forked_%d", c.tables)
 	c.execOn(node, "SELECT pg_promote()")
@@ -137,30 +133,28 @@ func (c *Cluster) forkOff(node string) (own string) {
 
 // giveUp is an operator who is asked about the writes of a node that was promoted by hand, and gives them up.
 func (c *Cluster) giveUp(fork string) {
-	c.t.Helper()
+	c.T().Helper()
 	c.until("node "+fork+" says what there is to choose", func() bool {
-		var s status.Status
-		return c.askAny("/status", &s) == nil && slices.ContainsFunc(s.Nodes, func(n status.NodeStatus) bool {
+		s, _ := c.Status()
+		return slices.ContainsFunc(s.Nodes, func(n status.NodeStatus) bool {
 			return n.Name == fork && n.State == status.NodeStopped && strings.Contains(n.Reason, "it was promoted by hand")
 		})
 	})
-	if r := c.Ctl("reinit", fork, "--auto-approve"); r.Code != 0 {
-		c.t.Fatalf("reinit: %s\n%s", r, c.Picture())
-	}
+	c.CtlOK("reinit", fork, "--auto-approve")
 }
 
 // withoutFork checks that the cluster is whole, with all that a writer had acknowledged,
 // and that what was written on a fork is nowhere.
 func (c *Cluster) withoutFork(writer *Writer, own string) {
-	c.t.Helper()
+	c.T().Helper()
 	ledger := writer.Stop()
 	s := c.CheckWhole()
 	c.CheckLedger(s.Primary, ledger)
 	for _, name := range c.Nodes() {
-		there, err := column[bool](c, name, "SELECT to_regclass('"+own+"') IS NOT NULL")
+		there, err := cluster.Column[bool](c.Cluster, name, "SELECT to_regclass('"+own+"') IS NOT NULL")
 		if err != nil || there[0] {
-			c.t.Errorf("node %s has what was written on a fork: %v, %v", name, there, err)
+			c.T().Errorf("node %s has what was written on a fork: %v, %v", name, there, err)
 		}
 	}
-	c.t.Log(ledger)
+	c.T().Log(ledger)
 }

@@ -3,7 +3,6 @@ package faults
 import (
 	"os"
 	"os/exec"
-	"path/filepath"
 	"syscall"
 	"testing"
 	"time"
@@ -39,13 +38,9 @@ func BenchmarkHAProxy(b *testing.B) {
 
 // startHAProxy runs HAProxy on the client's host until the test ends, and returns how clients reach the primary through it.
 func (c *Cluster) startHAProxy() *pgx.ConnConfig {
-	c.t.Helper()
-	printed := c.Ctl("example", "haproxy")
-	if printed.Code != 0 {
-		c.t.Fatalf("ramctrl example haproxy: %s", printed)
-	}
-	file := filepath.Join(c.dir, "haproxy.cfg")
-	c.must(os.WriteFile(file, []byte(printed.Stdout), 0o644))
+	c.T().Helper()
+	file := c.clientFile("haproxy.cfg")
+	c.must(os.WriteFile(file, []byte(c.CtlOK("example", "haproxy")), 0o644))
 	c.startAtClient(exec.Command("haproxy", "-db", "-f", file))
 	config := at(c.Superuser(), c.Client, c.Client)
 	config.Port = 5000
@@ -54,13 +49,13 @@ func (c *Cluster) startHAProxy() *pgx.ConnConfig {
 
 // startAtClient runs a program on the client's host until stop is called, or the test ends.
 func (c *Cluster) startAtClient(cmd *exec.Cmd) (stop func()) {
-	c.t.Helper()
+	c.T().Helper()
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // Linux shares the processor out among sessions, and each server has one of its own
 	c.must(c.Client.Start(cmd))
 	stop = func() {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
 	}
-	c.t.Cleanup(stop)
+	c.T().Cleanup(stop)
 	return stop
 }

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ramhq/ram/testscripts/cluster"
 )
 
 // Host is one machine of a test: a network namespace with an address, and every
@@ -89,6 +91,19 @@ func pidsIn(spaces map[string]bool) []int {
 		}
 	}
 	return pids
+}
+
+// Processes describes the processes of PIDs.
+func (h *Host) Processes() []cluster.Process { return describe(h.PIDs()) }
+
+func describe(pids []int) []cluster.Process {
+	var all []cluster.Process
+	for _, pid := range pids {
+		if p, ok := cluster.ReadProcess(pid); ok {
+			all = append(all, p)
+		}
+	}
+	return all
 }
 
 // signalAll sends a signal to every process on the host.

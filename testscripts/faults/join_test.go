@@ -24,16 +24,15 @@ func TestFaultsFailoverDuringTheCopyOfANodeThatJoins(t *testing.T) {
 		t.Run(f.rule, func(t *testing.T) {
 			c := New(t, whole)
 			c.left = []string{"d"}
-			c.SetSpec(threeNodes)
+			c.UseSpec(threeNodes)
 			c.Start(threeNodes.Nodes...)
-			c.AwaitFormed()
-			c.Apply()
+			c.Apply("")
 			primary := c.settled()
 			c.bulk(primary)
 			watch := c.Watch(Pace{})
 			c.AwaitAcknowledged(watch.Writer, 20)
 			c.Net.Latency("d", 50*time.Millisecond) // so that the copy takes a while
-			c.SetSpec(whole)
+			c.UseSpec(whole)
 			c.Start("d")
 			c.applyDetached(whole)
 			c.Await("node d is being copied", func(s status.Status) error {
@@ -58,7 +57,7 @@ func TestFaultsFailoverDuringTheCopyOfANodeThatJoins(t *testing.T) {
 
 // AwaitCloned waits until a node streams, also when others are lost.
 func (c *Cluster) AwaitCloned(node string) {
-	c.t.Helper()
+	c.T().Helper()
 	c.Await("node "+node+" has been copied, and streams", func(s status.Status) error {
 		for _, n := range s.Nodes {
 			if n.Name == node && n.Role == state.RoleStandby && n.Healthy {
@@ -74,6 +73,6 @@ const bulkRows = "SELECT i, repeat(md5(i::text), 30) FROM generate_series(1, 300
 
 // bulk writes a lot that no standby has to have for the writer to go on.
 func (c *Cluster) bulk(primary string) {
-	c.t.Helper()
+	c.T().Helper()
 	c.execOn(primary, "CREATE TABLE IF NOT EXISTS bulk (i int, t text); SET synchronous_commit = local; INSERT INTO bulk "+bulkRows)
 }

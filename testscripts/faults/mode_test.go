@@ -92,12 +92,12 @@ func TestFaultsWitnesses(t *testing.T) {
 	})
 	c.Part("degrade: both standbys lost, writes go on without the guarantee until they are back", func(t *testing.T) {
 		s.Cluster = "  replication { when_short = \"degrade\" }\n"
-		c.SetSpec(s)
-		c.Apply()
+		c.UseSpec(s)
+		c.Apply("")
 		primary := c.settled()
 		watch := c.Watch(Pace{})
 		c.AwaitAcknowledged(watch.Writer, 20)
-		before := c.lastEvent()
+		before := c.LastEvent()
 		standbys := c.Others(primary, "w", "x")
 		for _, name := range standbys {
 			c.KillHost(name)
@@ -114,34 +114,15 @@ func TestFaultsWitnesses(t *testing.T) {
 }
 
 func (c *Cluster) status() status.Status {
-	c.t.Helper()
+	c.T().Helper()
 	return c.Await("status is known", func(status.Status) error { return nil })
-}
-
-// lastEvent is the number of the newest event.
-func (c *Cluster) lastEvent() uint64 {
-	c.t.Helper()
-	events := c.events()
-	if len(events) == 0 {
-		return 0
-	}
-	return events[len(events)-1].Seq
 }
 
 // loud reports whether a warning among the events after one says that commits wait for
 // no standby.
 func (c *Cluster) loud(after uint64) bool {
-	c.t.Helper()
-	return slices.ContainsFunc(c.events(), func(e state.Event) bool {
+	c.T().Helper()
+	return slices.ContainsFunc(c.Events(), func(e state.Event) bool {
 		return e.Seq > after && e.Severity != state.Info && strings.Contains(strings.ToLower(e.Message+e.Reason), "guarantee")
 	})
-}
-
-func (c *Cluster) events() []state.Event {
-	c.t.Helper()
-	var answer struct {
-		Events []state.Event `json:"events"`
-	}
-	c.must(c.askAny("/events?limit=1000", &answer))
-	return answer.Events
 }

@@ -10,6 +10,8 @@ import (
 	"os/exec"
 	"testing"
 	"time"
+
+	"github.com/ramhq/ram/testscripts/cluster"
 )
 
 // three hosts with a server that answers each line on every one.
@@ -208,6 +210,6 @@ func await(t *testing.T, claim string, holds func() bool) {
 }
 
 func current(pid int) string {
-	p, _ := describe(pid)
+	p, _ := cluster.ReadProcess(pid)
 	return p.State
 }

@@ -34,9 +34,7 @@ var outages = []outage{
 	{"host cut off", false, true, func(c *Cluster, primary string) { c.Net.Cut(primary) }},
 	{"host with Raft leader cut off", true, true, func(c *Cluster, primary string) { c.Net.Cut(primary) }},
 	{"switchover", false, false, func(c *Cluster, _ string) {
-		if r := c.Ctl("switchover", "--auto-approve"); r.Code != 0 {
-			c.t.Fatalf("switchover: %s\n%s", r, c.Picture())
-		}
+		c.CtlOK("switchover", "--auto-approve")
 	}},
 }
 
@@ -69,8 +67,8 @@ func BenchmarkTLS(b *testing.B) {
 				if !encrypted {
 					s.Postgres = "    tls = \"off\"\n"
 				}
-				c.SetSpec(s)
-				c.Apply()
+				c.UseSpec(s)
+				c.Apply("")
 				c.AwaitConverged()
 				return c.measure(o)
 			})
@@ -120,7 +118,7 @@ func reportOutages(b *testing.B, measure func() time.Duration) {
 
 // measure is how long a client's outage is when the primary is struck.
 func (c *Cluster) measure(o outage) time.Duration {
-	c.t.Helper()
+	c.T().Helper()
 	l, _, begin := c.recordOutage(o, 0)
 	return l.LongestOutageSince(begin).Length()
 }
@@ -129,7 +127,7 @@ func (c *Cluster) measure(o outage) time.Duration {
 // the name of that primary, and when it was struck. The client goes on for at least the
 // given time after that.
 func (c *Cluster) recordOutage(o outage, lasting time.Duration) (l *Ledger, primary string, begin time.Time) {
-	c.t.Helper()
+	c.T().Helper()
 	w := c.StartWriter(o.pace())
 	c.AwaitAcknowledged(w, 100)
 	primary = c.AwaitConverged().Primary

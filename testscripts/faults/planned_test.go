@@ -20,28 +20,28 @@ func TestFaultsMuchPlannedWorkUnderPoolers(t *testing.T) {
 	s := withPoolers(threeNodes)
 	c := New(t, s)
 	c.Form()
-	c.Exec("CREATE ROLE clerk LOGIN PASSWORD 'secret'")
+	c.ExecPrimary("CREATE ROLE clerk LOGIN PASSWORD 'secret'")
 	var writers []*Writer
 	for _, node := range c.Nodes() {
-		writers = append(writers, c.startPooledWriter(c.Host(node)))
+		writers = append(writers, c.startPooledWriter(c.HostOf(node)))
 	}
 	stopPsql, began := c.startPsql(), time.Now()
 
 	for range 20 {
 		c.settled()
-		c.ctlOK("switchover", "--auto-approve")
+		c.CtlOK("switchover", "--auto-approve")
 	}
 	c.settled()
-	c.ctlOK("restart", "--auto-approve")
+	c.CtlOK("restart", "--auto-approve")
 	s.Parameters = "max_connections = 150"
-	c.SetSpec(s)
-	c.Apply()
+	c.UseSpec(s)
+	c.Apply("")
 	s.Node = map[string]string{}
 	for _, node := range c.Nodes() {
 		s.Node[node] = "    parameters = { shared_buffers = \"24MB\" }\n"
 	}
-	c.SetSpec(s)
-	c.Apply()
+	c.UseSpec(s)
+	c.Apply("")
 
 	stopPsql()
 	for _, w := range writers {
@@ -52,15 +52,15 @@ func TestFaultsMuchPlannedWorkUnderPoolers(t *testing.T) {
 
 // startPooledWriter has the role clerk write through the pooler of a host.
 func (c *Cluster) startPooledWriter(pooler *Host) *Writer {
-	c.t.Helper()
+	c.T().Helper()
 	table := c.newTable("pooled")
-	c.Exec("GRANT SELECT, INSERT ON " + table + " TO clerk")
+	c.ExecPrimary("GRANT SELECT, INSERT ON " + table + " TO clerk")
 	config := at(c.Superuser(), pooler, c.Client)
 	config.User, config.Password, config.Port = "clerk", "secret", 6432
 	c.until("the pooler of host "+pooler.Name+" lets clients in", func() bool {
-		conn, err := pgx.ConnectConfig(c.t.Context(), config)
+		conn, err := pgx.ConnectConfig(c.T().Context(), config)
 		if err == nil {
-			err = conn.Close(c.t.Context())
+			err = conn.Close(c.T().Context())
 		}
 		return err == nil
 	})
@@ -71,12 +71,12 @@ func (c *Cluster) startPooledWriter(pooler *Host) *Writer {
 
 // stopPooledWriter checks that no write has failed and that each is there. It returns how long the longest one took since a time.
 func (c *Cluster) stopPooledWriter(w *Writer, since time.Time) (longest time.Duration) {
-	c.t.Helper()
+	c.T().Helper()
 	c.AwaitAcknowledged(w, 100)
 	l := w.Stop()
 	for _, write := range l.Writes {
 		if write.Outcome != Acknowledged {
-			c.t.Errorf("write %d of a client of the pooler: %s", write.Number, write.Reason)
+			c.T().Errorf("write %d of a client of the pooler: %s", write.Number, write.Reason)
 		}
 		if write.Ended.After(since) {
 			longest = max(longest, write.Ended.Sub(write.Sent))
@@ -89,9 +89,9 @@ func (c *Cluster) stopPooledWriter(w *Writer, since time.Time) (longest time.Dur
 // startPsql has psql write with the string of ramctrl dsn --pooled, in transactions of several statements. stop checks that it had no
 // error, and that each row is there.
 func (c *Cluster) startPsql() (stop func()) {
-	c.t.Helper()
+	c.T().Helper()
 	table := c.newTable("psql")
-	c.Exec("GRANT SELECT, INSERT ON " + table + " TO clerk")
+	c.ExecPrimary("GRANT SELECT, INSERT ON " + table + " TO clerk")
 	dsn := c.Ctl("dsn", "--pooled", "--user", "clerk", "--dbname", "postgres").Stdout
 	psql := exec.Command("psql", "-XAtq", "-v", "ON_ERROR_STOP=1", strings.TrimSpace(dsn))
 	var printed bytes.Buffer
@@ -99,7 +99,7 @@ func (c *Cluster) startPsql() (stop func()) {
 	input, err := psql.StdinPipe()
 	c.must(err)
 	c.must(c.Client.Start(psql))
-	ctx, cancel := context.WithCancel(c.t.Context())
+	ctx, cancel := context.WithCancel(c.T().Context())
 	sent := make(chan int, 1)
 	go func() {
 		defer input.Close()
@@ -112,12 +112,12 @@ func (c *Cluster) startPsql() (stop func()) {
 		sent <- rows
 	}()
 	return func() {
-		c.t.Helper()
+		c.T().Helper()
 		cancel()
 		rows := <-sent
 		if err := psql.Wait(); err != nil || printed.String() != fmt.Sprintln(rows) {
-			c.t.Errorf("psql was to write %d rows, and has ended with %v:\n%s", rows, err, &printed)
+			c.T().Errorf("psql was to write %d rows, and has ended with %v:\n%s", rows, err, &printed)
 		}
-		c.t.Logf("%d transactions of psql", rows)
+		c.T().Logf("%d transactions of psql", rows)
 	}
 }

@@ -16,17 +16,17 @@ import (
 
 // primaryLostUnderPoolers loses the primary while clients write through poolers. Only transactions that ran there may fail.
 func primaryLostUnderPoolers(c *Cluster) {
-	c.t.Helper()
+	c.T().Helper()
 	if _, err := exec.LookPath("pgbouncer"); err != nil {
-		c.t.Fatalf("%v: run .ci/prerequisites.sh", err)
+		c.T().Fatalf("%v: run .ci/prerequisites.sh", err)
 	}
-	c.SetSpec(withPoolers(c.base))
-	if plan := c.Ctl("plan", c.applyFile()); !strings.Contains(plan.Stdout, "LISTEN") || strings.Contains(plan.Stdout, "not installed") {
-		c.t.Errorf("the plan that adds poolers: %s", plan)
+	c.UseSpec(withPoolers(c.base))
+	if plan := c.Ctl("plan", c.ApplyFile("")); !strings.Contains(plan.Stdout, "LISTEN") || strings.Contains(plan.Stdout, "not installed") {
+		c.T().Errorf("the plan that adds poolers: %s", plan)
 	}
 	c.usePoolers(true)
 	defer c.usePoolers(false)
-	c.Exec("CREATE ROLE clerk LOGIN PASSWORD 'secret'; CREATE TABLE sales (client int, row int); GRANT INSERT ON sales TO clerk")
+	c.ExecPrimary("CREATE ROLE clerk LOGIN PASSWORD 'secret'; CREATE TABLE sales (client int, row int); GRANT INSERT ON sales TO clerk")
 	for _, f := range []struct {
 		rule   string
 		short  bool // it runs always
@@ -56,7 +56,7 @@ func repetitions() int {
 }
 
 func strikeUnderPoolers(c *Cluster, strike func(primary string)) {
-	c.t.Helper()
+	c.T().Helper()
 	old := c.settled()
 	s := c.openShop(c.Others(old)...)
 	s.awaitSales()
@@ -68,7 +68,7 @@ func strikeUnderPoolers(c *Cluster, strike func(primary string)) {
 	took := time.Since(struck)
 	s.awaitSales()
 	if err := sell(idle, -1, 0); err != nil {
-		c.t.Errorf("a client that was idle meanwhile: %v", err)
+		c.T().Errorf("a client that was idle meanwhile: %v", err)
 	}
 	c.Mend()
 	s.close(took)
@@ -77,13 +77,13 @@ func strikeUnderPoolers(c *Cluster, strike func(primary string)) {
 
 // usePoolers applies the spec of New with a pooler block or without one, and returns the primary.
 func (c *Cluster) usePoolers(pooled bool) string {
-	c.t.Helper()
+	c.T().Helper()
 	s := c.base
 	if pooled {
 		s = withPoolers(s)
 	}
-	c.SetSpec(s)
-	c.Apply()
+	c.UseSpec(s)
+	c.Apply("")
 	return c.settled()
 }
 
@@ -108,10 +108,10 @@ type shop struct {
 }
 
 func (c *Cluster) openShop(nodes ...string) *shop {
-	c.t.Helper()
+	c.T().Helper()
 	ctx, stop := context.WithCancel(context.Background())
 	s := &shop{c: c, config: c.Superuser(), nodes: nodes, stop: stop, sales: map[string]int{}, failed: map[int]int{}}
-	c.t.Cleanup(func() { stop(); s.clients.Wait() })
+	c.T().Cleanup(func() { stop(); s.clients.Wait() })
 	s.config.User, s.config.Password = "clerk", "secret"
 	s.config.DefaultQueryExecMode = pgx.QueryExecModeExec
 	conns := make([]*pgx.Conn, 10*len(nodes))
@@ -141,14 +141,14 @@ func fillPools(conns []*pgx.Conn) error {
 
 // configAt is how clients connect to the pooler of a node.
 func (s *shop) configAt(node string) *pgx.ConnConfig {
-	config := at(s.config, s.c.Host(node), s.c.Client)
+	config := at(s.config, s.c.HostOf(node), s.c.Client)
 	config.Port, config.ConnectTimeout = 6432, 0
 	return config
 }
 
 // connect waits until the pooler of a node lets clients in, which may have yet to learn of the role.
 func (s *shop) connect(node string) (conn *pgx.Conn) {
-	s.c.t.Helper()
+	s.c.T().Helper()
 	config := s.configAt(node)
 	s.c.until("the pooler of node "+node+" lets clients in", func() bool {
 		var err error
@@ -203,7 +203,7 @@ func (s *shop) note(client int, node string, took time.Duration, err error) {
 
 // awaitSales waits until clients have written through each pooler.
 func (s *shop) awaitSales() {
-	s.c.t.Helper()
+	s.c.T().Helper()
 	for _, node := range s.nodes {
 		sold := func() int {
 			s.mu.Lock()
@@ -218,21 +218,21 @@ func (s *shop) awaitSales() {
 // close ends the clients. Each may have lost the transaction that was running, and those that it began within the milliseconds of the
 // crash, but no other, unless the failover took so long that PgBouncer gave up.
 func (s *shop) close(failover time.Duration) {
-	s.c.t.Helper()
+	s.c.T().Helper()
 	s.stop()
 	s.clients.Wait()
 	failures := strings.Join(s.failures, "\n")
-	s.c.t.Logf("%v transactions, the longest took %s; %d failed:\n%s", s.sales, s.longest, len(s.failures), failures)
+	s.c.T().Logf("%v transactions, the longest took %s; %d failed:\n%s", s.sales, s.longest, len(s.failures), failures)
 	if failover > 10*time.Second {
 		return
 	}
 	// A login that was under way at the crash fails, and the next clients with it.
 	if strings.Count(failures, "login has been failing") > len(s.failed) {
-		s.c.t.Error("clients were turned away although there was a new primary soon")
+		s.c.T().Error("clients were turned away although there was a new primary soon")
 	}
 	for client, failed := range s.failed {
 		if failed > 3 {
-			s.c.t.Errorf("%d transactions of client %d failed", failed, client)
+			s.c.T().Errorf("%d transactions of client %d failed", failed, client)
 		}
 	}
 }

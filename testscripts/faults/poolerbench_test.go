@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"github.com/ramhq/ram/testscripts/cluster"
 )
 
 // BenchmarkPooledSwitchover compares the longest transaction of a client that writes every 5 ms through a pooler while the primary
@@ -15,14 +17,14 @@ import (
 func BenchmarkPooledSwitchover(b *testing.B) {
 	c := New(b, threeNodes)
 	c.Form()
-	c.Exec("CREATE ROLE clerk LOGIN PASSWORD 'secret'")
+	c.ExecPrimary("CREATE ROLE clerk LOGIN PASSWORD 'secret'")
 	switchover := outages[len(outages)-1]
 	reportPairs(b, func(pooled bool) time.Duration {
 		primary := c.usePoolers(pooled)
 		if !pooled {
 			return c.measure(switchover)
 		}
-		return c.longestPooledWrite(c.Host(c.Others(primary)[0]), func() { switchover.strike(c, primary) })
+		return c.longestPooledWrite(c.HostOf(c.Others(primary)[0]), func() { switchover.strike(c, primary) })
 	})
 }
 
@@ -59,18 +61,20 @@ console RESUME
 func BenchmarkScriptedSwitchover(b *testing.B) {
 	c := New(b, threeNodes)
 	c.Form()
-	c.Exec("CREATE ROLE clerk LOGIN PASSWORD 'secret'")
+	c.ExecPrimary("CREATE ROLE clerk LOGIN PASSWORD 'secret'")
+	programs, err := cluster.Programs()
+	c.must(err)
 	reportPairs(b, func(own bool) time.Duration {
 		primary := c.usePoolers(own)
 		to := c.Others(primary)[0]
 		if own {
-			return c.longestPooledWrite(c.Host(to), func() { c.ctlOK("switchover", "--to", to, "--auto-approve") })
+			return c.longestPooledWrite(c.HostOf(to), func() { c.CtlOK("switchover", "--to", to, "--auto-approve") })
 		}
 		dir, stop := c.startScriptedPooler(primary)
 		defer stop()
 		return c.longestPooledWrite(c.Client, func() {
-			script := exec.Command("sh", "-ec", switchoverScript, "-", to, c.Host(to).Addr.String())
-			script.Dir, script.Env = dir, append(c.ctlEnvironment(), "PATH="+c.programs+":"+os.Getenv("PATH"))
+			script := exec.Command("sh", "-ec", switchoverScript, "-", to, c.Host(to))
+			script.Dir, script.Env = dir, append(c.CtlEnv(), "PATH="+programs+":"+os.Getenv("PATH"))
 			c.must(c.Client.Start(script))
 			c.must(script.Wait())
 		})
@@ -78,19 +82,19 @@ func BenchmarkScriptedSwitchover(b *testing.B) {
 }
 
 func (c *Cluster) startScriptedPooler(primary string) (dir string, stop func()) {
-	c.t.Helper()
-	dir = filepath.Join(c.dir, "pgbouncer")
+	c.T().Helper()
+	dir = c.clientFile("pgbouncer")
 	c.must(errors.Join(os.MkdirAll(dir, 0o777), os.Chmod(dir, 0o777)))
 	config := filepath.Join(dir, "pgbouncer.ini")
 	c.must(os.WriteFile(filepath.Join(dir, "users"), []byte(`"clerk" "secret"`), 0o644))
-	c.must(os.WriteFile(config, fmt.Appendf(nil, scriptedPooler, dir, c.Host(primary).Addr, c.Client.Addr), 0o644))
+	c.must(os.WriteFile(config, fmt.Appendf(nil, scriptedPooler, dir, c.HostOf(primary).Addr, c.Client.Addr), 0o644))
 	return dir, c.startAtClient(exec.Command("pgbouncer", "-u", "postgres", config))
 }
 
 // longestPooledWrite has a client write through the pooler of a host during a planned change, and returns how long its longest write
 // took. None may fail.
 func (c *Cluster) longestPooledWrite(pooler *Host, change func()) time.Duration {
-	c.t.Helper()
+	c.T().Helper()
 	w := c.startPooledWriter(pooler)
 	began := time.Now()
 	change()

@@ -12,24 +12,24 @@ import (
 
 // readersLoseTheirHost cuts off the standby to which the pooler of the primary's node leads its readers.
 func readersLoseTheirHost(c *Cluster) {
-	c.t.Helper()
+	c.T().Helper()
 	if _, err := exec.LookPath("pgbouncer"); err != nil {
-		c.t.Fatalf("%v: run .ci/prerequisites.sh", err)
+		c.T().Fatalf("%v: run .ci/prerequisites.sh", err)
 	}
 	withPoolers := c.base
 	withPoolers.Cluster += "  pooler {\n    read_port = 6433\n  }\n"
-	c.SetSpec(withPoolers)
-	c.Apply()
+	c.UseSpec(withPoolers)
+	c.Apply("")
 	defer func() {
-		c.SetSpec(c.base)
-		c.Apply()
+		c.UseSpec(c.base)
+		c.Apply("")
 	}()
-	c.Exec("CREATE ROLE reader LOGIN PASSWORD 'secret'")
-	config := at(c.Superuser(), c.Host(c.settled()), c.Client)
+	c.ExecPrimary("CREATE ROLE reader LOGIN PASSWORD 'secret'")
+	config := at(c.Superuser(), c.HostOf(c.settled()), c.Client)
 	config.User, config.Password, config.Port, config.ConnectTimeout = "reader", "secret", 6433, 0
 	config.DefaultQueryExecMode = pgx.QueryExecModeExec
 
-	ctx, stop := context.WithCancel(c.t.Context())
+	ctx, stop := context.WithCancel(c.T().Context())
 	var clients sync.WaitGroup
 	defer clients.Wait()
 	defer stop()
@@ -56,7 +56,7 @@ func readersLoseTheirHost(c *Cluster) {
 		mu.Lock()
 		defer mu.Unlock()
 		for _, name := range names {
-			if server == c.Host(name).Addr.String() {
+			if server == c.Host(name) {
 				return name
 			}
 		}
@@ -73,9 +73,9 @@ func readersLoseTheirHost(c *Cluster) {
 	c.until("they come back", func() bool { return readsAt(lost) != "" })
 	mu.Lock()
 	defer mu.Unlock()
-	c.t.Logf("a reader has waited for %s", longest)
+	c.T().Logf("a reader has waited for %s", longest)
 	if longest > 12*time.Second {
-		c.t.Errorf("a reader has waited for %s because of a lost host", longest)
+		c.T().Errorf("a reader has waited for %s because of a lost host", longest)
 	}
 }
 

@@ -14,11 +14,11 @@ import (
 
 // restartInPlace restarts the primary while clients connect anew for each transaction. They know its address alone.
 func restartInPlace(c *Cluster) {
-	c.t.Helper()
+	c.T().Helper()
 	primary := c.settled()
-	config := at(c.Superuser(), c.Host(primary), c.Client)
+	config := at(c.Superuser(), c.HostOf(primary), c.Client)
 	config.ConnectTimeout = 0
-	ctx, stop := context.WithCancel(c.t.Context())
+	ctx, stop := context.WithCancel(c.T().Context())
 	defer stop()
 	var clients sync.WaitGroup
 	var served, longest atomic.Int64
@@ -38,7 +38,7 @@ func restartInPlace(c *Cluster) {
 				case ctx.Err() != nil:
 				case isTurnedAway(err) && took < 500*time.Millisecond:
 					// On a busy machine, one may come just before the server stops, or at the moment at which nobody listens.
-					c.t.Logf("a new client is turned away: %v", err)
+					c.T().Logf("a new client is turned away: %v", err)
 					once()
 					fallthrough
 				default:
@@ -48,21 +48,19 @@ func restartInPlace(c *Cluster) {
 		})
 	}
 	more := func() {
-		c.t.Helper()
+		c.T().Helper()
 		enough := served.Load() + 40
 		c.until("clients are served", func() bool { return served.Load() > enough })
 	}
 	more()
-	if r := c.Ctl("restart", primary, "--auto-approve"); r.Code != 0 {
-		c.t.Fatalf("restart: %s\n%s", r, c.Picture())
-	}
+	c.CtlOK("restart", primary, "--auto-approve")
 	more()
 	stop()
 	clients.Wait()
 	if turnedAway.Load() == all {
-		c.t.Error("new clients do not wait for the restart: all were turned away")
+		c.T().Error("new clients do not wait for the restart: all were turned away")
 	}
-	c.t.Logf("the slowest of %d clients waited for %s", served.Load(), time.Duration(longest.Load()))
+	c.T().Logf("the slowest of %d clients waited for %s", served.Load(), time.Duration(longest.Load()))
 	c.AwaitConverged()
 }
 

@@ -134,9 +134,9 @@ type RegisterClient struct {
 
 // startRegister starts clients of one new register.
 func (c *Cluster) startRegister(clients int) []*RegisterClient {
-	c.t.Helper()
+	c.T().Helper()
 	table := c.newTable("register")
-	c.Exec(fmt.Sprintf("ALTER TABLE %s ADD value bigint, ADD reads bigint; INSERT INTO %[1]s VALUES (1, 0, 0)", table))
+	c.ExecPrimary(fmt.Sprintf("ALTER TABLE %s ADD value bigint, ADD reads bigint; INSERT INTO %[1]s VALUES (1, 0, 0)", table))
 	var all []*RegisterClient
 	for id := range clients {
 		r := &RegisterClient{id: id, clients: clients}

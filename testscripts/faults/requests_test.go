@@ -85,13 +85,13 @@ func (c *Cluster) startLoad(clients int, interval time.Duration, paths ...string
 	l := &load{cancel: cancel, begun: time.Now(), http: &http.Client{Timeout: time.Second, Transport: &http.Transport{
 		DialContext: c.Client.Dial, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, MaxIdleConnsPerHost: clients * len(paths),
 	}}}
-	token := c.token()
+	token := c.Token()
 	for i := range clients {
 		for _, node := range c.Nodes() {
 			for _, path := range paths {
 				l.ended.Go(func() {
 					time.Sleep(interval * time.Duration(i) / time.Duration(clients)) // so that they do not ask all at once
-					l.ask(ctx, "https://"+c.Host(node).Addr.String()+":8080"+path, token, interval)
+					l.ask(ctx, "https://"+c.Host(node)+":8080"+path, token, interval)
 				})
 			}
 		}

@@ -73,7 +73,7 @@ func TestFaultsTwoOfThreeHosts(t *testing.T) {
 			acknowledged := watch.Writer.Acknowledged()
 			time.Sleep(6 * time.Second) // longer than the lease
 			if more := watch.Writer.Acknowledged() - acknowledged; more != 0 {
-				c.t.Errorf("%d writes were acknowledged by one host of three", more)
+				c.T().Errorf("%d writes were acknowledged by one host of three", more)
 			}
 			c.Start(f.back(primary, standbys)...)
 			c.AwaitAcknowledged(watch.Writer, 20)
@@ -120,14 +120,14 @@ func TestFaultsFailoverDuringChange(t *testing.T) {
 			c.applyDetached(base.Without(c.left...), "--allow-destroy")
 		}, 100*time.Millisecond, c.KillPostmaster)
 		c.left = nil
-		c.SetSpec(base)
-		c.Apply()
+		c.UseSpec(base)
+		c.Apply("")
 		c.CheckWhole()
 	})
 }
 
 func (c *Cluster) strikeDuring(begin func(), then time.Duration, strike func(primary string)) {
-	c.t.Helper()
+	c.T().Helper()
 	primary := c.settled()
 	watch := c.Watch(Pace{})
 	c.AwaitAcknowledged(watch.Writer, 20)
@@ -141,15 +141,13 @@ func (c *Cluster) strikeDuring(begin func(), then time.Duration, strike func(pri
 
 // detached begins what a verb of ramctrl does.
 func (c *Cluster) detached(args ...string) {
-	c.t.Helper()
-	if r := c.Ctl(append(args, "--auto-approve", "--detach")...); r.Code != 0 {
-		c.t.Fatalf("ramctrl %s: %s\n%s", args[0], r, c.Picture())
-	}
+	c.T().Helper()
+	c.CtlOK(append(args, "--auto-approve", "--detach")...)
 }
 
 // awaitWarning waits until status has a warning with a text, or none.
 func (c *Cluster) awaitWarning(text string, there bool) {
-	c.t.Helper()
+	c.T().Helper()
 	c.Await(fmt.Sprintf("status warns of %q: %t", text, there), func(s status.Status) error {
 		if strings.Contains(strings.Join(s.Warnings, "\n"), text) != there {
 			return errors.New("the warnings are: " + strings.Join(s.Warnings, "; "))
@@ -160,7 +158,7 @@ func (c *Cluster) awaitWarning(text string, there bool) {
 
 // applyDetached begins to make the cluster what a spec says.
 func (c *Cluster) applyDetached(s cluster.Spec, flags ...string) {
-	c.t.Helper()
-	c.SetSpec(s)
-	c.detached(append([]string{"apply", c.applyFile()}, flags...)...)
+	c.T().Helper()
+	c.UseSpec(s)
+	c.detached(append([]string{"apply", c.ApplyFile("")}, flags...)...)
 }

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/ramhq/ram/testscripts/cluster"
 )
 
 // Round is faults that overlap, one begun after the other, and all ended together.
@@ -95,7 +97,7 @@ func (r Round) String() string {
 // Play does what a round says, mends everything and checks the cluster, which has to
 // have disks. The ledger is that of a client that wrote all the time.
 func (c *Cluster) Play(r Round) *Ledger {
-	c.t.Helper()
+	c.T().Helper()
 	watch := c.Watch(Pace{})
 	c.AwaitAcknowledged(watch.Writer, 20)
 	if r.Stranger {
@@ -106,7 +108,7 @@ func (c *Cluster) Play(r Round) *Ledger {
 			c.Mend()
 		}
 		node := c.find(f.role, f.pick)
-		c.t.Logf("%s  %s (%s)", time.Now().Format("15:04:05.000"), f, node)
+		c.T().Logf("%s  %s (%s)", time.Now().Format("15:04:05.000"), f, node)
 		f.kind.strike(c, node, f.pick)
 		time.Sleep(f.then)
 	}
@@ -139,24 +141,24 @@ var kinds = []kind{
 	{"postmaster frozen", false, func(c *Cluster, n string, _ uint64) { c.signalPostmaster(n, syscall.SIGSTOP) }},
 	{"process of PostgreSQL killed", false, func(c *Cluster, n string, pick uint64) { c.signalOne(n, syscall.SIGKILL, "postgres: ", pick) }},
 	{"process of PostgreSQL frozen", false, func(c *Cluster, n string, pick uint64) { c.signalOne(n, syscall.SIGSTOP, "postgres: ", pick) }},
-	{"guard killed", false, func(c *Cluster, n string, _ uint64) { c.Host(n).Signal(syscall.SIGKILL, "ramd guard") }},
-	{"guard frozen", false, func(c *Cluster, n string, _ uint64) { c.Host(n).Signal(syscall.SIGSTOP, "ramd guard") }},
+	{"guard killed", false, func(c *Cluster, n string, _ uint64) { c.HostOf(n).Signal(syscall.SIGKILL, "ramd guard") }},
+	{"guard frozen", false, func(c *Cluster, n string, _ uint64) { c.HostOf(n).Signal(syscall.SIGSTOP, "ramd guard") }},
 	{"ramd killed", false, func(c *Cluster, n string, _ uint64) {
-		if c.node(n).runs() {
-			c.KillRamd(n)
+		if c.runs(n) {
+			c.Kill9(n)
 		}
 	}},
-	{"ramd frozen", false, func(c *Cluster, n string, _ uint64) { c.Host(n).Signal(syscall.SIGSTOP, "ramd start") }},
+	{"ramd frozen", false, func(c *Cluster, n string, _ uint64) { c.HostOf(n).Signal(syscall.SIGSTOP, "ramd start") }},
 	{"ramd killed and started again", false, func(c *Cluster, n string, _ uint64) {
-		if c.node(n).runs() {
-			c.KillRamd(n)
+		if c.runs(n) {
+			c.Kill9(n)
 		}
 		c.Start(n)
 	}},
 	{"everything killed", false, func(c *Cluster, n string, _ uint64) { c.KillHost(n) }},
 	{"everything killed and started again", false, func(c *Cluster, n string, _ uint64) { c.KillHost(n); c.Start(n) }},
 	{"power lost", false, func(c *Cluster, n string, _ uint64) { c.Net.Cut(n); c.KillHost(n) }},
-	{"everything frozen", false, func(c *Cluster, n string, _ uint64) { c.Host(n).StopAll() }},
+	{"everything frozen", false, func(c *Cluster, n string, _ uint64) { c.HostOf(n).StopAll() }},
 	{"cut off", false, func(c *Cluster, n string, _ uint64) { c.Net.Cut(n) }},
 	{"cut off from the others", false, func(c *Cluster, n string, _ uint64) { c.Net.Split([]string{n}, c.Others(n)) }},
 	{"not heard by the others", false, func(c *Cluster, n string, _ uint64) {
@@ -189,8 +191,8 @@ var kinds = []kind{
 	{"spec changed", true, func(c *Cluster, _ string, pick uint64) {
 		s := c.base
 		s.Parameters += fmt.Sprintf("      work_mem = \"%dMB\"\n      max_connections = %d\n", 4+pick%8, 201+pick%5)
-		c.SetSpec(s)
-		c.ctlFor(10*time.Second, "apply", c.applyFile(), "--auto-approve")
+		c.UseSpec(s)
+		c.ctlFor(10*time.Second, "apply", c.ApplyFile(""), "--auto-approve")
 	}},
 	{"disk of the Raft log full", false, func(c *Cluster, n string, _ uint64) { c.FillDisk(n, StateDisk) }},
 	{"disk of the data full", false, func(c *Cluster, n string, _ uint64) { c.FillDisk(n, DataDisk) }},
@@ -206,7 +208,7 @@ func (c *Cluster) signalPostmaster(node string, sig syscall.Signal) {
 // signalOne sends a signal to one of a node's processes with a text in their command
 // line.
 func (c *Cluster) signalOne(node string, sig syscall.Signal, text string, pick uint64) {
-	found := slices.DeleteFunc(c.Host(node).Processes(), func(p Process) bool { return !strings.Contains(p.Command, text) })
+	found := slices.DeleteFunc(c.HostOf(node).Processes(), func(p cluster.Process) bool { return !strings.Contains(p.Command, text) })
 	if len(found) > 0 {
 		_ = syscall.Kill(found[pick%uint64(len(found))].PID, sig)
 	}
@@ -215,8 +217,8 @@ func (c *Cluster) signalOne(node string, sig syscall.Signal, text string, pick u
 // ctlFor runs ramctrl for a while. What it cannot do, or not in that time, is told and
 // is no failure: there may be no majority.
 func (c *Cluster) ctlFor(limit time.Duration, args ...string) {
-	c.t.Helper()
-	if r := c.ctl(limit, args...); r.Code != 0 {
-		c.t.Logf("ramctrl %s: %s", args[0], strings.TrimSpace(r.String()))
+	c.T().Helper()
+	if r := c.CtlFor(limit, args...); r.Code != 0 {
+		c.T().Logf("ramctrl %s: %s", args[0], strings.TrimSpace(r.String()))
 	}
 }

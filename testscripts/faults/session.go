@@ -3,11 +3,15 @@ package faults
 import (
 	"context"
 	"errors"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/ramhq/ram/testscripts/cluster"
 )
 
 // Pace is how a client works. The zero Pace is that of one that writes every 5 ms
@@ -54,7 +58,7 @@ func (s *session) start(c *Cluster, p Pace, table string, config *pgx.ConnConfig
 		}
 	}
 	s.ended.Go(func() { run(ctx) })
-	c.t.Cleanup(s.end)
+	c.T().Cleanup(s.end)
 }
 
 func (s *session) end() {
@@ -161,5 +165,62 @@ func sleep(ctx context.Context, d time.Duration) {
 	select {
 	case <-ctx.Done():
 	case <-time.After(d):
+	}
+}
+
+// Superuser returns the configuration for a session of the superuser from the client host. It uses the DSN that
+// ramctrl dsn prints, which tries all data nodes in turn until one accepts writes.
+func (c *Cluster) Superuser() *pgx.ConnConfig {
+	c.T().Helper()
+	if c.superuser != nil {
+		return c.superuser.Copy()
+	}
+	role, err := c.Credentials()
+	c.must(err)
+	config, err := pgx.ParseConfig(strings.TrimSpace(c.CtlOK("dsn", "--user", role.User)))
+	c.must(err)
+	config.Password = role.Password
+	// TLS is optional for clients. Without it, measurements do not include the handshake.
+	config.TLSConfig = nil
+	plain := []*pgconn.FallbackConfig{{Host: config.Host, Port: config.Port}}
+	for _, f := range config.Fallbacks {
+		if !slices.ContainsFunc(plain, func(p *pgconn.FallbackConfig) bool { return p.Host == f.Host && p.Port == f.Port }) {
+			plain = append(plain, &pgconn.FallbackConfig{Host: f.Host, Port: f.Port})
+		}
+	}
+	config.Fallbacks = plain[1:]
+	config.DialFunc = c.Client.Dial
+	config.RuntimeParams["application_name"] = "faults"
+	c.superuser = config
+	return config.Copy()
+}
+
+// at restricts a configuration to one node, which may be a standby, and connects from the given host.
+func at(config *pgx.ConnConfig, node, from *Host) *pgx.ConnConfig {
+	one := config.Copy()
+	one.Host, one.Fallbacks, one.ValidateConnect, one.DialFunc = node.Addr.String(), nil, nil, from.Dial
+	return one
+}
+
+// ExecPrimary runs statements on the node that accepts writes.
+func (c *Cluster) ExecPrimary(sql string) {
+	c.T().Helper()
+	c.exec(c.Superuser(), sql)
+}
+
+// exec runs statements one after the other in one session.
+func (c *Cluster) exec(config *pgx.ConnConfig, statements ...string) {
+	c.T().Helper()
+	ctx, cancel := context.WithTimeout(context.Background(), cluster.Patience)
+	defer cancel()
+	conn, err := pgx.ConnectConfig(ctx, config)
+	if err != nil {
+		c.T().Fatalf("%q: %v\n%s", statements, err, c.Picture())
+	}
+	defer conn.Close(ctx)
+	for _, sql := range statements {
+		if _, err := conn.Exec(ctx, sql); err != nil {
+			c.T().Fatalf("%s: %v\n%s", sql, err, c.Picture())
+		}
 	}
 }

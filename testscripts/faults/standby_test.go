@@ -16,6 +16,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/testscripts/cluster"
 )
 
 // TestFaultsStandbys is about standbys that lag, do not replay, or cannot go on, when
@@ -50,7 +51,7 @@ func TestFaultsStandbys(t *testing.T) {
 }
 
 func pausedReplay(c *Cluster, watch *Watch) {
-	c.t.Helper()
+	c.T().Helper()
 	old := c.Primary()
 	for _, standby := range c.Others(old) {
 		c.execOn(standby, "SELECT pg_wal_replay_pause()")
@@ -60,50 +61,50 @@ func pausedReplay(c *Cluster, watch *Watch) {
 	c.AwaitNewPrimary(old)
 	for _, standby := range c.Others(c.Primary()) {
 		// A replay that was paused by hand stays so until somebody resumes it.
-		_, _ = column[any](c, standby, "SELECT CASE WHEN pg_is_in_recovery() AND pg_is_wal_replay_paused() THEN pg_wal_replay_resume()::text END")
+		_, _ = cluster.Column[any](c.Cluster, standby, "SELECT CASE WHEN pg_is_in_recovery() AND pg_is_wal_replay_paused() THEN pg_wal_replay_resume()::text END")
 	}
 }
 
 func blockedReplay(c *Cluster, watch *Watch) {
-	c.t.Helper()
+	c.T().Helper()
 	old := c.Primary()
 	table := c.newTable("held")
 	for _, standby := range c.Others(old) {
 		c.until("the table is on "+standby, func() bool {
-			_, err := column[int64](c, standby, "SELECT number FROM "+table)
+			_, err := cluster.Column[int64](c.Cluster, standby, "SELECT number FROM "+table)
 			return err == nil
 		})
 		c.hold(standby, table)
 	}
-	c.Exec("DROP TABLE " + table)
+	c.ExecPrimary("DROP TABLE " + table)
 	c.AwaitAcknowledged(watch.Writer, 100)
 	for _, standby := range c.Others(old) {
-		if column, err := column[bool](c, standby, "SELECT to_regclass('"+table+"') IS NOT NULL"); err != nil || !column[0] {
-			c.t.Fatalf("replay on %s is not held up: %v, %v", standby, column, err)
+		if held, err := cluster.Column[bool](c.Cluster, standby, "SELECT to_regclass('"+table+"') IS NOT NULL"); err != nil || !held[0] {
+			c.T().Fatalf("replay on %s is not held up: %v, %v", standby, held, err)
 		}
 	}
 	c.KillPostmaster(old)
 	c.AwaitNewPrimary(old)
 	c.AwaitAcknowledged(watch.Writer, 20)
 	for _, name := range c.Nodes() {
-		_, _ = column[bool](c, name, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE state = 'idle in transaction' AND query LIKE '%"+table+"'")
+		_, _ = cluster.Column[bool](c.Cluster, name, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE state = 'idle in transaction' AND query LIKE '%"+table+"'")
 	}
 }
 
 // hold opens a transaction on a standby that reads a table, which no replay of its
 // removal may pass.
 func (c *Cluster) hold(standby, table string) {
-	c.t.Helper()
+	c.T().Helper()
 	ctx := context.Background()
-	conn, err := pgx.ConnectConfig(ctx, at(c.Superuser(), c.Host(standby), c.Client))
+	conn, err := pgx.ConnectConfig(ctx, at(c.Superuser(), c.HostOf(standby), c.Client))
 	c.must(err)
-	c.t.Cleanup(func() { closeNow(conn.PgConn()) })
+	c.T().Cleanup(func() { closeNow(conn.PgConn()) })
 	_, err = conn.Exec(ctx, "BEGIN; SELECT number FROM "+table)
 	c.must(err)
 }
 
 func onlyCaughtUpLost(c *Cluster, watch *Watch) {
-	c.t.Helper()
+	c.T().Helper()
 	primary := c.Primary()
 	behind, caughtUp := c.Others(primary)[0], c.Others(primary)[1]
 	c.Net.Cut(behind)
@@ -116,24 +117,24 @@ func onlyCaughtUpLost(c *Cluster, watch *Watch) {
 	time.Sleep(2 * time.Second)
 	c.Start(caughtUp)
 	if next := c.AwaitNewPrimary(primary); next != caughtUp {
-		c.t.Fatalf("the primary is %s, which was cut off when the last writes were acknowledged, not %s\n%s", next, caughtUp, c.Picture())
+		c.T().Fatalf("the primary is %s, which was cut off when the last writes were acknowledged, not %s\n%s", next, caughtUp, c.Picture())
 	}
 	c.AwaitAcknowledged(watch.Writer, 20)
 	c.Mend()
 }
 
 func lagThatIsMadeUp(c *Cluster, watch *Watch) {
-	c.t.Helper()
+	c.T().Helper()
 	old, to := c.switchToOneThatLags(watch)
 	time.Sleep(2 * time.Second)
 	c.Mend()
 	if got := c.AwaitNewPrimary(old); got != to {
-		c.t.Errorf("the primary is %s after a switchover to %s, which caught up in time", got, to)
+		c.T().Errorf("the primary is %s after a switchover to %s, which caught up in time", got, to)
 	}
 }
 
 func lagThatStays(c *Cluster, watch *Watch) {
-	c.t.Helper()
+	c.T().Helper()
 	term := c.status().Term
 	_, to := c.switchToOneThatLags(watch)
 	s := c.Await("there is a primary of a later term", func(s status.Status) error {
@@ -143,7 +144,7 @@ func lagThatStays(c *Cluster, watch *Watch) {
 		return nil
 	})
 	if s.Primary == to {
-		c.t.Errorf("the primary is %s, which cannot have what was acknowledged", to)
+		c.T().Errorf("the primary is %s, which cannot have what was acknowledged", to)
 	}
 	c.AwaitAcknowledged(watch.Writer, 20)
 	c.Mend()
@@ -152,11 +153,11 @@ func lagThatStays(c *Cluster, watch *Watch) {
 // switchToOneThatLags begins a switchover to a standby that receives nothing any more,
 // since shortly before.
 func (c *Cluster) switchToOneThatLags(watch *Watch) (old, to string) {
-	c.t.Helper()
+	c.T().Helper()
 	old = c.Primary()
 	to = c.Others(old)[0]
-	if c.Host(to).Signal(syscall.SIGSTOP, "walreceiver") != 1 {
-		c.t.Fatalf("no walreceiver on %s\n%s", to, c.Picture())
+	if c.HostOf(to).Signal(syscall.SIGSTOP, "walreceiver") != 1 {
+		c.T().Fatalf("no walreceiver on %s\n%s", to, c.Picture())
 	}
 	c.AwaitAcknowledged(watch.Writer, 20)
 	c.detached("switchover", "--to", to)
@@ -164,7 +165,7 @@ func (c *Cluster) switchToOneThatLags(watch *Watch) (old, to string) {
 }
 
 func slotLost(c *Cluster, watch *Watch) {
-	c.t.Helper()
+	c.T().Helper()
 	primary := c.Primary()
 	standby := c.Others(primary)[0]
 	before := c.copied(standby)
@@ -174,21 +175,21 @@ func slotLost(c *Cluster, watch *Watch) {
 	}
 	c.until("the slot of the standby is lost", func() bool {
 		c.execOn(primary, "CHECKPOINT")
-		status, err := column[string](c, primary, "SELECT wal_status FROM pg_replication_slots WHERE slot_name = '"+pg.SlotName(standby)+"'")
+		status, err := cluster.Column[string](c.Cluster, primary, "SELECT wal_status FROM pg_replication_slots WHERE slot_name = '"+pg.SlotName(standby)+"'")
 		return err == nil && slices.Equal(status, []string{"lost"})
 	})
 	c.AwaitAcknowledged(watch.Writer, 20)
 	c.Mend()
 	c.AwaitConverged()
 	if c.copied(standby) == before {
-		c.t.Errorf("node %s was not cloned anew although the primary has no WAL for it", standby)
+		c.T().Errorf("node %s was not cloned anew although the primary has no WAL for it", standby)
 	}
 }
 
 var walFile = regexp.MustCompile(`^[0-9A-F]{24}$`)
 
 func rewindWithoutWAL(c *Cluster, watch *Watch) {
-	c.t.Helper()
+	c.T().Helper()
 	old := c.Primary()
 	before := c.copied(old)
 	c.KillHost(old)
@@ -208,35 +209,20 @@ func rewindWithoutWAL(c *Cluster, watch *Watch) {
 		aside, err := filepath.Glob(c.DataDir(old) + ".ram-aside-*")
 		return err == nil && len(aside) == 0
 	})
-	streaming, err := column[string](c, next, "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming'")
+	streaming, err := cluster.Column[string](c.Cluster, next, "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming'")
 	if err != nil || !slices.Contains(streaming, pg.ApplicationName(old)) {
-		c.t.Errorf("the old copy on %s was removed, and %v stream from %s: %v", old, streaming, next, err)
+		c.T().Errorf("the old copy on %s was removed, and %v stream from %s: %v", old, streaming, next, err)
 	}
 }
 
 // copied is how many copies have taken the place of a data directory of the node.
 func (c *Cluster) copied(node string) int {
-	c.t.Helper()
-	text, err := os.ReadFile(c.LogFile(node))
-	c.must(err)
-	return strings.Count(string(text), "old data directory set aside")
+	c.T().Helper()
+	return strings.Count(c.Log(node), "old data directory set aside")
 }
 
-// execOn runs statements on the server of a node.
+// execOn runs statements, separated by "; ", on the server of a node. Each is a transaction of its own.
 func (c *Cluster) execOn(node, sql string) {
-	c.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-	defer cancel()
-	conn, err := pgx.ConnectConfig(ctx, at(c.Superuser(), c.Host(node), c.Client))
-	if err == nil {
-		defer conn.Close(ctx)
-		for _, statement := range strings.Split(sql, "; ") {
-			if err == nil {
-				_, err = conn.Exec(ctx, statement)
-			}
-		}
-	}
-	if err != nil {
-		c.t.Fatalf("%s on %s: %v\n%s", sql, node, err, c.Picture())
-	}
+	c.T().Helper()
+	c.exec(at(c.Superuser(), c.HostOf(node), c.Client), strings.Split(sql, "; ")...)
 }

@@ -24,13 +24,13 @@ const (
 // StartStranger begins to disturb all nodes from a host of its own, without knowing any secret: with connections that
 // say nothing, that say something very slowly, and that say too much. It returns the function that ends it.
 func (c *Cluster) StartStranger() (stop func()) {
-	c.t.Helper()
+	c.T().Helper()
 	return c.startStranger(map[string]int{"7400": strangersAtRamd, "8080": strangersAtRamd, "9090": strangersAtRamd, "5432": strangersAtPostgres}, manners)
 }
 
 // startStranger is StartStranger with so many connections to each port of each node, which have these manners.
 func (c *Cluster) startStranger(counts map[string]int, manners []manner) (stop func()) {
-	c.t.Helper()
+	c.T().Helper()
 	host, err := NewHost(c.Net, strangerName, netip.AddrFrom4([4]byte{10, 77, 1, 200}))
 	c.must(err)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -38,7 +38,7 @@ func (c *Cluster) startStranger(counts map[string]int, manners []manner) (stop f
 	var made atomic.Int64
 	for _, node := range c.names {
 		for port, count := range counts {
-			addr := net.JoinHostPort(c.Host(node).Addr.String(), port)
+			addr := net.JoinHostPort(c.Host(node), port)
 			for i := range count {
 				connections.Go(func() { disturb(ctx, host, addr, manners[i%len(manners)], beginnings[port], &made) })
 			}
@@ -49,9 +49,9 @@ func (c *Cluster) startStranger(counts map[string]int, manners []manner) (stop f
 		connections.Wait()
 		_ = host.Close()
 		if n := made.Load(); n < strangersAtRamd {
-			c.t.Errorf("the stranger has made only %d connections", n)
+			c.T().Errorf("the stranger has made only %d connections", n)
 		} else {
-			c.t.Logf("a stranger has made %d connections", n)
+			c.T().Logf("a stranger has made %d connections", n)
 		}
 	}
 }

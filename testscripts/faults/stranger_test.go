@@ -37,12 +37,11 @@ func BenchmarkStranger(b *testing.B) {
 // restartRamds stops and starts one ramd after the other, each as soon as the cluster is in order again. PostgreSQL
 // goes on.
 func (c *Cluster) restartRamds() time.Duration {
-	c.t.Helper()
+	c.T().Helper()
 	c.AwaitConverged()
 	begin := time.Now()
 	for _, name := range c.Nodes() {
-		c.must(c.stop(name))
-		<-c.node(name).ended
+		c.stopRamd(name)
 		c.Start(name)
 		c.AwaitConverged()
 	}

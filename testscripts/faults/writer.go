@@ -25,18 +25,18 @@ func (w *Writer) Acknowledged() int64 { return w.acknowledged.Load() }
 // StartWriter starts a writer on the client's host, with the DSN that ramctrl prints.
 // Its table is made first.
 func (c *Cluster) StartWriter(p Pace) *Writer {
-	c.t.Helper()
+	c.T().Helper()
 	return c.startWriter(p, c.newTable("ledger"), c.Superuser(), false)
 }
 
 // StartProbes starts a writer on the host of each node that writes to that node alone,
 // whether or not it is cut off: what clients beside a server see.
 func (c *Cluster) StartProbes() []*Writer {
-	c.t.Helper()
+	c.T().Helper()
 	var probes []*Writer
 	config := c.Superuser()
 	for _, name := range c.names {
-		h := c.Host(name)
+		h := c.HostOf(name)
 		pace := Pace{Every: 20 * time.Millisecond, Timeout: time.Second}
 		probes = append(probes, c.startWriter(pace, c.newTable("probe_"+name), at(config, h, h), true))
 	}
@@ -45,10 +45,10 @@ func (c *Cluster) StartProbes() []*Writer {
 
 // newTable makes a table for numbers, with a name that begins with prefix.
 func (c *Cluster) newTable(prefix string) string {
-	c.t.Helper()
+	c.T().Helper()
 	c.tables++
 	name := fmt.Sprintf("%s_%d", prefix, c.tables)
-	c.Exec("CREATE TABLE " + name + " (number bigint PRIMARY KEY)")
+	c.ExecPrimary("CREATE TABLE " + name + " (number bigint PRIMARY KEY)")
 	return name
 }
 

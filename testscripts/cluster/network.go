@@ -1,0 +1,106 @@
+package cluster
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// Network provides the hosts of a cluster: one for each node, and a client host from which the test connects. All
+// hosts share this machine's file system and process IDs. Its methods may be called concurrently.
+type Network interface {
+	// Addr returns the IP address of a node's host.
+	Addr(node string) string
+	// Start starts a command on a node's host.
+	Start(node string, cmd *exec.Cmd) error
+	// StartClient starts a command on the client host.
+	StartClient(cmd *exec.Cmd) error
+	// Dial connects from the client host.
+	Dial(ctx context.Context, network, addr string) (net.Conn, error)
+	// Processes lists the processes of the given nodes, or of all nodes if none is given.
+	Processes(nodes ...string) []Process
+	// Kill kills all processes of the given nodes simultaneously, and removes their shared memory.
+	Kill(nodes ...string) error
+}
+
+// NewOn is NewIdle for a cluster on the hosts of a network, which must outlive the cluster's cleanup.
+//
+// Such hosts may be partitioned or frozen, so Status queries all nodes concurrently, Credentials are fetched only once,
+// and ramctrl is killed after Patience. The API is reached over TLS, because ramd rejects a token in clear text unless
+// it comes from a loopback address.
+func NewOn(t testing.TB, network Network, spec string) *Cluster {
+	t.Helper()
+	c := NewIdle(t, spec)
+	c.network, c.remote = network, true
+	// Certificates are not verified here; tls_test.go and impostor_test.go cover that.
+	c.http.Transport = &http.Transport{DialContext: network.Dial, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}
+	c.SetSpec(spec) // again, with the addresses of network
+	return c
+}
+
+// loopback is the default Network. Hosts are loopback addresses, and a process belongs to the node whose directory
+// it uses.
+type loopback struct{ c *Cluster }
+
+func (l loopback) Addr(node string) string { return l.c.block.addr(slices.Index(l.c.hosts, node)) }
+
+func (loopback) Start(_ string, cmd *exec.Cmd) error { return cmd.Start() }
+
+func (loopback) StartClient(cmd *exec.Cmd) error { return cmd.Start() }
+
+func (loopback) Dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	return new(net.Dialer).DialContext(ctx, network, addr)
+}
+
+func (l loopback) Processes(nodes ...string) []Process {
+	if len(nodes) == 0 {
+		return processesBelow(l.c.dir)
+	}
+	var found []Process
+	for _, node := range nodes {
+		found = append(found, processesBelow(l.c.Dir(node))...)
+	}
+	return found
+}
+
+func (l loopback) Kill(nodes ...string) error {
+	var dirs []string
+	var processes []Process
+	for _, node := range nodes {
+		dirs, processes = append(dirs, l.c.Dir(node)), append(processes, l.Processes(node)...)
+	}
+	memory := mappedMemory(processes)
+	killBelow(dirs...)
+	var errs []error
+	for _, file := range memory {
+		if _, err := os.Stat(file); err == nil {
+			errs = append(errs, fmt.Errorf("%s is left in memory, and belongs to a killed server", file))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// mappedMemory lists the files of PostgreSQL's dynamic shared memory that the processes have mapped.
+func mappedMemory(processes []Process) []string {
+	files := map[string]bool{}
+	for _, p := range processes {
+		mapped, _ := os.ReadFile(filepath.Join("/proc", strconv.Itoa(p.PID), "maps"))
+		for line := range strings.Lines(string(mapped)) {
+			if at := strings.Index(line, "/dev/shm/PostgreSQL."); at >= 0 {
+				files[strings.TrimSpace(line[at:])] = true
+			}
+		}
+	}
+	return slices.Sorted(maps.Keys(files))
+}
