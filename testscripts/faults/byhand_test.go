@@ -88,7 +88,7 @@ func BenchmarkOutageByHand(b *testing.B) {
 	for _, o := range byHand {
 		b.Run(o.name, func(b *testing.B) {
 			reportOutages(b, func() time.Duration {
-				c := New(b, threeNodes)
+				c := New(b, threeNodes, Defaults)
 				c.Form()
 				return c.measureByHand(o.strike)
 			})

@@ -36,9 +36,7 @@ func BenchmarkCalm(b *testing.B) {
 			{"pgbench", (*Cluster).underPgbench},
 		} {
 			b.Run("detect "+detect+"/"+load.name, func(b *testing.B) {
-				s := threeNodes
-				s.Cluster = "  failover { detect = \"" + detect + "\" }"
-				c := New(b, s)
+				c := New(b, threeNodes, detectAfter(b, detect))
 				c.Form()
 				for b.Loop() {
 					load.under(c, func() { c.stayCalm(b, lasting) })

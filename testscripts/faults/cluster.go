@@ -1,10 +1,12 @@
 package faults
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -21,6 +23,7 @@ type Cluster struct {
 
 	network *network
 	base    cluster.Spec // of New
+	timing  Timing       // of New
 	names   []string     // of nodes, in the order of their addresses
 	left    []string     // those of names that are no longer in the spec
 	tables  int          // created by newTable
@@ -28,12 +31,36 @@ type Cluster struct {
 	superuser *pgx.ConnConfig
 }
 
+// Timing is the failover block of a cluster's spec. A zero field has ram's default.
+type Timing struct{ Detect, Lease time.Duration }
+
+var (
+	// Defaults is for benchmarks, and for tests that pass even if a busy machine causes additional failovers.
+	Defaults = Timing{}
+	// Relaxed is for tests that expect no failover other than those that they cause.
+	Relaxed = Timing{Detect: 3 * time.Second, Lease: 9 * time.Second}
+	// LongLease is for tests in which the primary must keep its lease while ramds are stopped or frozen.
+	LongLease = Timing{Detect: 3 * time.Second, Lease: time.Minute}
+)
+
+func (t Timing) block() string {
+	text := "  failover {\n"
+	if t.Detect != 0 {
+		text += fmt.Sprintf("    detect = %q\n", t.Detect)
+	}
+	if t.Lease != 0 {
+		text += fmt.Sprintf("    lease = %q\n", t.Lease)
+	}
+	return text + "  }\n"
+}
+
 // New creates a client host and a host for each node of a spec. All nodes have the cluster key; none runs yet.
-func New(t testing.TB, s cluster.Spec) *Cluster {
+func New(t testing.TB, s cluster.Spec, timing Timing) *Cluster {
 	t.Helper()
 	Need(t)
 	n := newNetwork(t, s.Nodes)
-	c := &Cluster{Cluster: cluster.NewOn(t, n, ""), Net: n.net, Client: n.client, network: n, base: s, names: s.Nodes}
+	c := &Cluster{Cluster: cluster.NewOn(t, n, ""), Net: n.net, Client: n.client, network: n}
+	c.base, c.timing, c.names = s, timing, s.Nodes
 	t.Cleanup(c.endFaults) // runs before the nodes are stopped
 	c.UseSpec(s)
 	c.CtlOK("keygen", c.clientFile(keyFile))
@@ -41,10 +68,10 @@ func New(t testing.TB, s cluster.Spec) *Cluster {
 	return c
 }
 
-// UseSpec is SetSpec with automatic failover enabled, and with the hba line that clients need.
+// UseSpec is SetSpec with automatic failover at the Timing of New, and with the hba line that clients need.
 func (c *Cluster) UseSpec(s cluster.Spec) {
 	c.superuser = nil
-	s.Swift = true
+	s.Swift, s.Cluster = true, c.timing.block()+s.Cluster
 	s.Postgres += "    hba = [\"host all all 10.77.0.0/16 scram-sha-256\"]\n"
 	c.SetSpec(s.String())
 }

@@ -3,14 +3,11 @@ package faults
 import (
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
@@ -20,18 +17,29 @@ func TestMain(m *testing.M) { os.Exit(cluster.Main(m)) }
 
 var threeNodes = cluster.Spec{Nodes: []string{"a", "b", "c"}}
 
-// formed is a whole cluster of three hosts.
-func formed(t *testing.T) *Cluster {
+// parallel is New for a test that runs in parallel with the others.
+func parallel(t *testing.T, s cluster.Spec, timing Timing) *Cluster {
 	t.Helper()
-	c := New(t, threeNodes)
+	Need(t)
+	t.Parallel()
+	return New(t, s, timing)
+}
+
+// formed is parallel for a cluster that has converged.
+func formed(t *testing.T, s cluster.Spec, timing Timing) *Cluster {
+	t.Helper()
+	c := parallel(t, s, timing)
 	c.Form()
 	return c
 }
 
+// unhurried is the pace of a client that never abandons a slow server.
+var unhurried = Pace{Timeout: cluster.Patience}
+
 // TestFaultsWithoutFailover does what is no reason for another primary, or leaves none
 // that could become it.
 func TestFaultsWithoutFailover(t *testing.T) {
-	c := New(t, threeNodes)
+	c := parallel(t, threeNodes, LongLease)
 	for _, name := range c.Nodes() {
 		c.SetFlags(name, "--insecure") // instead of the cluster key
 	}
@@ -44,7 +52,7 @@ func TestFaultsWithoutFailover(t *testing.T) {
 		{"standby cut off: writes go on", standbyCutOff},
 		{"a commit without its standby is not acknowledged", commitWithoutStandby},
 		{"ramd of the primary replaced: its PostgreSQL goes on", ramdReplaced},
-		{"ramd of the primary frozen for 3 s: its PostgreSQL goes on", ramdFrozen},
+		{"ramd of the primary frozen for longer than detect: its PostgreSQL goes on", ramdFrozen},
 		{"the primary restarts: new clients wait", restartInPlace},
 		{"the host of a standby is lost: its readers go elsewhere", readersLoseTheirHost},
 		{"all hosts lose power", allHostsLosePower},
@@ -57,7 +65,7 @@ func TestFaultsWithoutFailover(t *testing.T) {
 // voters that have just started renew no lease, so that the primary's would depend on how soon they elect another leader.
 func hostsGetKey(c *Cluster) {
 	c.T().Helper()
-	watch := c.Watch(Pace{})
+	watch := c.Watch(unhurried)
 	c.AwaitAcknowledged(watch.Writer, 20)
 	before := c.AwaitConverged()
 	for at, name := range c.Nodes() {
@@ -85,10 +93,10 @@ func standbyCutOff(c *Cluster) {
 	c.T().Helper()
 	watch := c.Watch(Pace{})
 	c.AwaitAcknowledged(watch.Writer, 50)
-	standby := c.Others(c.Primary())[0]
+	standbys, before := c.Others(c.Primary()), c.LastEvent()
 
-	c.Net.Cut(standby)
-	time.Sleep(2 * time.Second)
+	c.Net.Cut(standbys[0])
+	c.awaitSoleSyncStandby(before, standbys[1])
 	c.AwaitAcknowledged(watch.Writer, 50)
 
 	c.Net.Heal()
@@ -98,7 +106,7 @@ func standbyCutOff(c *Cluster) {
 
 func commitWithoutStandby(c *Cluster) {
 	c.T().Helper()
-	w := c.StartWriter(Pace{Timeout: time.Minute})
+	w := c.StartWriter(unhurried)
 	c.AwaitAcknowledged(w, 10)
 	primary := c.Primary()
 
@@ -107,11 +115,11 @@ func commitWithoutStandby(c *Cluster) {
 			c.T().Fatalf("no walreceiver on %s\n%s", standby, c.Picture())
 		}
 	}
-	c.until("a commit waits, and is told to wait no longer", func() bool {
-		cancelled, err := cluster.Column[bool](c.Cluster, primary, "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE 'INSERT%'")
-		return err == nil && len(cancelled) == 1
+	c.until("a commit returns because its wait for a standby was cancelled", func() bool {
+		_, err := cluster.Column[bool](c.Cluster, primary,
+			"SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE 'INSERT%'")
+		return err == nil && w.uncertain.Load() > 0
 	})
-	time.Sleep(50 * time.Millisecond)
 	for _, standby := range c.Others(primary) {
 		c.HostOf(standby).Signal(syscall.SIGCONT, "walreceiver")
 	}
@@ -133,7 +141,7 @@ func ramdReplaced(c *Cluster) {
 	c.AwaitAcknowledged(watch.Writer, 20)
 	primary := c.Primary()
 	c.Kill9(primary)
-	time.Sleep(time.Second)
+	time.Sleep(c.timing.Detect) // the duration of the fault
 	c.Start(primary)
 	c.AwaitConverged()
 	c.AwaitAcknowledged(watch.Writer, 20)
@@ -148,7 +156,7 @@ func ramdFrozen(c *Cluster) {
 	watch := c.Watch(Pace{})
 	c.AwaitAcknowledged(watch.Writer, 20)
 	c.HostOf(primary).Signal(syscall.SIGSTOP, "ramd start")
-	time.Sleep(3 * time.Second)
+	time.Sleep(c.timing.Detect + 2*time.Second) // the duration of the fault
 	c.Mend()
 	c.AwaitAcknowledged(watch.Writer, 20)
 	if reigns := watch.Check().Reigns(); len(reigns) != 1 {
@@ -174,23 +182,4 @@ func allHostsLosePower(c *Cluster) {
 	c.Mend()
 	c.AwaitAcknowledged(watch.Writer, 20)
 	watch.Check()
-}
-
-func TestFaultsDisksFill(t *testing.T) {
-	c := New(t, threeNodes)
-	c.GiveDisks()
-	room := func() int64 {
-		var s unix.Statfs_t
-		c.must(unix.Statfs(filepath.Join(c.Dir("b"), string(DataDisk)), &s))
-		return int64(s.Bavail) * s.Bsize
-	}
-	before := room()
-	c.FillDisk("b", DataDisk)
-	if left := room(); left != 0 {
-		t.Errorf("%d bytes are left on a full disk", left)
-	}
-	c.FreeDisks()
-	if after := room(); after != before {
-		t.Errorf("%d bytes are free after mending, and were %d", after, before)
-	}
 }

@@ -15,11 +15,15 @@ import (
 // found: a standby is promoted behind the back of a cluster whose ramds and guards are
 // frozen, while the old primary goes on with the other standby.
 func TestFaultsTwoPrimariesMadeByHandAreFound(t *testing.T) {
-	c := formed(t)
-	writer, probes := c.StartWriter(Pace{}), c.StartProbes()
+	c := formed(t, threeNodes, LongLease)
+	writer, probes := c.StartWriter(unhurried), c.StartProbes()
 	c.AwaitAcknowledged(writer, 20)
 	primary := c.Primary()
 	second := c.Others(primary)[0]
+	c.until("node "+second+" has the tables of all writers", func() bool {
+		_, err := cluster.Column[int64](c.Cluster, second, "SELECT number FROM "+probes[len(probes)-1].table)
+		return err == nil
+	})
 	for _, name := range c.Nodes() {
 		c.HostOf(name).Signal(syscall.SIGSTOP, "/ramd ")
 	}

@@ -6,12 +6,40 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )
+
+// TestFaultsDisksFill checks that a disk can be filled and freed, and then fills that of the primary.
+func TestFaultsDisksFill(t *testing.T) {
+	c := parallel(t, threeNodes, Relaxed)
+	c.GiveDisks()
+	room := func() int64 {
+		var s unix.Statfs_t
+		c.must(unix.Statfs(filepath.Join(c.Dir("b"), string(DataDisk)), &s))
+		return int64(s.Bavail) * s.Bsize
+	}
+	before := room()
+	c.FillDisk("b", DataDisk)
+	if left := room(); left != 0 {
+		t.Errorf("%d bytes are left on a full disk", left)
+	}
+	c.FreeDisks()
+	if after := room(); after != before {
+		t.Errorf("%d bytes are free after mending, and were %d", after, before)
+	}
+
+	c.Form()
+	c.Part("the disk of the primary is full at once", func(*testing.T) { primaryDiskFull(c) })
+	c.Part("the disk of the primary fills up", func(*testing.T) { primaryDiskFills(c) })
+}
 
 // primaryDiskFills fills the primary's disk, which has 1 GB. PostgreSQL gets the reserve, a node with
 // room takes over before writes fail, and status says what is wrong until there is space again.

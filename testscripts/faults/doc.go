@@ -3,7 +3,7 @@
 // the network between the hosts is a switch inside the test, which drops, loses
 // and delays packets as it is told.
 //
-//	c := faults.New(t, cluster.Spec{Nodes: []string{"a", "b", "c"}})
+//	c := faults.New(t, cluster.Spec{Nodes: []string{"a", "b", "c"}}, faults.Relaxed)
 //	c.Form()
 //	w := c.StartWriter(faults.Pace{})
 //	c.Net.Cut("a")
@@ -12,11 +12,11 @@
 //	c.CheckLedger(w.Stop())
 //
 // It needs root and /dev/net/tun; New skips the test when they are missing, but for
-// CI=true as root.
+// CI=true as root. Under -short, only the tests without hosts run.
 //
 // # What runs when
 //
-// A plain go test plays what breaks most often, in three to four minutes: the primary lost
+// A plain go test plays what breaks most often, on clusters that run in parallel: the primary lost
 // in the usual ways, two failovers in a row, what is no reason for a failover, and a
 // few rounds of random faults.
 // RAM_FAULTS_ALL=1 adds the rest: every way to lose the primary; standbys that lag, do not
@@ -24,6 +24,11 @@
 // order; async mode and witnesses. Random rounds go on for RAM_FAULTS_HOURS. make faults
 // sets both. In half of the random rounds somebody without any secret disturbs all
 // ports of all nodes meanwhile.
+//
+// # Timing
+//
+// Tests must pass on a busy machine. They wait for conditions and assert order and counts; a sleep is the duration
+// or offset of a fault. Each cluster has a Timing that suits its assertions. Benchmarks use ram's defaults.
 //
 // # Why a switch of our own
 //

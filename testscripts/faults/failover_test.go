@@ -14,7 +14,7 @@ import (
 // is another primary that takes writes, nothing that was acknowledged is lost, there
 // were never two primaries, and the old one follows the new one in the end.
 func TestFaultsFailover(t *testing.T) {
-	c := formed(t)
+	c := formed(t, threeNodes, Relaxed)
 	for _, f := range []struct {
 		rule   string
 		short  bool // it runs always
@@ -52,10 +52,15 @@ func TestFaultsFailover(t *testing.T) {
 			watch.Check()
 		})
 	}
-	c.Part("primary lost under clients of poolers", func(*testing.T) { primaryLostUnderPoolers(c) })
 	c.Part("PostgreSQL hangs, and its ramd and guard do not", func(t *testing.T) { thorough(t); postgresHangs(c) })
 	c.Part("two failovers in a row", func(*testing.T) { twoFailovers(c) })
 	c.Part("Raft leader and primary cut off together", func(*testing.T) { leaderAndPrimaryCutOff(c) })
+}
+
+// TestFaultsClients changes the primary under the clients of poolers and of the API.
+func TestFaultsClients(t *testing.T) {
+	c := formed(t, threeNodes, Relaxed)
+	c.Part("primary lost under clients of poolers", func(*testing.T) { primaryLostUnderPoolers(c) })
 	c.Part("with an api block that lets no member in", func(*testing.T) { clientsKeptOut(c) })
 	c.Part("the cluster key is replaced", func(*testing.T) { replaceClusterKey(c) })
 	c.Part("switchover to each standby", func(*testing.T) { switchovers(c) })

@@ -19,7 +19,7 @@ import (
 // back, or were not made by ramd.
 func TestFaultsFork(t *testing.T) {
 	thorough(t)
-	c := formed(t)
+	c := formed(t, threeNodes, Relaxed)
 	for _, p := range []struct {
 		rule string
 		part func(c *Cluster)
@@ -50,6 +50,13 @@ func clonedByHand(c *Cluster) {
 	c.Start(to, from)
 	c.AwaitAcknowledged(watch.Writer, 20)
 	c.CheckWhole()
+	// The cluster converges before the leader has seen the copy catch up, and until then no failover is possible.
+	c.until("node "+to+" has caught up", func() bool {
+		var observed struct {
+			Record state.Record `json:"record"`
+		}
+		return c.Ask(c.Leader(), "/observed", &observed) == nil && !observed.Record.Assignments[to].CatchingUp
+	})
 	c.KillHost(primary)
 	c.AwaitNewPrimary(primary)
 	c.AwaitAcknowledged(watch.Writer, 20)

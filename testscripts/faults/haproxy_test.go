@@ -16,7 +16,7 @@ func BenchmarkHAProxy(b *testing.B) {
 	patient := Pace{Timeout: 10 * time.Second}
 	for _, o := range []outage{outages[0], outages[2], outages[len(outages)-1]} {
 		b.Run(o.name, func(b *testing.B) {
-			c := New(b, threeNodes)
+			c := New(b, threeNodes, Defaults)
 			c.Form()
 			proxied := c.startHAProxy()
 			var behind time.Duration

@@ -13,6 +13,7 @@ import (
 // copies its data from it: there is another primary, and the node is copied from that.
 func TestFaultsFailoverDuringTheCopyOfANodeThatJoins(t *testing.T) {
 	thorough(t)
+	t.Parallel()
 	whole := threeNodes.With("d")
 	for _, f := range []struct {
 		rule   string
@@ -22,7 +23,7 @@ func TestFaultsFailoverDuringTheCopyOfANodeThatJoins(t *testing.T) {
 		{"its host cut off", func(c *Cluster, primary string) { c.Net.Cut(primary) }},
 	} {
 		t.Run(f.rule, func(t *testing.T) {
-			c := New(t, whole)
+			c := parallel(t, whole, Relaxed)
 			c.left = []string{"d"}
 			c.UseSpec(threeNodes)
 			c.Start(threeNodes.Nodes...)

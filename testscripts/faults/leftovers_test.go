@@ -2,12 +2,12 @@ package faults
 
 import (
 	"bufio"
+	"io"
 	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"testing"
-	"time"
 
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -24,6 +24,9 @@ func TestLeftoversOfAKilledRunAreCleared(t *testing.T) {
 	run.Env = append(os.Environ(), leaver+"=1")
 	out, err := run.StdoutPipe()
 	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := run.StdinPipe(); err != nil { // stays open until the run is killed
 		t.Fatal(err)
 	}
 	if err := run.Start(); err != nil {
@@ -57,10 +60,11 @@ func TestLeftoversOfAKilledRunAreCleared(t *testing.T) {
 // leave starts two processes on a host, of which one shows nothing of the test's
 // directory, prints that directory and waits for its end.
 func leave(t *testing.T) {
-	dir, _, err := cluster.MakeDir(dirPrefix)
+	dir, release, err := cluster.MakeDir(dirPrefix)
 	if err != nil {
 		t.Fatal(err)
 	}
+	defer release()
 	h, err := NewHost(NewNet(), "a", netip.AddrFrom4([4]byte{10, 77, 1, 1}))
 	if err != nil {
 		t.Fatal(err)
@@ -76,5 +80,5 @@ func leave(t *testing.T) {
 		}
 	}
 	_, _ = os.Stdout.WriteString(dir + "\n")
-	time.Sleep(time.Minute)
+	_, _ = io.Copy(io.Discard, os.Stdin)
 }

@@ -1,6 +1,7 @@
 package faults
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -16,8 +17,7 @@ func TestFaultsAsync(t *testing.T) {
 	thorough(t)
 	s := threeNodes
 	s.Cluster = "  replication { mode = \"async\" }\n"
-	c := New(t, s)
-	c.Form()
+	c := formed(t, s, Relaxed)
 	c.Part("postmaster killed: started again in its place, and nothing is lost", func(t *testing.T) {
 		primary := c.settled()
 		watch := c.Watch(Pace{})
@@ -39,8 +39,8 @@ func TestFaultsAsync(t *testing.T) {
 		c.Net.Cut(old)
 		c.AwaitNewPrimary(old)
 		// The lease may have been confirmed up to half a detect before.
-		if waited := time.Since(cut); waited < 4500*time.Millisecond {
-			t.Errorf("another node was the primary %s after %s was cut off, within its lease of 5s", waited, old)
+		if waited := time.Since(cut); waited < c.timing.Lease-c.timing.Detect/2 {
+			t.Errorf("another node was the primary %s after %s was cut off; the lease is %s", waited, old, c.timing.Lease)
 		}
 		c.AwaitAcknowledged(watch.Writer, 20)
 		c.Mend()
@@ -62,7 +62,7 @@ func TestFaultsAsync(t *testing.T) {
 		c.AwaitAcknowledged(watch.Writer, 20)
 		c.applyDetached(threeNodes)
 		c.KillHost(old)
-		time.Sleep(3 * time.Second)
+		time.Sleep(c.timing.Detect + 2*time.Second) // the duration of the fault
 		// Whether or not a sync set was in force already: with quorum mode accepted,
 		// nobody becomes the primary who may lack an acknowledged write.
 		c.Mend()
@@ -75,14 +75,20 @@ func TestFaultsAsync(t *testing.T) {
 func TestFaultsWitnesses(t *testing.T) {
 	thorough(t)
 	s := cluster.Spec{Nodes: []string{"a", "b", "c", "w", "x"}, Witnesses: []string{"w", "x"}}
-	c := New(t, s)
-	c.Form()
+	c := formed(t, s, Relaxed)
 	c.Part("witness lost, then the primary", func(*testing.T) {
 		old := c.settled()
 		watch := c.Watch(Pace{})
 		c.AwaitAcknowledged(watch.Writer, 20)
 		c.KillHost("w")
-		time.Sleep(time.Second)
+		c.Await("the witness is unreachable", func(s status.Status) error {
+			if !slices.ContainsFunc(s.Nodes, func(n status.NodeStatus) bool {
+				return n.Name == "w" && n.State == status.NodeUnreachable
+			}) {
+				return errors.New("it is not")
+			}
+			return nil
+		})
 		c.AwaitAcknowledged(watch.Writer, 20)
 		c.KillHost(old)
 		c.AwaitNewPrimary(old)

@@ -6,10 +6,11 @@ import (
 	"testing"
 )
 
-// Need skips a test where hosts cannot be made. On CI (CI=true) root has to be able
-// to make them: the test fails instead.
+// Need skips a test under -short, and where hosts cannot be made. On CI (CI=true) root has to be able to make them:
+// the test fails instead.
 func Need(t testing.TB) {
 	t.Helper()
+	skipIfShort(t)
 	err := possible()
 	switch {
 	case err == nil:
@@ -20,10 +21,18 @@ func Need(t testing.TB) {
 	}
 }
 
+func skipIfShort(t testing.TB) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+}
+
 // thorough skips a test that runs only when all are asked for: with RAM_FAULTS_ALL=1,
 // which make faults sets.
 func thorough(t testing.TB) {
 	t.Helper()
+	skipIfShort(t)
 	if !isThorough() {
 		t.Skip("not one of the short ones: RAM_FAULTS_ALL=1, or make faults")
 	}

@@ -117,7 +117,7 @@ func TestNetFaults(t *testing.T) {
 			for _, from := range hosts {
 				for _, to := range hosts {
 					closed := c.closed[way{from.Name, to.Name}]
-					patience := 20 * time.Second
+					patience := cluster.Patience
 					if closed {
 						patience = 100 * time.Millisecond
 					}
@@ -157,7 +157,7 @@ func TestNetLatencyDelaysRoundTripsOfOneHost(t *testing.T) {
 	const delay = 60 * time.Millisecond
 	n.Latency("a", delay)
 	begun := time.Now()
-	if err := reach(hosts["b"], hosts["a"], 20*time.Second); err != nil {
+	if err := reach(hosts["b"], hosts["a"], cluster.Patience); err != nil {
 		t.Fatal(err)
 	}
 	// The handshake and the byte: two answers of a.

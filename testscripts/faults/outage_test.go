@@ -46,9 +46,7 @@ func BenchmarkOutage(b *testing.B) {
 	for _, detect := range []string{"1s", "300ms"} {
 		for _, o := range outages {
 			b.Run("detect "+detect+"/"+o.name, func(b *testing.B) {
-				s := threeNodes
-				s.Cluster = "  failover { detect = \"" + detect + "\" }"
-				c := New(b, s)
+				c := New(b, threeNodes, detectAfter(b, detect))
 				c.Form()
 				reportOutages(b, func() time.Duration { return c.measure(o) })
 			})
@@ -56,11 +54,21 @@ func BenchmarkOutage(b *testing.B) {
 	}
 }
 
+// detectAfter returns ram's default timing with another failover.detect.
+func detectAfter(b *testing.B, detect string) Timing {
+	b.Helper()
+	d, err := time.ParseDuration(detect)
+	if err != nil {
+		b.Fatal(err)
+	}
+	return Timing{Detect: d}
+}
+
 // BenchmarkTLS compares outages with those of the same cluster while PostgreSQL has no TLS.
 func BenchmarkTLS(b *testing.B) {
 	for _, o := range []outage{outages[0], outages[len(outages)-1]} {
 		b.Run(o.name, func(b *testing.B) {
-			c := New(b, threeNodes)
+			c := New(b, threeNodes, Defaults)
 			c.Form()
 			reportPairs(b, func(encrypted bool) time.Duration {
 				s := threeNodes

@@ -22,11 +22,12 @@ type recordedRun struct {
 // TestRecordFailover writes failovers to the file that RAM_PICTURE names, for the picture
 // in README.md; make picture runs it. Of five runs it takes the one with the median outage.
 func TestRecordFailover(t *testing.T) {
+	skipIfShort(t)
 	path := os.Getenv("RAM_PICTURE")
 	if path == "" {
 		t.Skip("it draws a picture: make picture")
 	}
-	c := New(t, threeNodes)
+	c := New(t, threeNodes, Defaults)
 	c.Form()
 	var record struct {
 		Note string        `json:"note"`

@@ -17,9 +17,9 @@ import (
 // TestFaultsMuchPlannedWorkUnderPoolers has pgx write through the pooler of each node, and psql through one of them.
 func TestFaultsMuchPlannedWorkUnderPoolers(t *testing.T) {
 	thorough(t)
-	s := withPoolers(threeNodes)
-	c := New(t, s)
-	c.Form()
+	s := threeNodes
+	s.Cluster = "  pooler {\n    hold_timeout = \"30s\"\n  }\n" // longer than a switchover on a busy machine
+	c := formed(t, s, Relaxed)
 	c.ExecPrimary("CREATE ROLE clerk LOGIN PASSWORD 'secret'")
 	var writers []*Writer
 	for _, node := range c.Nodes() {
@@ -64,7 +64,7 @@ func (c *Cluster) startPooledWriter(pooler *Host) *Writer {
 		}
 		return err == nil
 	})
-	w := c.startWriter(Pace{Timeout: 10 * time.Second}, table, config, true)
+	w := c.startWriter(unhurried, table, config, true)
 	c.AwaitAcknowledged(w, 100)
 	return w
 }

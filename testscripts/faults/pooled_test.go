@@ -2,7 +2,6 @@ package faults
 
 import (
 	"context"
-	"fmt"
 	"os/exec"
 	"strings"
 	"sync"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -18,7 +18,7 @@ import (
 func primaryLostUnderPoolers(c *Cluster) {
 	c.T().Helper()
 	if _, err := exec.LookPath("pgbouncer"); err != nil {
-		c.T().Fatalf("%v: run .ci/prerequisites.sh", err)
+		c.T().Fatalf("%v: run .ci/prerequisites.sh --integration", err)
 	}
 	c.UseSpec(withPoolers(c.base))
 	if plan := c.Ctl("plan", c.ApplyFile("")); !strings.Contains(plan.Stdout, "LISTEN") || strings.Contains(plan.Stdout, "not installed") {
@@ -62,7 +62,7 @@ func strikeUnderPoolers(c *Cluster, strike func(primary string)) {
 	s.awaitSales()
 	idle := s.connect(c.Others(old)[0])
 	defer idle.Close(context.Background())
-	struck := time.Now()
+	before, struck := c.LastEvent(), time.Now()
 	strike(old)
 	c.AwaitNewPrimary(old)
 	took := time.Since(struck)
@@ -71,8 +71,23 @@ func strikeUnderPoolers(c *Cluster, strike func(primary string)) {
 		c.T().Errorf("a client that was idle meanwhile: %v", err)
 	}
 	c.Mend()
-	s.close(took)
+	s.stop()
+	s.check(took, c.awaitGrant(before).At)
 	c.AwaitConverged()
+}
+
+// awaitGrant returns the first event after seq that makes a node the primary.
+func (c *Cluster) awaitGrant(seq uint64) (grant state.Event) {
+	c.T().Helper()
+	c.until("an event names the new primary", func() bool {
+		for _, grant = range c.Since(seq) {
+			if grant.Kind == state.EventPrimary {
+				return true
+			}
+		}
+		return false
+	})
+	return grant
 }
 
 // usePoolers applies the spec of New with a pooler block or without one, and returns the primary.
@@ -101,16 +116,22 @@ type shop struct {
 	clients sync.WaitGroup
 
 	mu       sync.Mutex     // guards what follows
-	sales    map[string]int // by node
-	failures []string
-	failed   map[int]int // how many of them each client had
-	longest  time.Duration
+	sales    map[string]int // successful transactions by node
+	attempts []attempt
+}
+
+// attempt is one transaction of a shop's client, including the connection if it needed a new one.
+type attempt struct {
+	client       int
+	node         string
+	began, ended time.Time
+	err          error
 }
 
 func (c *Cluster) openShop(nodes ...string) *shop {
 	c.T().Helper()
 	ctx, stop := context.WithCancel(context.Background())
-	s := &shop{c: c, config: c.Superuser(), nodes: nodes, stop: stop, sales: map[string]int{}, failed: map[int]int{}}
+	s := &shop{c: c, config: c.Superuser(), nodes: nodes, stop: stop, sales: map[string]int{}}
 	c.T().Cleanup(func() { stop(); s.clients.Wait() })
 	s.config.User, s.config.Password = "clerk", "secret"
 	s.config.DefaultQueryExecMode = pgx.QueryExecModeExec
@@ -177,7 +198,7 @@ func (s *shop) work(ctx context.Context, client int, node string, conn *pgx.Conn
 		if err == nil {
 			err = sell(conn, client, row)
 		}
-		s.note(client, node, time.Since(began), err)
+		s.note(attempt{client, node, began, time.Now(), err})
 		if err != nil && conn != nil {
 			_ = conn.Close(context.Background())
 			conn = nil
@@ -189,16 +210,13 @@ func (s *shop) work(ctx context.Context, client int, node string, conn *pgx.Conn
 	}
 }
 
-func (s *shop) note(client int, node string, took time.Duration, err error) {
+func (s *shop) note(a attempt) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.longest = max(s.longest, took)
-	if err == nil {
-		s.sales[node]++
-		return
+	s.attempts = append(s.attempts, a)
+	if a.err == nil {
+		s.sales[a.node]++
 	}
-	s.failed[client]++
-	s.failures = append(s.failures, fmt.Sprintf("at the pooler of node %s after %s: %v", node, took, err))
 }
 
 // awaitSales waits until clients have written through each pooler.
@@ -215,24 +233,47 @@ func (s *shop) awaitSales() {
 	}
 }
 
-// close ends the clients. Each may have lost the transaction that was running, and those that it began within the milliseconds of the
-// crash, but no other, unless the failover took so long that PgBouncer gave up.
-func (s *shop) close(failover time.Duration) {
-	s.c.T().Helper()
-	s.stop()
+// check waits for the stopped clients and counts their failures. Each may have lost the transaction that was running
+// and those that it began during the crash, but no other, unless the failover took so long that PgBouncer gave up.
+//
+// PgBouncer also rejects clients from when it loads the address of the new primary, which was chosen at granted, until
+// its first login there succeeds (see the pooler's DESIGN.md). The number of these rejections depends only on the
+// speed of the machine, so they are not counted.
+func (s *shop) check(failover time.Duration, granted time.Time) {
+	t := s.c.T()
+	t.Helper()
 	s.clients.Wait()
-	failures := strings.Join(s.failures, "\n")
-	s.c.T().Logf("%v transactions, the longest took %s; %d failed:\n%s", s.sales, s.longest, len(s.failures), failures)
+	recovered := map[string]time.Time{} // by node: the end of the first successful transaction that began after granted
+	for _, a := range s.attempts {
+		if _, found := recovered[a.node]; !found && a.err == nil && a.began.After(granted) {
+			recovered[a.node] = a.ended
+		}
+	}
+	failed, rejected := map[int]int{}, 0
+	for _, a := range s.attempts {
+		if a.err == nil {
+			continue
+		}
+		t.Logf("client %d at the pooler of node %s, %s to %s: %v", a.client, a.node, clock(a.began), clock(a.ended), a.err)
+		if strings.Contains(a.err.Error(), "login has been failing") {
+			if a.ended.After(granted) && a.began.Before(recovered[a.node]) {
+				continue
+			}
+			rejected++
+		}
+		failed[a.client]++
+	}
+	t.Logf("%v transactions; the new primary was chosen at %s", s.sales, clock(granted.Local()))
 	if failover > 10*time.Second {
 		return
 	}
 	// A login that was under way at the crash fails, and the next clients with it.
-	if strings.Count(failures, "login has been failing") > len(s.failed) {
-		s.c.T().Error("clients were turned away although there was a new primary soon")
+	if rejected > len(failed) {
+		t.Error("clients were turned away although there was a new primary soon")
 	}
-	for client, failed := range s.failed {
-		if failed > 3 {
-			s.c.T().Errorf("%d transactions of client %d failed", failed, client)
+	for client, count := range failed {
+		if count > 3 {
+			t.Errorf("%d transactions of client %d failed", count, client)
 		}
 	}
 }

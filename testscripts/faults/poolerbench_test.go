@@ -15,7 +15,7 @@ import (
 // BenchmarkPooledSwitchover compares the longest transaction of a client that writes every 5 ms through a pooler while the primary
 // changes as planned with the outage of the same client, and the same switchover, without poolers. Aim: 1.2 times.
 func BenchmarkPooledSwitchover(b *testing.B) {
-	c := New(b, threeNodes)
+	c := New(b, threeNodes, Defaults)
 	c.Form()
 	c.ExecPrimary("CREATE ROLE clerk LOGIN PASSWORD 'secret'")
 	switchover := outages[len(outages)-1]
@@ -59,7 +59,7 @@ console RESUME
 // BenchmarkScriptedSwitchover compares the longest transaction during a switchover with that of a client of another PgBouncer, which
 // a shell script pauses and resumes. Aim: half as long.
 func BenchmarkScriptedSwitchover(b *testing.B) {
-	c := New(b, threeNodes)
+	c := New(b, threeNodes, Defaults)
 	c.Form()
 	c.ExecPrimary("CREATE ROLE clerk LOGIN PASSWORD 'secret'")
 	programs, err := cluster.Programs()

@@ -10,11 +10,12 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// readersLoseTheirHost cuts off the standby to which the pooler of the primary's node leads its readers.
+// readersLoseTheirHost cuts off the standby to which the pooler of the primary's node leads its readers. Every
+// reader must continue elsewhere while the host is still cut off: none may hang on a connection to it.
 func readersLoseTheirHost(c *Cluster) {
 	c.T().Helper()
 	if _, err := exec.LookPath("pgbouncer"); err != nil {
-		c.T().Fatalf("%v: run .ci/prerequisites.sh", err)
+		c.T().Fatalf("%v: run .ci/prerequisites.sh --integration", err)
 	}
 	withPoolers := c.base
 	withPoolers.Cluster += "  pooler {\n    read_port = 6433\n  }\n"
@@ -34,49 +35,48 @@ func readersLoseTheirHost(c *Cluster) {
 	defer clients.Wait()
 	defer stop()
 	var mu sync.Mutex
-	server, longest := "", time.Duration(0) // what the last reader has read, and how long any has waited; guarded by mu
-	for range 4 {
+	reads := make([]map[string]int, 4) // by reader and server address; guarded by mu
+	for i := range reads {
+		reads[i] = map[string]int{}
 		clients.Go(func() {
-			for served := (time.Time{}); ctx.Err() == nil; sleep(ctx, 10*time.Millisecond) {
-				at, err := readOnce(ctx, config)
-				if err != nil {
-					continue
+			for ; ctx.Err() == nil; sleep(ctx, 10*time.Millisecond) {
+				if server, err := readOnce(ctx, config); err == nil {
+					mu.Lock()
+					reads[i][server]++
+					mu.Unlock()
 				}
-				mu.Lock()
-				if !served.IsZero() {
-					longest = max(longest, time.Since(served))
-				}
-				server = at
-				mu.Unlock()
-				served = time.Now()
 			}
 		})
 	}
-	readsAt := func(names ...string) string {
+	// awaitReads waits until every reader has completed enough further reads at some nodes to have used all
+	// connections of the pool.
+	awaitReads := func(claim string, nodes ...string) {
+		c.T().Helper()
 		mu.Lock()
-		defer mu.Unlock()
-		for _, name := range names {
-			if server == c.Host(name) {
-				return name
-			}
+		for _, counts := range reads {
+			clear(counts)
 		}
-		return ""
+		mu.Unlock()
+		c.until(claim, func() bool {
+			mu.Lock()
+			defer mu.Unlock()
+			return !slices.ContainsFunc(reads, func(counts map[string]int) bool {
+				sum := 0
+				for _, node := range nodes {
+					sum += counts[c.Host(node)]
+				}
+				return sum < 20
+			})
+		})
 	}
 	nodes := c.Nodes()
 	next := (slices.Index(nodes, c.Primary()) + 1) % len(nodes)
 	lost := nodes[next] // where readers are unless it is lost
-	c.until("clients read at the standby that is next in the spec", func() bool { return readsAt(lost) != "" })
+	awaitReads("all clients read at the standby that is next in the spec", lost)
 	c.Net.Cut(lost)
-	c.until("clients read elsewhere", func() bool { return readsAt(c.Others(lost)...) != "" })
-	time.Sleep(10 * time.Second) // in which the connections to the lost host end
+	awaitReads("all clients read elsewhere", c.Others(lost)...)
 	c.Net.Heal()
-	c.until("they come back", func() bool { return readsAt(lost) != "" })
-	mu.Lock()
-	defer mu.Unlock()
-	c.T().Logf("a reader has waited for %s", longest)
-	if longest > 12*time.Second {
-		c.T().Errorf("a reader has waited for %s because of a lost host", longest)
-	}
+	awaitReads("all clients return", lost)
 }
 
 // readOnce connects and returns the address of the server that has answered.

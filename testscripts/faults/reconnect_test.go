@@ -2,80 +2,73 @@ package faults
 
 import (
 	"context"
-	"errors"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// restartInPlace restarts the primary while clients connect anew for each transaction. They know its address alone.
+// restartInPlace restarts the primary while clients that know only its address connect anew for each transaction.
+// Clients that connect before the new server has started must wait for it, instead of being refused.
+//
+// Not every client can: the port is closed for a moment between the two servers. So the clients are staggered, and at
+// least one must have waited. Without the guard's hold none would.
 func restartInPlace(c *Cluster) {
 	c.T().Helper()
 	primary := c.settled()
 	config := at(c.Superuser(), c.HostOf(primary), c.Client)
 	config.ConnectTimeout = 0
 	ctx, stop := context.WithCancel(c.T().Context())
-	defer stop()
 	var clients sync.WaitGroup
-	var served, longest atomic.Int64
-	const all = 4
-	var turnedAway atomic.Int32
-	for range all {
+	defer clients.Wait()
+	defer stop()
+	const count, spacing = 16, 40 * time.Millisecond
+	var served [count]atomic.Int64
+	var waited atomic.Int64
+	for i := range count {
 		clients.Go(func() {
-			once := sync.OnceFunc(func() { turnedAway.Add(1) })
-			for ctx.Err() == nil {
+			for sleep(ctx, time.Duration(i)*spacing); ctx.Err() == nil; sleep(ctx, count*spacing) {
 				began := time.Now()
-				err := transaction(ctx, config)
-				took := time.Since(began)
+				started, err := serverStartTime(ctx, config)
 				switch {
 				case err == nil:
-					served.Add(1)
-					longest.Store(max(longest.Load(), int64(took)))
-				case ctx.Err() != nil:
-				case isTurnedAway(err) && took < 500*time.Millisecond:
-					// On a busy machine, one may come just before the server stops, or at the moment at which nobody listens.
-					c.T().Logf("a new client is turned away: %v", err)
-					once()
-					fallthrough
-				default:
-					sleep(ctx, time.Second)
+					if began.Before(started) {
+						waited.Add(1)
+					}
+					served[i].Add(1)
+				case ctx.Err() == nil:
+					c.T().Logf("client %d: %v", i, err)
 				}
 			}
 		})
 	}
-	more := func() {
+	awaitServed := func() {
 		c.T().Helper()
-		enough := served.Load() + 40
-		c.until("clients are served", func() bool { return served.Load() > enough })
+		for i := range served {
+			served[i].Store(0)
+		}
+		for i := range served {
+			c.until("every client is served", func() bool { return served[i].Load() > 0 })
+		}
 	}
-	more()
+	awaitServed()
 	c.CtlOK("restart", primary, "--auto-approve")
-	more()
-	stop()
-	clients.Wait()
-	if turnedAway.Load() == all {
+	awaitServed()
+	c.T().Logf("%d of %d clients waited for the restart", waited.Load(), count)
+	if waited.Load() == 0 {
 		c.T().Error("new clients do not wait for the restart: all were turned away")
 	}
-	c.T().Logf("the slowest of %d clients waited for %s", served.Load(), time.Duration(longest.Load()))
 	c.AwaitConverged()
 }
 
-func transaction(ctx context.Context, config *pgx.ConnConfig) error {
+// serverStartTime connects, runs a transaction that only a primary accepts, and returns when the server was started.
+func serverStartTime(ctx context.Context, config *pgx.ConnConfig) (started time.Time, err error) {
 	conn, err := pgx.ConnectConfig(ctx, config)
 	if err != nil {
-		return err
+		return time.Time{}, err
 	}
 	defer conn.Close(context.WithoutCancel(ctx))
-	_, err = conn.Exec(ctx, "SELECT txid_current()")
-	return err
-}
-
-// isTurnedAway reports whether nobody listens on a port, or a server that does not accept clients.
-func isTurnedAway(err error) bool {
-	var answer *pgconn.PgError
-	return errors.Is(err, syscall.ECONNREFUSED) || errors.As(err, &answer) && answer.Code == "57P03"
+	err = conn.QueryRow(ctx, "SELECT pg_postmaster_start_time(), txid_current()").Scan(&started, new(int64))
+	return started, err
 }

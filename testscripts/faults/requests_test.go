@@ -20,7 +20,7 @@ func BenchmarkRequests(b *testing.B) {
 	const clients = 8
 	s := threeNodes
 	s.Cluster = "  api { rate_limit = 100000 }"
-	c := New(b, s)
+	c := New(b, s, Defaults)
 	c.Form()
 	for _, path := range []string{"/api/v1/cluster/status", "/primary"} {
 		b.Run(path[1:], func(b *testing.B) {
@@ -54,7 +54,7 @@ func BenchmarkRequests(b *testing.B) {
 
 // BenchmarkScrape compares outages while the metrics of all nodes are read every second with those of the same cluster without that.
 func BenchmarkScrape(b *testing.B) {
-	c := New(b, threeNodes)
+	c := New(b, threeNodes, Defaults)
 	c.Form()
 	for _, o := range outages[:2] {
 		b.Run(o.name, func(b *testing.B) {

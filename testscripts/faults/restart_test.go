@@ -15,7 +15,7 @@ import (
 // the other: the server that has every write goes on, not the one that is there first.
 func TestFaultsHostsComeBackInEveryOrder(t *testing.T) {
 	thorough(t)
-	c := formed(t)
+	c := formed(t, threeNodes, Defaults)
 	for _, order := range [][]string{{"a", "b", "c"}, {"a", "c", "b"}, {"b", "a", "c"}, {"b", "c", "a"}, {"c", "a", "b"}, {"c", "b", "a"}} {
 		c.Part(strings.Join(order, " "), func(*testing.T) {
 			watch := c.Watch(Pace{})
@@ -27,7 +27,11 @@ func TestFaultsHostsComeBackInEveryOrder(t *testing.T) {
 			c.Net.Heal()
 			for _, name := range order {
 				c.Start(name)
-				time.Sleep(time.Second)
+				c.until("ramd of node "+name+" listens", func() bool {
+					conn, err := c.Client.Dial(c.T().Context(), "tcp", c.Addr(name))
+					return err == nil && conn.Close() == nil
+				})
+				time.Sleep(time.Second) // the fault: the next host is late
 			}
 			c.AwaitAcknowledged(watch.Writer, 20)
 			watch.Check()
@@ -39,7 +43,7 @@ func TestFaultsHostsComeBackInEveryOrder(t *testing.T) {
 // back, and everything with the two that there are then.
 func TestFaultsTwoOfThreeHosts(t *testing.T) {
 	thorough(t)
-	c := formed(t)
+	c := formed(t, threeNodes, Relaxed)
 	for _, f := range []struct {
 		rule string
 		// lost and back pick from the primary and the two standbys.
@@ -69,16 +73,17 @@ func TestFaultsTwoOfThreeHosts(t *testing.T) {
 				c.KillHost(name)
 			}
 			c.Net.Heal()
-			time.Sleep(time.Second) // a commit that was on its way has come back
-			acknowledged := watch.Writer.Acknowledged()
-			time.Sleep(6 * time.Second) // longer than the lease
-			if more := watch.Writer.Acknowledged() - acknowledged; more != 0 {
-				c.T().Errorf("%d writes were acknowledged by one host of three", more)
-			}
+			lost := time.Now()
+			time.Sleep(c.timing.Lease + 2*time.Second) // the duration of the fault
+			back := time.Now()
 			c.Start(f.back(primary, standbys)...)
 			c.AwaitAcknowledged(watch.Writer, 20)
 			c.Mend()
-			watch.Check()
+			for _, w := range watch.Check().Writes {
+				if w.Outcome == Acknowledged && w.Sent.After(lost) && w.Ended.Before(back) {
+					c.T().Fatalf("write %d was acknowledged by one host of three: %s", w.Number, w.Reign)
+				}
+			}
 		})
 	}
 }
@@ -87,8 +92,7 @@ func TestFaultsTwoOfThreeHosts(t *testing.T) {
 func TestFaultsFailoverDuringChange(t *testing.T) {
 	thorough(t)
 	base := threeNodes.With("d")
-	c := New(t, base)
-	c.Form()
+	c := formed(t, base, Relaxed)
 	replication := func(lines string) func() {
 		return func() {
 			s := base

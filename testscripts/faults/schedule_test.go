@@ -11,19 +11,17 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// TestSchedule plays rounds of random faults on RAM_FAULTS_NODES nodes (3), for half a
-// minute or for RAM_FAULTS_HOURS.
+// TestSchedule plays rounds of random faults on RAM_FAULTS_NODES nodes (3): three
+// rounds, or as many as fit into RAM_FAULTS_HOURS.
 // Each round has a seed, counted up from RAM_FAULTS_SEED (1); a failure names the one to
 // begin with to see it again.
 func TestSchedule(t *testing.T) {
 	nodes := fromEnv(t, "RAM_FAULTS_NODES", 3, strconv.Atoi)
-	c := New(t, cluster.Spec{Nodes: strings.Split("abcdefg", "")[:nodes]})
+	c := parallel(t, cluster.Spec{Nodes: strings.Split("abcdefg", "")[:nodes]}, Defaults)
 	c.GiveDisks()
 	c.Form()
-	c.Part("the disk of the primary is full at once", func(*testing.T) { primaryDiskFull(c) })
-	c.Part("the disk of the primary fills up", func(*testing.T) { primaryDiskFills(c) })
 	seed := fromEnv(t, "RAM_FAULTS_SEED", uint64(1), func(s string) (uint64, error) { return strconv.ParseUint(s, 10, 64) })
-	hours := fromEnv(t, "RAM_FAULTS_HOURS", 1.0/120, func(s string) (float64, error) { return strconv.ParseFloat(s, 64) })
+	hours := fromEnv(t, "RAM_FAULTS_HOURS", 0.0, func(s string) (float64, error) { return strconv.ParseFloat(s, 64) })
 	end := time.Now().Add(time.Duration(hours * float64(time.Hour)))
 
 	played, acknowledged, longest := 0, 0, time.Duration(0)
@@ -33,7 +31,7 @@ func TestSchedule(t *testing.T) {
 			fmt.Printf("faults: again: RAM_FAULTS_SEED=%d go test ./testscripts/faults -run TestSchedule -v\n", seed)
 		}
 	}()
-	for ; time.Now().Before(end); seed++ {
+	for ; hours == 0 && played < 3 || time.Now().Before(end); seed++ {
 		round := NewRound(seed)
 		fmt.Printf("faults: %s\n", round)
 		c.Part(strconv.FormatUint(seed, 10), func(t *testing.T) {

@@ -25,8 +25,7 @@ func TestFaultsStandbys(t *testing.T) {
 	thorough(t)
 	s := threeNodes
 	s.Parameters = "      max_standby_streaming_delay = -1\n      max_slot_wal_keep_size = \"32MB\"\n"
-	c := New(t, s)
-	c.Form()
+	c := formed(t, s, Relaxed)
 	for _, p := range []struct {
 		rule string
 		part func(c *Cluster, watch *Watch)
@@ -114,7 +113,7 @@ func onlyCaughtUpLost(c *Cluster, watch *Watch) {
 		c.KillHost(name)
 	}
 	c.Net.Heal()
-	time.Sleep(2 * time.Second)
+	time.Sleep(c.timing.Detect + time.Second) // the duration of the fault
 	c.Start(caughtUp)
 	if next := c.AwaitNewPrimary(primary); next != caughtUp {
 		c.T().Fatalf("the primary is %s, which was cut off when the last writes were acknowledged, not %s\n%s", next, caughtUp, c.Picture())
@@ -126,7 +125,10 @@ func onlyCaughtUpLost(c *Cluster, watch *Watch) {
 func lagThatIsMadeUp(c *Cluster, watch *Watch) {
 	c.T().Helper()
 	old, to := c.switchToOneThatLags(watch)
-	time.Sleep(2 * time.Second)
+	c.until("the old primary shuts down", func() bool {
+		text, err := os.ReadFile(filepath.Join(c.DataDir(old), "postmaster.pid"))
+		return err != nil || strings.Contains(string(text), "\nstopping")
+	})
 	c.Mend()
 	if got := c.AwaitNewPrimary(old); got != to {
 		c.T().Errorf("the primary is %s after a switchover to %s, which caught up in time", got, to)

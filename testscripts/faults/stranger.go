@@ -44,16 +44,15 @@ func (c *Cluster) startStranger(counts map[string]int, manners []manner) (stop f
 			}
 		}
 	}
-	return func() {
+	stop = sync.OnceFunc(func() {
 		cancel()
 		connections.Wait()
 		_ = host.Close()
-		if n := made.Load(); n < strangersAtRamd {
-			c.T().Errorf("the stranger has made only %d connections", n)
-		} else {
-			c.T().Logf("a stranger has made %d connections", n)
-		}
-	}
+		c.T().Logf("a stranger has made %d connections", made.Load())
+	})
+	c.T().Cleanup(stop)
+	c.until("the stranger is connected", func() bool { return made.Load() >= strangersAtRamd })
+	return stop
 }
 
 // beginnings are the first bytes of what each port expects.
@@ -76,14 +75,7 @@ func disturb(ctx context.Context, from *Host, addr string, behave manner, begin 
 			closed()
 			_ = conn.Close()
 		}
-		rest(ctx, time.Second)
-	}
-}
-
-func rest(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
+		sleep(ctx, time.Second)
 	}
 }
 
@@ -99,14 +91,14 @@ var manners = []manner{
 			if _, err := conn.Write([]byte{(begin + strings.Repeat("x", 1000))[i%(len(begin)+1000)]}); err != nil {
 				return
 			}
-			rest(ctx, 300*time.Millisecond)
+			sleep(ctx, 300*time.Millisecond)
 		}
 	},
 	func(ctx context.Context, conn net.Conn, begin string) {
 		if _, err := io.WriteString(conn, begin); err != nil {
 			return
 		}
-		for much := strings.Repeat("<", 8<<10); ctx.Err() == nil; rest(ctx, 500*time.Millisecond) {
+		for much := strings.Repeat("<", 8<<10); ctx.Err() == nil; sleep(ctx, 500*time.Millisecond) {
 			if _, err := io.WriteString(conn, much); err != nil {
 				return
 			}

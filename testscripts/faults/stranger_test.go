@@ -20,7 +20,7 @@ func BenchmarkStranger(b *testing.B) {
 		{"rolling restart", (*Cluster).restartRamds},
 	} {
 		b.Run(m.name, func(b *testing.B) {
-			c := New(b, threeNodes)
+			c := New(b, threeNodes, Defaults)
 			c.Form()
 			reportPairs(b, func(disturbed bool) time.Duration {
 				if disturbed {

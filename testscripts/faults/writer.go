@@ -16,6 +16,7 @@ type Writer struct {
 	session
 	ledger       Ledger // the writing goroutine's until it has ended
 	acknowledged atomic.Int64
+	uncertain    atomic.Int64 // writes whose outcome is Maybe
 }
 
 // Acknowledged is how many writes have been acknowledged so far. It may be called
@@ -89,6 +90,8 @@ func (w *Writer) write(conn *pgconn.PgConn, number int64) (done Write, again boo
 		w.acknowledged.Add(1)
 		done.Outcome = Acknowledged
 		done.Reign = conn.Conn().RemoteAddr().String() + " " + a.value
+	default:
+		w.uncertain.Add(1)
 	}
 	return done, a.again
 }
