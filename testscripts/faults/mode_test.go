@@ -96,7 +96,7 @@ func TestFaultsWitnesses(t *testing.T) {
 		c.Mend()
 		watch.Check()
 	})
-	c.Part("degrade: both standbys lost, writes go on without the guarantee until they are back", func(t *testing.T) {
+	c.Part("degrade: both standbys lost, writes go on without the guarantee until they are back", func(*testing.T) {
 		s.Cluster = "  replication { when_short = \"degrade\" }\n"
 		c.UseSpec(s)
 		c.Apply("")
@@ -110,9 +110,11 @@ func TestFaultsWitnesses(t *testing.T) {
 		}
 		c.awaitWarning("SYNCHRONOUS REPLICATION IS OFF", true)
 		c.AwaitAcknowledged(watch.Writer, 20)
-		if !c.loud(before) {
-			t.Errorf("no event says loudly that the guarantee is off\n%s", c.Picture())
-		}
+		c.until("a warning event reports it", func() bool {
+			return slices.ContainsFunc(c.Since(before), func(e state.Event) bool {
+				return e.Severity == state.Warning && strings.Contains(e.Message, "SYNCHRONOUS REPLICATION IS OFF")
+			})
+		})
 		c.Mend()
 		c.awaitWarning("SYNCHRONOUS REPLICATION IS OFF", false)
 		watch.Check()
@@ -122,13 +124,4 @@ func TestFaultsWitnesses(t *testing.T) {
 func (c *Cluster) status() status.Status {
 	c.T().Helper()
 	return c.Await("status is known", func(status.Status) error { return nil })
-}
-
-// loud reports whether a warning among the events after one says that commits wait for
-// no standby.
-func (c *Cluster) loud(after uint64) bool {
-	c.T().Helper()
-	return slices.ContainsFunc(c.Events(), func(e state.Event) bool {
-		return e.Seq > after && e.Severity != state.Info && strings.Contains(strings.ToLower(e.Message+e.Reason), "guarantee")
-	})
 }
