@@ -3,14 +3,11 @@ package faults
 import (
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
@@ -20,19 +17,32 @@ func TestMain(m *testing.M) { os.Exit(cluster.Main(m)) }
 
 var threeNodes = cluster.Spec{Nodes: []string{"a", "b", "c"}}
 
-// formed is a whole cluster of three hosts.
-func formed(t *testing.T) *Cluster {
+// parallel is New for a test that runs in parallel with the others.
+func parallel(t *testing.T, s cluster.Spec, timing Timing) *Cluster {
 	t.Helper()
-	c := New(t, threeNodes)
+	Need(t)
+	t.Parallel()
+	return New(t, s, timing)
+}
+
+// formed is parallel for a cluster that has converged.
+func formed(t *testing.T, s cluster.Spec, timing Timing) *Cluster {
+	t.Helper()
+	c := parallel(t, s, timing)
 	c.Form()
 	return c
 }
 
+// unhurried is the pace of a client that never abandons a slow server.
+var unhurried = Pace{Timeout: cluster.Patience}
+
 // TestFaultsWithoutFailover does what is no reason for another primary, or leaves none
 // that could become it.
 func TestFaultsWithoutFailover(t *testing.T) {
-	c := New(t, threeNodes)
-	c.keyless = true
+	c := parallel(t, threeNodes, LongLease)
+	for _, name := range c.Nodes() {
+		c.SetFlags(name, "--insecure") // instead of the cluster key
+	}
 	c.Form()
 	for _, p := range []struct {
 		rule string
@@ -42,7 +52,7 @@ func TestFaultsWithoutFailover(t *testing.T) {
 		{"standby cut off: writes go on", standbyCutOff},
 		{"a commit without its standby is not acknowledged", commitWithoutStandby},
 		{"ramd of the primary replaced: its PostgreSQL goes on", ramdReplaced},
-		{"ramd of the primary frozen for 3 s: its PostgreSQL goes on", ramdFrozen},
+		{"ramd of the primary frozen for longer than detect: its PostgreSQL goes on", ramdFrozen},
 		{"the primary restarts: new clients wait", restartInPlace},
 		{"the host of a standby is lost: its readers go elsewhere", readersLoseTheirHost},
 		{"all hosts lose power", allHostsLosePower},
@@ -54,14 +64,13 @@ func TestFaultsWithoutFailover(t *testing.T) {
 // hostsGetKey gives each host the cluster's key and starts its ramd again, one after the other, as the guide says. They are not killed:
 // voters that have just started renew no lease, so that the primary's would depend on how soon they elect another leader.
 func hostsGetKey(c *Cluster) {
-	c.t.Helper()
-	watch := c.Watch(Pace{})
+	c.T().Helper()
+	watch := c.Watch(unhurried)
 	c.AwaitAcknowledged(watch.Writer, 20)
 	before := c.AwaitConverged()
-	c.keyless = false
 	for at, name := range c.Nodes() {
-		c.must(c.stop(name))
-		<-c.node(name).ended
+		c.stopRamd(name)
+		c.GiveKey(name)
 		c.Start(name)
 		c.Await("status names who has no key yet", func(s status.Status) error {
 			missing := c.Nodes()[at+1:]
@@ -72,22 +81,22 @@ func hostsGetKey(c *Cluster) {
 		})
 	}
 	if after := c.AwaitConverged(); after.Primary != before.Primary || after.Term != before.Term {
-		c.t.Errorf("the primary has changed: %s in term %d, %s in term %d\n%s", before.Primary, before.Term, after.Primary, after.Term, c.Picture())
+		c.T().Errorf("the primary has changed: %s in term %d, %s in term %d\n%s", before.Primary, before.Term, after.Primary, after.Term, c.Picture())
 	}
 	l := watch.Check()
 	if refused, unsure := l.numbers(Refused), l.numbers(Maybe); len(refused)+len(unsure) > 1 { // the last one is cut off
-		c.t.Errorf("%d writes were refused, and of %d nobody knows", len(refused), len(unsure))
+		c.T().Errorf("%d writes were refused, and of %d nobody knows", len(refused), len(unsure))
 	}
 }
 
 func standbyCutOff(c *Cluster) {
-	c.t.Helper()
+	c.T().Helper()
 	watch := c.Watch(Pace{})
 	c.AwaitAcknowledged(watch.Writer, 50)
-	standby := c.Others(c.Primary())[0]
+	standbys, before := c.Others(c.Primary()), c.LastEvent()
 
-	c.Net.Cut(standby)
-	time.Sleep(2 * time.Second)
+	c.Net.Cut(standbys[0])
+	c.awaitSoleSyncStandby(before, standbys[1])
 	c.AwaitAcknowledged(watch.Writer, 50)
 
 	c.Net.Heal()
@@ -96,23 +105,23 @@ func standbyCutOff(c *Cluster) {
 }
 
 func commitWithoutStandby(c *Cluster) {
-	c.t.Helper()
-	w := c.StartWriter(Pace{Timeout: time.Minute})
+	c.T().Helper()
+	w := c.StartWriter(unhurried)
 	c.AwaitAcknowledged(w, 10)
 	primary := c.Primary()
 
 	for _, standby := range c.Others(primary) {
-		if c.Host(standby).Signal(syscall.SIGSTOP, "walreceiver") != 1 {
-			c.t.Fatalf("no walreceiver on %s\n%s", standby, c.Picture())
+		if c.HostOf(standby).Signal(syscall.SIGSTOP, "walreceiver") != 1 {
+			c.T().Fatalf("no walreceiver on %s\n%s", standby, c.Picture())
 		}
 	}
-	c.until("a commit waits, and is told to wait no longer", func() bool {
-		cancelled, err := column[bool](c, primary, "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE 'INSERT%'")
-		return err == nil && len(cancelled) == 1
+	c.until("a commit returns because its wait for a standby was cancelled", func() bool {
+		_, err := cluster.Column[bool](c.Cluster, primary,
+			"SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE 'INSERT%'")
+		return err == nil && w.uncertain.Load() > 0
 	})
-	time.Sleep(50 * time.Millisecond)
 	for _, standby := range c.Others(primary) {
-		c.Host(standby).Signal(syscall.SIGCONT, "walreceiver")
+		c.HostOf(standby).Signal(syscall.SIGCONT, "walreceiver")
 	}
 	c.AwaitAcknowledged(w, 10)
 
@@ -121,75 +130,56 @@ func commitWithoutStandby(c *Cluster) {
 		return w.Outcome == Maybe && strings.Contains(w.Reason, "canceling wait for synchronous replication")
 	})
 	if unsure < 0 {
-		c.t.Errorf("the ledger (%s) has no write that came back with PostgreSQL's warning", l)
+		c.T().Errorf("the ledger (%s) has no write that came back with PostgreSQL's warning", l)
 	}
 	c.CheckLedger(c.CheckWhole().Primary, l)
 }
 
 func ramdReplaced(c *Cluster) {
-	c.t.Helper()
+	c.T().Helper()
 	watch := c.Watch(Pace{})
 	c.AwaitAcknowledged(watch.Writer, 20)
 	primary := c.Primary()
-	c.KillRamd(primary)
-	time.Sleep(time.Second)
+	c.Kill9(primary)
+	time.Sleep(c.timing.Detect) // the duration of the fault
 	c.Start(primary)
 	c.AwaitConverged()
 	c.AwaitAcknowledged(watch.Writer, 20)
 	if reigns := watch.Check().Reigns(); len(reigns) != 1 {
-		c.t.Errorf("writes were acknowledged by %q, and one server goes on while its ramd is replaced", reigns)
+		c.T().Errorf("writes were acknowledged by %q, and one server goes on while its ramd is replaced", reigns)
 	}
 }
 
 func ramdFrozen(c *Cluster) {
-	c.t.Helper()
+	c.T().Helper()
 	primary := c.settled()
 	watch := c.Watch(Pace{})
 	c.AwaitAcknowledged(watch.Writer, 20)
-	c.Host(primary).Signal(syscall.SIGSTOP, "ramd start")
-	time.Sleep(3 * time.Second)
+	c.HostOf(primary).Signal(syscall.SIGSTOP, "ramd start")
+	time.Sleep(c.timing.Detect + 2*time.Second) // the duration of the fault
 	c.Mend()
 	c.AwaitAcknowledged(watch.Writer, 20)
 	if reigns := watch.Check().Reigns(); len(reigns) != 1 {
-		c.t.Errorf("writes were acknowledged by %q, and PostgreSQL goes on while its ramd is frozen", reigns)
+		c.T().Errorf("writes were acknowledged by %q, and PostgreSQL goes on while its ramd is frozen", reigns)
 	}
 }
 
 func allHostsLosePower(c *Cluster) {
-	c.t.Helper()
+	c.T().Helper()
 	watch := c.Watch(Pace{})
 	c.AwaitAcknowledged(watch.Writer, 20)
 	c.Net.Cut(c.Nodes()...)
 	for _, name := range c.Nodes() {
-		shared := sharedBy(c.Host(name).PIDs()...)
+		shared := sharedBy(c.HostOf(name).PIDs()...)
 		if len(shared.files) == 0 || len(shared.segments) == 0 {
-			c.t.Errorf("PostgreSQL of node %s shares no memory: %v", name, shared)
+			c.T().Errorf("PostgreSQL of node %s shares no memory: %v", name, shared)
 		}
 		c.KillHost(name)
 		if left := shared.left(); len(left) > 0 {
-			c.t.Errorf("memory outlives the host of node %s: %q", name, left)
+			c.T().Errorf("memory outlives the host of node %s: %q", name, left)
 		}
 	}
 	c.Mend()
 	c.AwaitAcknowledged(watch.Writer, 20)
 	watch.Check()
-}
-
-func TestFaultsDisksFill(t *testing.T) {
-	c := New(t, threeNodes)
-	c.GiveDisks()
-	room := func() int64 {
-		var s unix.Statfs_t
-		c.must(unix.Statfs(filepath.Join(c.Dir("b"), string(DataDisk)), &s))
-		return int64(s.Bavail) * s.Bsize
-	}
-	before := room()
-	c.FillDisk("b", DataDisk)
-	if left := room(); left != 0 {
-		t.Errorf("%d bytes are left on a full disk", left)
-	}
-	c.FreeDisks()
-	if after := room(); after != before {
-		t.Errorf("%d bytes are free after mending, and were %d", after, before)
-	}
 }

@@ -7,19 +7,25 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ramhq/ram/testscripts/cluster"
 )
 
 // TestFaultsTwoPrimariesMadeByHandAreFound shows that what the other tests look for is
 // found: a standby is promoted behind the back of a cluster whose ramds and guards are
 // frozen, while the old primary goes on with the other standby.
 func TestFaultsTwoPrimariesMadeByHandAreFound(t *testing.T) {
-	c := formed(t)
-	writer, probes := c.StartWriter(Pace{}), c.StartProbes()
+	c := formed(t, threeNodes, LongLease)
+	writer, probes := c.StartWriter(unhurried), c.StartProbes()
 	c.AwaitAcknowledged(writer, 20)
 	primary := c.Primary()
 	second := c.Others(primary)[0]
+	c.until("node "+second+" has the tables of all writers", func() bool {
+		_, err := cluster.Column[int64](c.Cluster, second, "SELECT number FROM "+probes[len(probes)-1].table)
+		return err == nil
+	})
 	for _, name := range c.Nodes() {
-		c.Host(name).Signal(syscall.SIGSTOP, "/ramd ")
+		c.HostOf(name).Signal(syscall.SIGSTOP, "/ramd ")
 	}
 	c.promoteByHand(second)
 	for i, name := range c.Nodes() {
@@ -49,14 +55,14 @@ func TestFaultsTwoPrimariesMadeByHandAreFound(t *testing.T) {
 
 // promoteByHand makes a standby a primary that waits for nobody.
 func (c *Cluster) promoteByHand(node string) {
-	c.t.Helper()
+	c.T().Helper()
 	for _, sql := range []string{"ALTER SYSTEM SET synchronous_standby_names = ''", "SELECT pg_reload_conf()"} {
-		if _, err := column[any](c, node, sql); err != nil {
-			c.t.Fatalf("node %s: %s: %v", node, sql, err)
+		if _, err := cluster.Column[any](c.Cluster, node, sql); err != nil {
+			c.T().Fatalf("node %s: %s: %v", node, sql, err)
 		}
 	}
 	c.until("the server has read its configuration", func() bool {
-		got, err := column[string](c, node, "SHOW synchronous_standby_names")
+		got, err := cluster.Column[string](c.Cluster, node, "SHOW synchronous_standby_names")
 		return err == nil && cmp.Equal(got, []string{""})
 	})
 	c.must(os.WriteFile(filepath.Join(c.DataDir(node), "promote"), nil, 0o644))

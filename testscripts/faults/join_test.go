@@ -13,6 +13,7 @@ import (
 // copies its data from it: there is another primary, and the node is copied from that.
 func TestFaultsFailoverDuringTheCopyOfANodeThatJoins(t *testing.T) {
 	thorough(t)
+	t.Parallel()
 	whole := threeNodes.With("d")
 	for _, f := range []struct {
 		rule   string
@@ -22,18 +23,17 @@ func TestFaultsFailoverDuringTheCopyOfANodeThatJoins(t *testing.T) {
 		{"its host cut off", func(c *Cluster, primary string) { c.Net.Cut(primary) }},
 	} {
 		t.Run(f.rule, func(t *testing.T) {
-			c := New(t, whole)
+			c := parallel(t, whole, Relaxed)
 			c.left = []string{"d"}
-			c.SetSpec(threeNodes)
+			c.UseSpec(threeNodes)
 			c.Start(threeNodes.Nodes...)
-			c.AwaitFormed()
-			c.Apply()
+			c.Apply("")
 			primary := c.settled()
 			c.bulk(primary)
 			watch := c.Watch(Pace{})
 			c.AwaitAcknowledged(watch.Writer, 20)
 			c.Net.Latency("d", 50*time.Millisecond) // so that the copy takes a while
-			c.SetSpec(whole)
+			c.UseSpec(whole)
 			c.Start("d")
 			c.applyDetached(whole)
 			c.Await("node d is being copied", func(s status.Status) error {
@@ -58,7 +58,7 @@ func TestFaultsFailoverDuringTheCopyOfANodeThatJoins(t *testing.T) {
 
 // AwaitCloned waits until a node streams, also when others are lost.
 func (c *Cluster) AwaitCloned(node string) {
-	c.t.Helper()
+	c.T().Helper()
 	c.Await("node "+node+" has been copied, and streams", func(s status.Status) error {
 		for _, n := range s.Nodes {
 			if n.Name == node && n.Role == state.RoleStandby && n.Healthy {
@@ -74,6 +74,6 @@ const bulkRows = "SELECT i, repeat(md5(i::text), 30) FROM generate_series(1, 300
 
 // bulk writes a lot that no standby has to have for the writer to go on.
 func (c *Cluster) bulk(primary string) {
-	c.t.Helper()
+	c.T().Helper()
 	c.execOn(primary, "CREATE TABLE IF NOT EXISTS bulk (i int, t text); SET synchronous_commit = local; INSERT INTO bulk "+bulkRows)
 }

@@ -1,6 +1,7 @@
 package faults
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -16,8 +17,7 @@ func TestFaultsAsync(t *testing.T) {
 	thorough(t)
 	s := threeNodes
 	s.Cluster = "  replication { mode = \"async\" }\n"
-	c := New(t, s)
-	c.Form()
+	c := formed(t, s, Relaxed)
 	c.Part("postmaster killed: started again in its place, and nothing is lost", func(t *testing.T) {
 		primary := c.settled()
 		watch := c.Watch(Pace{})
@@ -39,8 +39,8 @@ func TestFaultsAsync(t *testing.T) {
 		c.Net.Cut(old)
 		c.AwaitNewPrimary(old)
 		// The lease may have been confirmed up to half a detect before.
-		if waited := time.Since(cut); waited < 4500*time.Millisecond {
-			t.Errorf("another node was the primary %s after %s was cut off, within its lease of 5s", waited, old)
+		if waited := time.Since(cut); waited < c.timing.Lease-c.timing.Detect/2 {
+			t.Errorf("another node was the primary %s after %s was cut off; the lease is %s", waited, old, c.timing.Lease)
 		}
 		c.AwaitAcknowledged(watch.Writer, 20)
 		c.Mend()
@@ -62,7 +62,7 @@ func TestFaultsAsync(t *testing.T) {
 		c.AwaitAcknowledged(watch.Writer, 20)
 		c.applyDetached(threeNodes)
 		c.KillHost(old)
-		time.Sleep(3 * time.Second)
+		time.Sleep(c.timing.Detect + 2*time.Second) // the duration of the fault
 		// Whether or not a sync set was in force already: with quorum mode accepted,
 		// nobody becomes the primary who may lack an acknowledged write.
 		c.Mend()
@@ -75,14 +75,20 @@ func TestFaultsAsync(t *testing.T) {
 func TestFaultsWitnesses(t *testing.T) {
 	thorough(t)
 	s := cluster.Spec{Nodes: []string{"a", "b", "c", "w", "x"}, Witnesses: []string{"w", "x"}}
-	c := New(t, s)
-	c.Form()
+	c := formed(t, s, Relaxed)
 	c.Part("witness lost, then the primary", func(*testing.T) {
 		old := c.settled()
 		watch := c.Watch(Pace{})
 		c.AwaitAcknowledged(watch.Writer, 20)
 		c.KillHost("w")
-		time.Sleep(time.Second)
+		c.Await("the witness is unreachable", func(s status.Status) error {
+			if !slices.ContainsFunc(s.Nodes, func(n status.NodeStatus) bool {
+				return n.Name == "w" && n.State == status.NodeUnreachable
+			}) {
+				return errors.New("it is not")
+			}
+			return nil
+		})
 		c.AwaitAcknowledged(watch.Writer, 20)
 		c.KillHost(old)
 		c.AwaitNewPrimary(old)
@@ -90,23 +96,25 @@ func TestFaultsWitnesses(t *testing.T) {
 		c.Mend()
 		watch.Check()
 	})
-	c.Part("degrade: both standbys lost, writes go on without the guarantee until they are back", func(t *testing.T) {
+	c.Part("degrade: both standbys lost, writes go on without the guarantee until they are back", func(*testing.T) {
 		s.Cluster = "  replication { when_short = \"degrade\" }\n"
-		c.SetSpec(s)
-		c.Apply()
+		c.UseSpec(s)
+		c.Apply("")
 		primary := c.settled()
 		watch := c.Watch(Pace{})
 		c.AwaitAcknowledged(watch.Writer, 20)
-		before := c.lastEvent()
+		before := c.LastEvent()
 		standbys := c.Others(primary, "w", "x")
 		for _, name := range standbys {
 			c.KillHost(name)
 		}
 		c.awaitWarning("SYNCHRONOUS REPLICATION IS OFF", true)
 		c.AwaitAcknowledged(watch.Writer, 20)
-		if !c.loud(before) {
-			t.Errorf("no event says loudly that the guarantee is off\n%s", c.Picture())
-		}
+		c.until("a warning event reports it", func() bool {
+			return slices.ContainsFunc(c.Since(before), func(e state.Event) bool {
+				return e.Severity == state.Warning && strings.Contains(e.Message, "SYNCHRONOUS REPLICATION IS OFF")
+			})
+		})
 		c.Mend()
 		c.awaitWarning("SYNCHRONOUS REPLICATION IS OFF", false)
 		watch.Check()
@@ -114,34 +122,6 @@ func TestFaultsWitnesses(t *testing.T) {
 }
 
 func (c *Cluster) status() status.Status {
-	c.t.Helper()
+	c.T().Helper()
 	return c.Await("status is known", func(status.Status) error { return nil })
-}
-
-// lastEvent is the number of the newest event.
-func (c *Cluster) lastEvent() uint64 {
-	c.t.Helper()
-	events := c.events()
-	if len(events) == 0 {
-		return 0
-	}
-	return events[len(events)-1].Seq
-}
-
-// loud reports whether a warning among the events after one says that commits wait for
-// no standby.
-func (c *Cluster) loud(after uint64) bool {
-	c.t.Helper()
-	return slices.ContainsFunc(c.events(), func(e state.Event) bool {
-		return e.Seq > after && e.Severity != state.Info && strings.Contains(strings.ToLower(e.Message+e.Reason), "guarantee")
-	})
-}
-
-func (c *Cluster) events() []state.Event {
-	c.t.Helper()
-	var answer struct {
-		Events []state.Event `json:"events"`
-	}
-	c.must(c.askAny("/events?limit=1000", &answer))
-	return answer.Events
 }

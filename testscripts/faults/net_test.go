@@ -10,6 +10,8 @@ import (
 	"os/exec"
 	"testing"
 	"time"
+
+	"github.com/ramhq/ram/testscripts/cluster"
 )
 
 // three hosts with a server that answers each line on every one.
@@ -115,7 +117,7 @@ func TestNetFaults(t *testing.T) {
 			for _, from := range hosts {
 				for _, to := range hosts {
 					closed := c.closed[way{from.Name, to.Name}]
-					patience := 20 * time.Second
+					patience := cluster.Patience
 					if closed {
 						patience = 100 * time.Millisecond
 					}
@@ -155,7 +157,7 @@ func TestNetLatencyDelaysRoundTripsOfOneHost(t *testing.T) {
 	const delay = 60 * time.Millisecond
 	n.Latency("a", delay)
 	begun := time.Now()
-	if err := reach(hosts["b"], hosts["a"], 20*time.Second); err != nil {
+	if err := reach(hosts["b"], hosts["a"], cluster.Patience); err != nil {
 		t.Fatal(err)
 	}
 	// The handshake and the byte: two answers of a.
@@ -208,6 +210,6 @@ func await(t *testing.T, claim string, holds func() bool) {
 }
 
 func current(pid int) string {
-	p, _ := describe(pid)
+	p, _ := cluster.ReadProcess(pid)
 	return p.State
 }

@@ -34,9 +34,7 @@ var outages = []outage{
 	{"host cut off", false, true, func(c *Cluster, primary string) { c.Net.Cut(primary) }},
 	{"host with Raft leader cut off", true, true, func(c *Cluster, primary string) { c.Net.Cut(primary) }},
 	{"switchover", false, false, func(c *Cluster, _ string) {
-		if r := c.Ctl("switchover", "--auto-approve"); r.Code != 0 {
-			c.t.Fatalf("switchover: %s\n%s", r, c.Picture())
-		}
+		c.CtlOK("switchover", "--auto-approve")
 	}},
 }
 
@@ -48,9 +46,7 @@ func BenchmarkOutage(b *testing.B) {
 	for _, detect := range []string{"1s", "300ms"} {
 		for _, o := range outages {
 			b.Run("detect "+detect+"/"+o.name, func(b *testing.B) {
-				s := threeNodes
-				s.Cluster = "  failover { detect = \"" + detect + "\" }"
-				c := New(b, s)
+				c := New(b, threeNodes, detectAfter(b, detect))
 				c.Form()
 				reportOutages(b, func() time.Duration { return c.measure(o) })
 			})
@@ -58,19 +54,29 @@ func BenchmarkOutage(b *testing.B) {
 	}
 }
 
+// detectAfter returns ram's default timing with another failover.detect.
+func detectAfter(b *testing.B, detect string) Timing {
+	b.Helper()
+	d, err := time.ParseDuration(detect)
+	if err != nil {
+		b.Fatal(err)
+	}
+	return Timing{Detect: d}
+}
+
 // BenchmarkTLS compares outages with those of the same cluster while PostgreSQL has no TLS.
 func BenchmarkTLS(b *testing.B) {
 	for _, o := range []outage{outages[0], outages[len(outages)-1]} {
 		b.Run(o.name, func(b *testing.B) {
-			c := New(b, threeNodes)
+			c := New(b, threeNodes, Defaults)
 			c.Form()
 			reportPairs(b, func(encrypted bool) time.Duration {
 				s := threeNodes
 				if !encrypted {
 					s.Postgres = "    tls = \"off\"\n"
 				}
-				c.SetSpec(s)
-				c.Apply()
+				c.UseSpec(s)
+				c.Apply("")
 				c.AwaitConverged()
 				return c.measure(o)
 			})
@@ -120,7 +126,7 @@ func reportOutages(b *testing.B, measure func() time.Duration) {
 
 // measure is how long a client's outage is when the primary is struck.
 func (c *Cluster) measure(o outage) time.Duration {
-	c.t.Helper()
+	c.T().Helper()
 	l, _, begin := c.recordOutage(o, 0)
 	return l.LongestOutageSince(begin).Length()
 }
@@ -129,7 +135,7 @@ func (c *Cluster) measure(o outage) time.Duration {
 // the name of that primary, and when it was struck. The client goes on for at least the
 // given time after that.
 func (c *Cluster) recordOutage(o outage, lasting time.Duration) (l *Ledger, primary string, begin time.Time) {
-	c.t.Helper()
+	c.T().Helper()
 	w := c.StartWriter(o.pace())
 	c.AwaitAcknowledged(w, 100)
 	primary = c.AwaitConverged().Primary

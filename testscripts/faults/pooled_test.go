@@ -2,7 +2,6 @@ package faults
 
 import (
 	"context"
-	"fmt"
 	"os/exec"
 	"strings"
 	"sync"
@@ -11,22 +10,23 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
 // primaryLostUnderPoolers loses the primary while clients write through poolers. Only transactions that ran there may fail.
 func primaryLostUnderPoolers(c *Cluster) {
-	c.t.Helper()
+	c.T().Helper()
 	if _, err := exec.LookPath("pgbouncer"); err != nil {
-		c.t.Fatalf("%v: run .ci/prerequisites.sh --integration", err)
+		c.T().Fatalf("%v: run .ci/prerequisites.sh --integration", err)
 	}
-	c.SetSpec(withPoolers(c.base))
-	if plan := c.Ctl("plan", c.applyFile()); !strings.Contains(plan.Stdout, "LISTEN") || strings.Contains(plan.Stdout, "not installed") {
-		c.t.Errorf("the plan that adds poolers: %s", plan)
+	c.UseSpec(withPoolers(c.base))
+	if plan := c.Ctl("plan", c.ApplyFile("")); !strings.Contains(plan.Stdout, "LISTEN") || strings.Contains(plan.Stdout, "not installed") {
+		c.T().Errorf("the plan that adds poolers: %s", plan)
 	}
 	c.usePoolers(true)
 	defer c.usePoolers(false)
-	c.Exec("CREATE ROLE clerk LOGIN PASSWORD 'secret'; CREATE TABLE sales (client int, row int); GRANT INSERT ON sales TO clerk")
+	c.ExecPrimary("CREATE ROLE clerk LOGIN PASSWORD 'secret'; CREATE TABLE sales (client int, row int); GRANT INSERT ON sales TO clerk")
 	for _, f := range []struct {
 		rule   string
 		short  bool // it runs always
@@ -56,34 +56,49 @@ func repetitions() int {
 }
 
 func strikeUnderPoolers(c *Cluster, strike func(primary string)) {
-	c.t.Helper()
+	c.T().Helper()
 	old := c.settled()
 	s := c.openShop(c.Others(old)...)
 	s.awaitSales()
 	idle := s.connect(c.Others(old)[0])
 	defer idle.Close(context.Background())
-	struck := time.Now()
+	before, struck := c.LastEvent(), time.Now()
 	strike(old)
 	c.AwaitNewPrimary(old)
 	took := time.Since(struck)
 	s.awaitSales()
 	if err := sell(idle, -1, 0); err != nil {
-		c.t.Errorf("a client that was idle meanwhile: %v", err)
+		c.T().Errorf("a client that was idle meanwhile: %v", err)
 	}
 	c.Mend()
-	s.close(took)
+	s.stop()
+	s.check(took, c.awaitGrant(before).At)
 	c.AwaitConverged()
+}
+
+// awaitGrant returns the first event after seq that makes a node the primary.
+func (c *Cluster) awaitGrant(seq uint64) (grant state.Event) {
+	c.T().Helper()
+	c.until("an event names the new primary", func() bool {
+		for _, grant = range c.Since(seq) {
+			if grant.Kind == state.EventPrimary {
+				return true
+			}
+		}
+		return false
+	})
+	return grant
 }
 
 // usePoolers applies the spec of New with a pooler block or without one, and returns the primary.
 func (c *Cluster) usePoolers(pooled bool) string {
-	c.t.Helper()
+	c.T().Helper()
 	s := c.base
 	if pooled {
 		s = withPoolers(s)
 	}
-	c.SetSpec(s)
-	c.Apply()
+	c.UseSpec(s)
+	c.Apply("")
 	return c.settled()
 }
 
@@ -101,17 +116,23 @@ type shop struct {
 	clients sync.WaitGroup
 
 	mu       sync.Mutex     // guards what follows
-	sales    map[string]int // by node
-	failures []string
-	failed   map[int]int // how many of them each client had
-	longest  time.Duration
+	sales    map[string]int // successful transactions by node
+	attempts []attempt
+}
+
+// attempt is one transaction of a shop's client, including the connection if it needed a new one.
+type attempt struct {
+	client       int
+	node         string
+	began, ended time.Time
+	err          error
 }
 
 func (c *Cluster) openShop(nodes ...string) *shop {
-	c.t.Helper()
+	c.T().Helper()
 	ctx, stop := context.WithCancel(context.Background())
-	s := &shop{c: c, config: c.Superuser(), nodes: nodes, stop: stop, sales: map[string]int{}, failed: map[int]int{}}
-	c.t.Cleanup(func() { stop(); s.clients.Wait() })
+	s := &shop{c: c, config: c.Superuser(), nodes: nodes, stop: stop, sales: map[string]int{}}
+	c.T().Cleanup(func() { stop(); s.clients.Wait() })
 	s.config.User, s.config.Password = "clerk", "secret"
 	s.config.DefaultQueryExecMode = pgx.QueryExecModeExec
 	conns := make([]*pgx.Conn, 10*len(nodes))
@@ -141,14 +162,14 @@ func fillPools(conns []*pgx.Conn) error {
 
 // configAt is how clients connect to the pooler of a node.
 func (s *shop) configAt(node string) *pgx.ConnConfig {
-	config := at(s.config, s.c.Host(node), s.c.Client)
+	config := at(s.config, s.c.HostOf(node), s.c.Client)
 	config.Port, config.ConnectTimeout = 6432, 0
 	return config
 }
 
 // connect waits until the pooler of a node lets clients in, which may have yet to learn of the role.
 func (s *shop) connect(node string) (conn *pgx.Conn) {
-	s.c.t.Helper()
+	s.c.T().Helper()
 	config := s.configAt(node)
 	s.c.until("the pooler of node "+node+" lets clients in", func() bool {
 		var err error
@@ -177,7 +198,7 @@ func (s *shop) work(ctx context.Context, client int, node string, conn *pgx.Conn
 		if err == nil {
 			err = sell(conn, client, row)
 		}
-		s.note(client, node, time.Since(began), err)
+		s.note(attempt{client, node, began, time.Now(), err})
 		if err != nil && conn != nil {
 			_ = conn.Close(context.Background())
 			conn = nil
@@ -189,21 +210,18 @@ func (s *shop) work(ctx context.Context, client int, node string, conn *pgx.Conn
 	}
 }
 
-func (s *shop) note(client int, node string, took time.Duration, err error) {
+func (s *shop) note(a attempt) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.longest = max(s.longest, took)
-	if err == nil {
-		s.sales[node]++
-		return
+	s.attempts = append(s.attempts, a)
+	if a.err == nil {
+		s.sales[a.node]++
 	}
-	s.failed[client]++
-	s.failures = append(s.failures, fmt.Sprintf("at the pooler of node %s after %s: %v", node, took, err))
 }
 
 // awaitSales waits until clients have written through each pooler.
 func (s *shop) awaitSales() {
-	s.c.t.Helper()
+	s.c.T().Helper()
 	for _, node := range s.nodes {
 		sold := func() int {
 			s.mu.Lock()
@@ -215,24 +233,47 @@ func (s *shop) awaitSales() {
 	}
 }
 
-// close ends the clients. Each may have lost the transaction that was running, and those that it began within the milliseconds of the
-// crash, but no other, unless the failover took so long that PgBouncer gave up.
-func (s *shop) close(failover time.Duration) {
-	s.c.t.Helper()
-	s.stop()
+// check waits for the stopped clients and counts their failures. Each may have lost the transaction that was running
+// and those that it began during the crash, but no other, unless the failover took so long that PgBouncer gave up.
+//
+// PgBouncer also rejects clients from when it loads the address of the new primary, which was chosen at granted, until
+// its first login there succeeds (see the pooler's DESIGN.md). The number of these rejections depends only on the
+// speed of the machine, so they are not counted.
+func (s *shop) check(failover time.Duration, granted time.Time) {
+	t := s.c.T()
+	t.Helper()
 	s.clients.Wait()
-	failures := strings.Join(s.failures, "\n")
-	s.c.t.Logf("%v transactions, the longest took %s; %d failed:\n%s", s.sales, s.longest, len(s.failures), failures)
+	recovered := map[string]time.Time{} // by node: the end of the first successful transaction that began after granted
+	for _, a := range s.attempts {
+		if _, found := recovered[a.node]; !found && a.err == nil && a.began.After(granted) {
+			recovered[a.node] = a.ended
+		}
+	}
+	failed, rejected := map[int]int{}, 0
+	for _, a := range s.attempts {
+		if a.err == nil {
+			continue
+		}
+		t.Logf("client %d at the pooler of node %s, %s to %s: %v", a.client, a.node, clock(a.began), clock(a.ended), a.err)
+		if strings.Contains(a.err.Error(), "login has been failing") {
+			if a.ended.After(granted) && a.began.Before(recovered[a.node]) {
+				continue
+			}
+			rejected++
+		}
+		failed[a.client]++
+	}
+	t.Logf("%v transactions; the new primary was chosen at %s", s.sales, clock(granted.Local()))
 	if failover > 10*time.Second {
 		return
 	}
 	// A login that was under way at the crash fails, and the next clients with it.
-	if strings.Count(failures, "login has been failing") > len(s.failed) {
-		s.c.t.Error("clients were turned away although there was a new primary soon")
+	if rejected > len(failed) {
+		t.Error("clients were turned away although there was a new primary soon")
 	}
-	for client, failed := range s.failed {
-		if failed > 3 {
-			s.c.t.Errorf("%d transactions of client %d failed", failed, client)
+	for client, count := range failed {
+		if count > 3 {
+			t.Errorf("%d transactions of client %d failed", count, client)
 		}
 	}
 }

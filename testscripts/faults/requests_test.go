@@ -20,7 +20,7 @@ func BenchmarkRequests(b *testing.B) {
 	const clients = 8
 	s := threeNodes
 	s.Cluster = "  api { rate_limit = 100000 }"
-	c := New(b, s)
+	c := New(b, s, Defaults)
 	c.Form()
 	for _, path := range []string{"/api/v1/cluster/status", "/primary"} {
 		b.Run(path[1:], func(b *testing.B) {
@@ -54,7 +54,7 @@ func BenchmarkRequests(b *testing.B) {
 
 // BenchmarkScrape compares outages while the metrics of all nodes are read every second with those of the same cluster without that.
 func BenchmarkScrape(b *testing.B) {
-	c := New(b, threeNodes)
+	c := New(b, threeNodes, Defaults)
 	c.Form()
 	for _, o := range outages[:2] {
 		b.Run(o.name, func(b *testing.B) {
@@ -85,13 +85,13 @@ func (c *Cluster) startLoad(clients int, interval time.Duration, paths ...string
 	l := &load{cancel: cancel, begun: time.Now(), http: &http.Client{Timeout: time.Second, Transport: &http.Transport{
 		DialContext: c.Client.Dial, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, MaxIdleConnsPerHost: clients * len(paths),
 	}}}
-	token := c.token()
+	token := c.Token()
 	for i := range clients {
 		for _, node := range c.Nodes() {
 			for _, path := range paths {
 				l.ended.Go(func() {
 					time.Sleep(interval * time.Duration(i) / time.Duration(clients)) // so that they do not ask all at once
-					l.ask(ctx, "https://"+c.Host(node).Addr.String()+":8080"+path, token, interval)
+					l.ask(ctx, "https://"+c.Host(node)+":8080"+path, token, interval)
 				})
 			}
 		}

@@ -24,13 +24,13 @@ const (
 // StartStranger begins to disturb all nodes from a host of its own, without knowing any secret: with connections that
 // say nothing, that say something very slowly, and that say too much. It returns the function that ends it.
 func (c *Cluster) StartStranger() (stop func()) {
-	c.t.Helper()
+	c.T().Helper()
 	return c.startStranger(map[string]int{"7400": strangersAtRamd, "8080": strangersAtRamd, "9090": strangersAtRamd, "5432": strangersAtPostgres}, manners)
 }
 
 // startStranger is StartStranger with so many connections to each port of each node, which have these manners.
 func (c *Cluster) startStranger(counts map[string]int, manners []manner) (stop func()) {
-	c.t.Helper()
+	c.T().Helper()
 	host, err := NewHost(c.Net, strangerName, netip.AddrFrom4([4]byte{10, 77, 1, 200}))
 	c.must(err)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -38,22 +38,21 @@ func (c *Cluster) startStranger(counts map[string]int, manners []manner) (stop f
 	var made atomic.Int64
 	for _, node := range c.names {
 		for port, count := range counts {
-			addr := net.JoinHostPort(c.Host(node).Addr.String(), port)
+			addr := net.JoinHostPort(c.Host(node), port)
 			for i := range count {
 				connections.Go(func() { disturb(ctx, host, addr, manners[i%len(manners)], beginnings[port], &made) })
 			}
 		}
 	}
-	return func() {
+	stop = sync.OnceFunc(func() {
 		cancel()
 		connections.Wait()
 		_ = host.Close()
-		if n := made.Load(); n < strangersAtRamd {
-			c.t.Errorf("the stranger has made only %d connections", n)
-		} else {
-			c.t.Logf("a stranger has made %d connections", n)
-		}
-	}
+		c.T().Logf("a stranger has made %d connections", made.Load())
+	})
+	c.T().Cleanup(stop)
+	c.until("the stranger is connected", func() bool { return made.Load() >= strangersAtRamd })
+	return stop
 }
 
 // beginnings are the first bytes of what each port expects.
@@ -76,14 +75,7 @@ func disturb(ctx context.Context, from *Host, addr string, behave manner, begin 
 			closed()
 			_ = conn.Close()
 		}
-		rest(ctx, time.Second)
-	}
-}
-
-func rest(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
+		sleep(ctx, time.Second)
 	}
 }
 
@@ -99,14 +91,14 @@ var manners = []manner{
 			if _, err := conn.Write([]byte{(begin + strings.Repeat("x", 1000))[i%(len(begin)+1000)]}); err != nil {
 				return
 			}
-			rest(ctx, 300*time.Millisecond)
+			sleep(ctx, 300*time.Millisecond)
 		}
 	},
 	func(ctx context.Context, conn net.Conn, begin string) {
 		if _, err := io.WriteString(conn, begin); err != nil {
 			return
 		}
-		for much := strings.Repeat("<", 8<<10); ctx.Err() == nil; rest(ctx, 500*time.Millisecond) {
+		for much := strings.Repeat("<", 8<<10); ctx.Err() == nil; sleep(ctx, 500*time.Millisecond) {
 			if _, err := io.WriteString(conn, much); err != nil {
 				return
 			}
