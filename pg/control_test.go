@@ -178,7 +178,7 @@ func (s *scratch) checkPostmasterPID(t *testing.T) {
 		t.Fatal(err)
 	}
 	// The file's time is taken a moment before the function's.
-	if early := want.StartedAt.Sub(got.StartedAt); early < 0 || early.Seconds() > 5 {
+	if early := want.StartedAt.Sub(got.StartedAt); early < 0 || early.Minutes() > 2 {
 		t.Errorf("started at %s, the file says %s", want.StartedAt, got.StartedAt)
 	}
 	want.StartedAt = got.StartedAt

@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -315,6 +316,26 @@ func kill(t *testing.T, pid int, sig syscall.Signal) {
 	if err := syscall.Kill(pid, sig); err != nil {
 		t.Fatal(err)
 	}
+}
+
+// suspend sends SIGSTOP to a process and waits until all its threads have stopped, or until it has exited.
+func suspend(t *testing.T, pid int) error {
+	t.Helper()
+	if pid <= 1 {
+		t.Fatalf("no process to signal: %d", pid)
+	}
+	if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
+		return err
+	}
+	waitFor(t, "the threads to stop", func() bool {
+		threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*", pid))
+		return err == nil && !slices.ContainsFunc(threads, func(path string) bool {
+			thread, _ := strconv.Atoi(filepath.Base(path))
+			stat, ok := readStat(thread)
+			return ok && stat.state != 'T' && stat.state != 'Z'
+		})
+	})
+	return nil
 }
 
 // startRamd starts a process that spawns a guard and keeps running.

@@ -3,12 +3,9 @@ package guard
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"net/netip"
 	"os"
-	"path/filepath"
-	"slices"
 	"strconv"
 	"syscall"
 	"testing"
@@ -224,7 +221,7 @@ func TestHandshakesUnderWayAtACrashAreDisconnected(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	_ = conn.SetReadDeadline(time.Now().Add(10 * time.Second))
+	_ = conn.SetReadDeadline(time.Now().Add(30 * time.Second))
 	if _, err := conn.Read(make([]byte, 1)); errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Error("a client waits for an answer that nobody sends")
 	}
@@ -263,15 +260,9 @@ func TestHoldEnds(t *testing.T) {
 				t.Fatal(err)
 			}
 			waitDone(t, c)
-			kill(t, c.Last().GuardPID, syscall.SIGSTOP)
-			waitFor(t, "the guard's threads to stop", func() bool {
-				threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*", c.Last().GuardPID))
-				return err == nil && !slices.ContainsFunc(threads, func(path string) bool {
-					thread, _ := strconv.Atoi(filepath.Base(path))
-					stat, ok := readStat(thread)
-					return ok && stat.state != 'T'
-				})
-			})
+			if err := suspend(t, c.Last().GuardPID); err != nil {
+				t.Fatal(err)
+			}
 			if err := ReleasePort(context.Background(), w.cfg.Socket); err != nil {
 				t.Fatal(err)
 			}

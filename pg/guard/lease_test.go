@@ -42,42 +42,81 @@ func renew(t *testing.T, c *Client, term uint64, ttl time.Duration) {
 	}
 }
 
+// shortLease is the first duration that tests use for a lease that is to expire.
+const shortLease = 300 * time.Millisecond
+
+// renewShortly grants a lease that expires soon. A renewal that a stall has delayed beyond its end is sent again.
+func renewShortly(t *testing.T, c *Client, term uint64) {
+	t.Helper()
+	waitFor(t, "a renewal that arrives in time", func() bool {
+		err := c.Renew(t.Context(), term, shortLease)
+		if err != nil && !errors.Is(err, ErrLate) {
+			t.Fatal(err)
+		}
+		return err == nil
+	})
+}
+
+// duringShortLease starts a busy server, grants it a short lease of term 1, and calls act before that expires. If the
+// machine is too slow for that, it starts over with a lease twice as long. The lease has expired at the returned time,
+// unless act has renewed it.
+func duringShortLease(t *testing.T, act func(*testServer, *Client) error) (*testServer, *Client, time.Time) {
+	t.Helper()
+	for ttl := shortLease; ; ttl *= 2 {
+		w := newTestServer(t)
+		c := w.spawn(t)
+		w.keepCommitting(t)
+		begun := time.Now()
+		err := c.Renew(t.Context(), 1, ttl)
+		expired := time.Now().Add(ttl)
+		if err == nil {
+			err = act(w, c)
+		}
+		if time.Since(begun) < ttl {
+			if err != nil {
+				t.Fatal(err)
+			}
+			return w, c, expired
+		}
+		t.Logf("a lease of %s is too short for this machine", ttl)
+		_ = syscall.Kill(c.Last().GuardPID, syscall.SIGCONT)
+		w.end(t)
+	}
+}
+
 func TestServerIsKilledWhenItsLeaseRunsOut(t *testing.T) {
-	for name, test := range map[string]struct {
-		configure func(*Config)
-		begin     func(t *testing.T, c *Client)
-	}{
-		"that it was started with": {
-			func(cfg *Config) { cfg.Lease, cfg.Term = 1500*time.Millisecond, 1 },
-			func(*testing.T, *Client) {},
+	t.Run("that it was started with", func(t *testing.T) {
+		for ttl := shortLease; ; ttl *= 2 {
+			w := newTestServer(t)
+			w.cfg.Lease, w.cfg.Term = ttl, 1
+			begun := time.Now()
+			c, err := Spawn(t.Context(), as("guard"), w.cfg)
+			if err != nil && time.Since(begun) >= ttl {
+				t.Logf("a lease of %s is too short for this machine: %v", ttl, err)
+				continue
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer c.Close()
+			wantFenced(t, w, c)
+			if took := time.Since(begun); took < ttl {
+				t.Errorf("killed after %s, before the end of its lease of %s", took, ttl)
+			}
+			return
+		}
+	})
+	for name, act := range map[string]func(*testServer, *Client) error{
+		"that began with a renewal": func(*testServer, *Client) error { return nil },
+		"and the postmaster hangs": func(_ *testServer, c *Client) error {
+			return syscall.Kill(c.Last().PID, syscall.SIGSTOP)
 		},
-		"that began with a renewal": {
-			func(*Config) {},
-			func(t *testing.T, c *Client) { renew(t, c, 1, 300*time.Millisecond) },
-		},
-		"and the postmaster hangs": {
-			func(*Config) {},
-			func(t *testing.T, c *Client) {
-				kill(t, c.Last().PID, syscall.SIGSTOP)
-				renew(t, c, 1, 300*time.Millisecond)
-			},
-		},
-		"while it is being stopped and waits for a session": {
-			func(*Config) {},
-			func(t *testing.T, c *Client) {
-				renew(t, c, 1, 300*time.Millisecond)
-				if err := c.Stop(t.Context(), Smart, 0); err != nil {
-					t.Fatal(err)
-				}
-			},
+		"while it is being stopped and waits for a session": func(_ *testServer, c *Client) error {
+			return c.Stop(t.Context(), Smart, 0)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newTestServer(t)
-			test.configure(&w.cfg)
-			c := w.spawn(t)
-			w.keepCommitting(t)
-			test.begin(t, c)
+			w, c, _ := duringShortLease(t, act)
 			wantFenced(t, w, c)
 		})
 	}
@@ -99,8 +138,11 @@ func TestKillThatFailsIsRepeated(t *testing.T) {
 		w := newTestServer(t)
 		c := w.spawnAs(t, stubborn)
 		w.keepCommitting(t)
-		renew(t, c, 1, 300*time.Millisecond)
-		time.Sleep(350 * time.Millisecond)
+		renewShortly(t, c, 1)
+		waitFor(t, "the first attempt to kill", func() bool {
+			text, _ := os.ReadFile(w.cfg.GuardLog)
+			return strings.Contains(string(text), "could not kill PostgreSQL")
+		})
 		if err := c.Renew(t.Context(), 1, time.Minute); !errors.Is(err, ErrEnded) {
 			t.Errorf("a renewal while the server is being killed: %v, want ErrEnded", err)
 		}
@@ -129,15 +171,12 @@ func TestKillThatFailsIsRepeated(t *testing.T) {
 }
 
 func TestRenewedLeaseHolds(t *testing.T) {
-	w := newTestServer(t)
-	c := w.spawn(t)
-	if got := c.Last().Lease; got != nil {
+	if got := newTestServer(t).spawn(t).Last().Lease; got != nil {
 		t.Errorf("a server without a lease has %+v", got)
 	}
-	const ttl = 400 * time.Millisecond
-	for begin := time.Now(); time.Since(begin) < 3*ttl; time.Sleep(ttl / 8) {
-		renew(t, c, 7, ttl)
-	}
+	const ttl = time.Hour
+	w, c, expired := duringShortLease(t, func(_ *testServer, c *Client) error { return c.Renew(t.Context(), 7, ttl) })
+	time.Sleep(time.Until(expired.Add(shortLease))) // the first lease would have expired
 	status, err := c.Status(t.Context())
 	if err != nil || status.State != Running || status.Lease == nil {
 		t.Fatalf("%+v, %v", status, err)
@@ -145,6 +184,7 @@ func TestRenewedLeaseHolds(t *testing.T) {
 	if got := *status.Lease; got.Term != 7 || got.Left <= 0 || got.Left > ttl {
 		t.Errorf("the lease is %+v", got)
 	}
+	renewShortly(t, c, 7)
 	wantFenced(t, w, c)
 	if got := c.Last().Lease; got == nil || got.Left != 0 {
 		t.Errorf("in the end the lease is %+v", got)
@@ -205,6 +245,7 @@ func TestLeaseCountsFromWhenItWasAskedFor(t *testing.T) {
 		"one from the future":                     {time.Hour, time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
+			begun := time.Now()
 			r := request{Op: opRenew, Term: 1, TTLMS: time.Minute.Milliseconds()}
 			if test.sent != 0 {
 				r.SentNS = int64(clock.SinceBoot() + test.sent)
@@ -213,7 +254,7 @@ func TestLeaseCountsFromWhenItWasAskedFor(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got := status.Lease.Left; got > test.most || got < test.most-10*time.Second {
+			if got := status.Lease.Left; got > test.most || got < test.most-time.Since(begun)-time.Second {
 				t.Errorf("left is %s, want at most %s", got, test.most)
 			}
 		})
@@ -221,18 +262,21 @@ func TestLeaseCountsFromWhenItWasAskedFor(t *testing.T) {
 }
 
 func TestGuardThatWasStoppedFencesBeforeItListens(t *testing.T) {
-	w := newTestServer(t)
-	c := w.spawn(t)
-	w.keepCommitting(t)
-	conn, err := net.Dial("unix", w.cfg.Socket)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close()
-	renew(t, c, 1, time.Second)
+	var conn net.Conn
+	w, c, expired := duringShortLease(t, func(w *testServer, c *Client) error {
+		dialed, err := net.Dial("unix", w.cfg.Socket)
+		if err != nil {
+			return err
+		}
+		t.Cleanup(func() { dialed.Close() })
+		conn = dialed
+		if _, err := conn.Read(make([]byte, 1)); err != nil { // the greeting: the guard has accepted the connection
+			return err
+		}
+		return suspend(t, c.Last().GuardPID)
+	})
 	guardPID := c.Last().GuardPID
-	kill(t, guardPID, syscall.SIGSTOP)
-	time.Sleep(1200 * time.Millisecond)
+	time.Sleep(time.Until(expired))
 	if w.processes(t) == 0 {
 		t.Fatal("the server is gone already, so this test shows nothing")
 	}
@@ -275,12 +319,15 @@ func TestWatchdogIsFedWhileTheLeaseHolds(t *testing.T) {
 	}
 	written := func(t *testing.T, f *os.File) string {
 		t.Helper()
-		_ = f.SetReadDeadline(time.Now().Add(20 * time.Millisecond))
-		all := make([]byte, 1000)
-		n, err := f.Read(all)
-		if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
+		raw, err := f.SyscallConn()
+		if err != nil {
 			t.Fatal(err)
 		}
+		all, n := make([]byte, 1000), 0
+		if err := raw.Control(func(fd uintptr) { n, _ = unix.Read(int(fd), all) }); err != nil {
+			t.Fatal(err)
+		}
+		n = max(n, 0) // the pipe does not block, and an empty one gives -1
 		return string(all[:n])
 	}
 	t.Run("not without a lease", func(t *testing.T) {
@@ -316,11 +363,14 @@ func TestWatchdogIsFedWhileTheLeaseHolds(t *testing.T) {
 		f := pipe(t, w)
 		w.cfg.Lease, w.cfg.Term = time.Minute, 1
 		c := w.spawn(t)
-		kill(t, c.Last().GuardPID, syscall.SIGSTOP)
-		before := written(t, f)
+		waitFor(t, "the first write", func() bool { return written(t, f) != "" })
+		if err := suspend(t, c.Last().GuardPID); err != nil {
+			t.Fatal(err)
+		}
+		written(t, f) // drains the pipe
 		time.Sleep(3 * feedEvery)
-		if got := written(t, f); before == "" || got != "" {
-			t.Errorf("wrote %q and then %q", before, got)
+		if got := written(t, f); got != "" {
+			t.Errorf("wrote %q", got)
 		}
 		kill(t, c.Last().GuardPID, syscall.SIGCONT)
 	})

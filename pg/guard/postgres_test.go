@@ -162,7 +162,7 @@ func newTestServer(t *testing.T, args ...string) *testServer {
 }
 
 func (w *testServer) end(t *testing.T) {
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	if err := KillLeftovers(ctx, w.cfg.DataDir); err != nil {
 		t.Error(err)
@@ -199,7 +199,7 @@ func (w *testServer) spawnAs(t *testing.T, role string) *Client {
 // connect opens a session as soon as the server accepts one.
 func (w *testServer) connect(t *testing.T) *pgx.Conn {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	for {
 		conn, err := pgx.Connect(ctx, fmt.Sprintf("host=%s port=%d user=postgres dbname=postgres", filepath.Join(w.dir, "run"), cmp.Or(w.port, 5432)))

@@ -127,6 +127,7 @@ func TestFrozenStandbyAcknowledgesNothingMore(t *testing.T) {
 			if got := acknowledged(t, a); got > first.LSN {
 				t.Errorf("%s was acknowledged, it says %s", got, first.LSN)
 			}
+			pgtest.WaitFor(t, "WAL that the standby lacks", func() bool { return pgtest.Probe(t, a).LSN > first.LSN })
 			time.Sleep(1500 * time.Millisecond) // longer than a receiver needs to come back
 			if pid := reading(t, b).Receiver; pid != 0 {
 				t.Errorf("a walreceiver is there: %d", pid)
@@ -137,9 +138,6 @@ func TestFrozenStandbyAcknowledgesNothingMore(t *testing.T) {
 			server := pgtest.Probe(t, b)
 			if server.LSN != first.LSN || !server.AllWALRead || server.ReplayPaused != paused {
 				t.Errorf("the probe says %+v", server)
-			}
-			if primary := pgtest.Probe(t, a); primary.LSN <= first.LSN {
-				t.Error("nothing was written meanwhile, so this test shows nothing")
 			}
 		})
 	}

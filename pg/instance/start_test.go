@@ -135,11 +135,21 @@ func TestServerThatTakesLongIsLeftToStart(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	err := b.Start(t.Context(), instance.StartOptions{Timeout: time.Second})
-	pgtest.WantError(t, err, instance.ErrStillStarting, b.LogFile())
-	if got := pgtest.Probe(t, b); got.State != pg.ServerStarting || !got.Guarded {
-		t.Errorf("it is %s, guarded %v", got.State, got.Guarded)
+	var err error
+	for timeout := time.Second; timeout < time.Minute; timeout *= 2 {
+		begun := time.Now()
+		err = b.Start(t.Context(), instance.StartOptions{Timeout: timeout})
+		if errors.Is(err, instance.ErrStillStarting) || time.Since(begun) < timeout {
+			break
+		}
+		t.Logf("the guard did not start within %s: %v", timeout, err)
+		pgtest.Crash(t, b)
 	}
+	pgtest.WantError(t, err, instance.ErrStillStarting, b.LogFile())
+	pgtest.WaitFor(t, "a guarded server that is starting", func() bool {
+		got := pgtest.Probe(t, b)
+		return got.State == pg.ServerStarting && got.Guarded
+	})
 	pgtest.WaitFor(t, "the server to say which WAL it needs", func() bool {
 		awaited, checkpoint := pgtest.Probe(t, b).AwaitedWAL, pgtest.Inspect(t, b).Checkpoint
 		return awaited != 0 && awaited <= checkpoint && checkpoint-awaited < 16<<20

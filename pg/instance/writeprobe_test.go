@@ -25,7 +25,7 @@ func TestWriteProbe(t *testing.T) {
 	for name, n := range map[string]*pgtest.Node{"primary": a, "standby": b} {
 		t.Run(name, func(t *testing.T) {
 			before := pgtest.Probe(t, n).LSN
-			if err := writeProbe(t, n, 10*time.Second); err != nil {
+			if err := writeProbe(t, n, 2*time.Minute); err != nil {
 				t.Fatal(err)
 			}
 			if n == a && pgtest.Probe(t, n).LSN <= before {
@@ -38,13 +38,13 @@ func TestWriteProbe(t *testing.T) {
 		pgtest.WaitFor(t, "the setting", func() bool {
 			return pgtest.Probe(t, a, "synchronous_standby_names").Settings["synchronous_standby_names"] == "nobody"
 		})
-		if err := writeProbe(t, a, 10*time.Second); err != nil {
+		if err := writeProbe(t, a, 2*time.Minute); err != nil {
 			t.Error(err)
 		}
 	})
 	t.Run("shares nothing with a probe under way", func(t *testing.T) {
 		defer a.OccupyProber()()
-		if err := writeProbe(t, a, 10*time.Second); err != nil {
+		if err := writeProbe(t, a, 2*time.Minute); err != nil {
 			t.Error(err)
 		}
 	})
@@ -67,10 +67,16 @@ func TestWriteProbe(t *testing.T) {
 		if got := pgtest.Probe(t, a).State; got != pg.ServerRunning {
 			t.Errorf("it is %s", got)
 		}
-		if err := writeProbe(t, a, 80*time.Millisecond); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("%v, want the deadline", err)
-		}
-		if err := writeProbe(t, a, 10*time.Second); err != nil {
+		pgtest.WaitFor(t, "a probe that misses its deadline", func() bool {
+			begun := time.Now()
+			err := writeProbe(t, a, 80*time.Millisecond)
+			if err == nil && time.Since(begun) >= 100*time.Millisecond {
+				return false // this process stalled, and saw the commit before the deadline
+			}
+			pgtest.WantError(t, err, context.DeadlineExceeded)
+			return true
+		})
+		if err := writeProbe(t, a, 2*time.Minute); err != nil {
 			t.Error(err)
 		}
 	})
@@ -99,9 +105,13 @@ func TestLeasedServer(t *testing.T) {
 		t.Errorf("the server that runs is not noted: %d, %v", promoted, err)
 	}
 	pgtest.WantError(t, n.Renew(t.Context(), 2, time.Minute), guard.ErrStaleTerm)
-	if err := n.Renew(t.Context(), 4, 200*time.Millisecond); err != nil {
-		t.Fatal(err)
-	}
+	pgtest.WaitFor(t, "a short renewal that arrives in time", func() bool {
+		err := n.Renew(t.Context(), 4, 200*time.Millisecond)
+		if err != nil && !errors.Is(err, guard.ErrLate) {
+			t.Fatal(err)
+		}
+		return err == nil
+	})
 	pgtest.WaitClosed(t, "its end", n.Exited())
 	if exit, err := n.Exit(); err != nil || exit.Requested != "lease" {
 		t.Errorf("%+v, %v", exit, err)

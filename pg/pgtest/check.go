@@ -65,7 +65,7 @@ func Inspect(t *testing.T, n *Node) pg.DataDirectory {
 // Probe looks at the server.
 func Probe(t *testing.T, n *Node, names ...string) pg.Server {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	s, err := n.Probe(ctx, names)
 	if err != nil {

@@ -138,7 +138,7 @@ func Open(t *testing.T, cfg instance.Config) *instance.Instance {
 
 // End kills the server, and prints its logs if the test has failed.
 func (n *Node) End(t *testing.T) {
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	if err := n.KillTree(ctx); err != nil {
 		t.Error(err)

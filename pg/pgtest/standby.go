@@ -57,7 +57,7 @@ func (n *Node) Write(t *testing.T, f pg.ConfigFiles) {
 // Detach disconnects a standby from its primary.
 func Detach(t *testing.T, n *Node) instance.DetachedEnd {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	f, err := n.Detach(ctx)
 	if err != nil {
@@ -99,7 +99,7 @@ func (n *Node) MustClone(t *testing.T, from *Node) *Node {
 // Promote promotes a standby.
 func Promote(t *testing.T, n *Node) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	if err := n.Promote(ctx); err != nil {
 		t.Fatal(err)

@@ -69,7 +69,7 @@ func newServer(t *testing.T, name string) *server {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 		defer cancel()
 		if err := s.KillTree(ctx); err != nil {
 			t.Error(err)

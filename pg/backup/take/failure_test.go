@@ -8,7 +8,6 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/rs/zerolog"
@@ -142,11 +141,12 @@ func TestFailureInTheMiddle(t *testing.T) {
 				t.Error(err)
 			}
 		})
-		begun := time.Now()
+		var log strings.Builder
+		o.Logger = zerolog.New(&log)
 		entry, err := Take(t.Context(), o)
 		wantError(t, err, backup.ErrUnavailable, "make sure that the repository can be reached")
-		if entry.ID != "" || time.Since(begun) > deleteTimeout {
-			t.Errorf("%v after %s", entry, time.Since(begun))
+		if entry.ID != "" || strings.Contains(log.String(), context.DeadlineExceeded.Error()) {
+			t.Errorf("%v is listed, or its deletion ran into the timeout: %s", entry, &log)
 		}
 	})
 	t.Run("a part that somebody deletes", func(t *testing.T) {

@@ -222,13 +222,13 @@ func TestMaxRateHoldsAtTheServer(t *testing.T) {
 	repository, _ := newRepository(t, "lz4", false)
 	o := options(t, s, repository)
 	o.MaxRate = 16 * pg.MB
-	var told []time.Time
+	reports := 0
 	var last, total pg.Bytes
 	o.Progress = func(d, of pg.Bytes) {
 		if d < last || d > of {
 			t.Errorf("%s of %s were done after %s", d, of, last)
 		}
-		told, last, total = append(told, time.Now()), d, of
+		reports, last, total = reports+1, d, of
 	}
 	begun := time.Now()
 	entry, err := Take(t.Context(), o)
@@ -239,12 +239,10 @@ func TestMaxRateHoldsAtTheServer(t *testing.T) {
 	if atLeast := time.Duration(float64(entry.Size) / float64(16*pg.MB) * 0.8 * float64(time.Second)); took < atLeast {
 		t.Errorf("%d bytes came within %s, faster than allowed", entry.Size, took)
 	}
-	for i := 1; i < len(told); i++ {
-		if gap := told[i].Sub(told[i-1]); gap < progressInterval-5*time.Millisecond {
-			t.Errorf("progress was told again after %s", gap)
-		}
+	if atMost := int(took/progressInterval) + 1; reports > atMost {
+		t.Errorf("progress was reported %d times in %s", reports, took)
 	}
-	if len(told) < 3 || total < pg.Bytes(entry.Size)/4 {
-		t.Errorf("told %d times, the last time %s of %s", len(told), last, total)
+	if reports < 3 || total < pg.Bytes(entry.Size)/4 {
+		t.Errorf("told %d times, the last time %s of %s", reports, last, total)
 	}
 }

@@ -250,7 +250,7 @@ func TestPromotedStandbyUploadsAtOnce(t *testing.T) {
 	b.put(t, segmentFile(3), 1)
 	done := make(chan error)
 	go func() { done <- b.Push(context.Background(), segmentFile(3)) }()
-	time.Sleep(50 * time.Millisecond)
+	b.role.awaitPolling(t)
 	b.role.set(Primary)
 	if err := <-done; err != nil {
 		t.Error(err)
@@ -276,7 +276,7 @@ func TestStoppingEndsEveryWait(t *testing.T) {
 		b.put(t, segmentFile(3), 1)
 		done := make(chan error)
 		go func() { done <- b.Push(context.Background(), segmentFile(3)) }()
-		time.Sleep(50 * time.Millisecond)
+		b.role.awaitPolling(t)
 		b.role.set(Stopping)
 		wantError(t, <-done, ErrStopping)
 		wantError(t, b.Push(t.Context(), segmentFile(3)), ErrStopping)

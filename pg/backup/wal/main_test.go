@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -155,10 +156,19 @@ func names(t testing.TB, dir, prefix string) []string {
 type testRole struct {
 	mu sync.Mutex
 	s  Role
+	// reads counts the calls of get.
+	reads atomic.Int64
 }
 
 func (r *testRole) set(s Role) { r.mu.Lock(); defer r.mu.Unlock(); r.s = s }
-func (r *testRole) get() Role  { r.mu.Lock(); defer r.mu.Unlock(); return r.s }
+func (r *testRole) get() Role  { r.reads.Add(1); r.mu.Lock(); defer r.mu.Unlock(); return r.s }
+
+// awaitPolling waits until a Push is blocked, which shows in that it polls the role.
+func (r *testRole) awaitPolling(t *testing.T) {
+	t.Helper()
+	enough := r.reads.Load() + 4
+	waitFor(t, "the role to be polled", func() bool { return r.reads.Load() >= enough })
+}
 
 // testArchiver is an archiver with a directory pg_wal that a test fills.
 type testArchiver struct {

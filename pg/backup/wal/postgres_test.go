@@ -10,7 +10,6 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"time"
 )
 
 func TestPostgreSQLArchivesABacklog(t *testing.T) {
@@ -112,7 +111,6 @@ func TestStandbyConfirmsWhatItsPrimaryHasArchived(t *testing.T) {
 // between the attempts, unless the exit code of the command tells it to end.
 func TestShutdownDoesNotWaitForTheArchiver(t *testing.T) {
 	t.Parallel()
-	took := map[Role]time.Duration{}
 	for _, standing := range []Role{NoRole, Stopping} {
 		s := newServer(t)
 		d := newDaemon(t, s, newRepository(t, s.systemID(t)), NoRole)
@@ -120,17 +118,18 @@ func TestShutdownDoesNotWaitForTheArchiver(t *testing.T) {
 		s.switches(t, 20)
 		waitFor(t, "PostgreSQL to have asked", func() bool { return strings.Contains(s.log(), ErrNoRole.Error()) })
 		d.role.set(standing)
-		took[standing] = s.signal(t, syscall.SIGINT)
+		s.signal(t, syscall.SIGINT)
 		if stopped := strings.Contains(s.log(), "archive command failed with exit code 255"); stopped != (standing == Stopping) {
 			t.Error("unexpected exit code in the log\n", s.log())
+		}
+		// PostgreSQL reports a fatal error, which ends the archiver, instead of a failure that it retries.
+		ended := strings.Contains(s.log(), "FATAL:  archive command failed")
+		if ended != (standing == Stopping) {
+			t.Errorf("the archiver ended at the first failure: %t\n%s", ended, s.log())
 		}
 		if !strings.Contains(s.log(), "database system is shut down") {
 			t.Error("not a clean shutdown")
 		}
-	}
-	t.Logf("fast shutdown with a backlog: %s with exit code 1, %s with exit code 255", took[NoRole], took[Stopping])
-	if took[Stopping] >= took[NoRole] {
-		t.Error("the shutdown was not faster with exit code 255")
 	}
 }
 
@@ -188,22 +187,29 @@ func TestRecoveryWaitsForAnUnavailableArchive(t *testing.T) {
 	}
 	copied.account.own(t, copied.data())
 	restore := "restore_command=" + RecoveryCommand(program(t), f.socket)
-	copied.launch(t, restore)
-	time.Sleep(time.Second)
-	select {
-	case err := <-copied.exited:
-		copied.cmd = nil
-		t.Fatal("recovery has ended", err)
-	default:
+	// retries runs act and waits until restore_command reports one more failure that it will retry.
+	retries := func(failure string, act func()) {
+		t.Helper()
+		before := strings.Count(copied.log(), failure)
+		act()
+		waitFor(t, "restore_command to report: "+failure, func() bool {
+			select {
+			case err := <-copied.exited:
+				copied.cmd = nil
+				t.Fatal("recovery has ended", err)
+			default:
+			}
+			return strings.Count(copied.log(), failure) > before
+		})
 	}
+	retries("; trying again", func() { copied.launch(t, restore) })
 	// The server can be stopped while it waits, and it continues afterwards.
-	if took := copied.signal(t, syscall.SIGINT); took > 5*time.Second {
-		t.Errorf("stopping took %s", took)
+	copied.signal(t, syscall.SIGINT)
+	if strings.Contains(copied.log(), "recovery stops") {
+		t.Error("the shutdown waited until restore_command gave up")
 	}
-	copied.launch(t, restore)
-	time.Sleep(300 * time.Millisecond)
-	f.stop() // recovery also waits without ramd
-	time.Sleep(time.Second)
+	retries("; trying again", func() { copied.launch(t, restore) })
+	retries("cannot connect to ramd", f.stop) // recovery also waits without ramd
 	if err := os.Rename(repo+".away", repo); err != nil {
 		t.Fatal(err)
 	}

@@ -155,7 +155,7 @@ func (s *server) start(t testing.TB, settings ...string) *server {
 	t.Helper()
 	s.launch(t, settings...)
 	waitFor(t, "the server\n"+s.log(), func() bool {
-		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 		defer cancel()
 		conn, err := pgx.Connect(ctx, fmt.Sprintf("host=%s port=5432 user=postgres dbname=postgres sslmode=disable", s.dir))
 		s.conn = conn
@@ -164,15 +164,13 @@ func (s *server) start(t testing.TB, settings ...string) *server {
 	return s
 }
 
-// signal stops the server with a signal, and returns how long that took.
-func (s *server) signal(t testing.TB, sig syscall.Signal) time.Duration {
+// signal stops the server with a signal and waits until it has ended.
+func (s *server) signal(t testing.TB, sig syscall.Signal) {
 	t.Helper()
-	began := time.Now()
 	if err := s.cmd.Process.Signal(sig); err != nil {
 		t.Fatal(err)
 	}
 	s.await(t)
-	return time.Since(began)
 }
 
 // await waits until the server has ended, and returns its error.
