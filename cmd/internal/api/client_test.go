@@ -22,6 +22,7 @@ import (
 )
 
 // hosts is a transport to several ramds, by host:port. It notes which ones received requests.
+// A host whose answer is nil hangs.
 type hosts struct {
 	answers map[string]func() (*http.Response, error)
 	asked   []string
@@ -29,7 +30,11 @@ type hosts struct {
 
 func (h *hosts) RoundTrip(r *http.Request) (*http.Response, error) {
 	h.asked = append(h.asked, r.URL.Host)
-	return h.answers[r.URL.Host]()
+	if answer := h.answers[r.URL.Host]; answer != nil {
+		return answer()
+	}
+	<-r.Context().Done()
+	return nil, r.Context().Err()
 }
 
 func answers(status int, data any, message string) func() (*http.Response, error) {
@@ -265,25 +270,13 @@ func TestClientLeavesAHostThatHangs(t *testing.T) {
 	hung := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-hang }))
 	defer hung.Close()
 	defer close(hang)
-	well := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		response, err := answers(200, status.Status{Cluster: "demo"}, "")()
-		if err != nil {
-			t.Error(err)
+	synctest.Test(t, func(t *testing.T) {
+		h := twoHosts(nil, answers(200, status.Status{Cluster: "demo"}, ""))
+		if got, err := h.client(t, 0).Status(t.Context()); err != nil || got.Cluster != "demo" {
+			t.Errorf("%+v, %v", got, err)
 		}
-		if _, err := io.Copy(w, response.Body); err != nil {
-			t.Error(err)
-		}
-	}))
-	defer well.Close()
-	c, err := NewClient(ClientConfig{Addrs: []string{hung.URL, well.URL}, AttemptTimeout: time.Second})
-	if err != nil {
-		t.Fatal(err)
-	}
-	status, err := c.Status(t.Context())
-	if err != nil || status.Cluster != "demo" {
-		t.Errorf("%+v, %v", status, err)
-	}
-	c, err = NewClient(ClientConfig{Addrs: []string{hung.URL}, AttemptTimeout: 100 * time.Millisecond})
+	})
+	c, err := NewClient(ClientConfig{Addrs: []string{hung.URL}, AttemptTimeout: 100 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -84,14 +85,15 @@ func TestSilentConnectionsKeepNobodyOut(t *testing.T) {
 		ask(balancer)
 		ask(dial("127.0.0.4"))
 	}
-	open := 0
-	for _, conn := range silent {
-		_ = conn.SetReadDeadline(time.Now().Add(20 * time.Millisecond))
-		if _, err := conn.Read(make([]byte, 1)); errors.Is(err, os.ErrDeadlineExceeded) {
-			open++
-		}
+	// The server closes connections in the background.
+	for deadline := time.Now().Add(time.Minute); len(silent) >= rules.MaxConnections && time.Now().Before(deadline); {
+		silent = slices.DeleteFunc(silent, func(conn net.Conn) bool {
+			_ = conn.SetReadDeadline(time.Now().Add(20 * time.Millisecond))
+			_, err := conn.Read(make([]byte, 1))
+			return !errors.Is(err, os.ErrDeadlineExceeded)
+		})
 	}
-	if open == 0 || open >= rules.MaxConnections {
+	if open := len(silent); open == 0 || open >= rules.MaxConnections {
 		t.Errorf("%d silent connections are open", open)
 	}
 	connections.mu.Lock()

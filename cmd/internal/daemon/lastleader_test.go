@@ -37,13 +37,14 @@ func TestANodeKnowsHowLongItHadNoLeader(t *testing.T) {
 	if err := l.save(); err != nil {
 		t.Fatal(err)
 	}
-	minuteAgo := time.Now().Add(-time.Minute)
+	now := time.Now()
+	minuteAgo := now.Add(-time.Minute)
 	if err := os.Chtimes(l.path, minuteAgo, minuteAgo); err != nil {
 		t.Fatal(err)
 	}
 	next := openLastLeader(dir)
-	next.update("a", time.Now())
-	if got := next.sinceFormer(time.Now()).Round(time.Second); got != time.Minute {
+	next.update("a", now)
+	if got := next.sinceFormer(now).Round(time.Second); got != time.Minute {
 		t.Errorf("after a restart: %s", got)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -22,12 +23,14 @@ func TestClaimWaitsForTheLockOfARamdThatWasKilled(t *testing.T) {
 	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX); err != nil {
 		t.Fatal(err)
 	}
-	time.AfterFunc(100*time.Millisecond, func() { lock.Close() })
-	release, err := LockDataDir(dir, Start{Spec: &spec.Cluster{}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	release()
+	synctest.Test(t, func(t *testing.T) {
+		time.AfterFunc(100*time.Millisecond, func() { lock.Close() })
+		release, err := LockDataDir(dir, Start{Spec: &spec.Cluster{}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		release()
+	})
 }
 
 func TestARunningRamdIsFoundOrItIsSaidWhyNot(t *testing.T) {

@@ -96,11 +96,14 @@ func TestOnlyProcessesOfTheDevClusterAreSignalled(t *testing.T) {
 			if err := p.signal(before, syscall.SIGKILL); err != nil {
 				t.Error(err)
 			}
-			if test.want == "" {
-				time.Sleep(20 * time.Millisecond)
-			} else {
-				waitFor(t.Context(), time.Minute, func() bool { return ended(pid) })
+			// A process that was sent SIGKILL exits instead of stopping.
+			if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
+				t.Fatal(err)
 			}
+			waitFor(t.Context(), time.Minute, func() bool {
+				stat, _ := os.ReadFile(procPath(pid, "stat"))
+				return ended(pid) || strings.Contains(string(stat), ") T ")
+			})
 			if got, want := ended(pid), test.want != ""; got != want {
 				t.Errorf("it has ended: %t, want %t", got, want)
 			}

@@ -70,14 +70,24 @@ func TestCommandsHoldTheClientsOfOtherPoolers(t *testing.T) {
 		}
 	})
 	t.Run("for twice the time that it may take if it hangs", func(t *testing.T) {
-		p, called := hooked(t, h, "sleep 1000", "")
-		began := time.Now()
-		if idle, err := p.holdClients(t.Context(), 3*time.Second); idle || err != nil {
-			t.Errorf("idle %t, %v", idle, err)
-		}
-		pgtest.WaitFor(t, "clients go on", func() bool { return called() == "hold a a, resume a a" })
-		if took := time.Since(began); took < 6*time.Second {
-			t.Errorf("they went on after %s", took)
+		var p *process
+		for limit := time.Second; ; limit *= 2 {
+			var called func() string
+			p, called = hooked(t, h, "sleep 1000", "")
+			began := time.Now()
+			idle, err := p.holdClients(t.Context(), limit)
+			pgtest.WaitFor(t, "clients go on", func() bool { return strings.HasSuffix(called(), "resume a a") })
+			if (errors.Is(err, errNotHeld) || called() == "resume a a") && limit < patience/2 {
+				t.Logf("the hold did not begin within %s", limit)
+				continue
+			}
+			if idle || err != nil || called() != "hold a a, resume a a" {
+				t.Errorf("idle %t, %v, called: %s", idle, err, called())
+			}
+			if took := time.Since(began); took < 2*limit {
+				t.Errorf("they went on after %s", took)
+			}
+			break
 		}
 		pgtest.WaitFor(t, "the problem is named", func() bool { return strings.Contains(p.status(t.Context()).Problem, "had not ended") })
 	})
@@ -100,12 +110,14 @@ func TestCommandsHoldTheClientsOfOtherPoolers(t *testing.T) {
 func TestPeopleAreToldOnceOfACommandThatKeepsFailing(t *testing.T) {
 	p, _ := hooked(t, newHost(t), "", "exit 4")
 	var problems []string
-	for range 2 {
+	for i := range 2 {
 		if err := p.resumeAt(t.Context(), p.target); err == nil {
 			t.Fatal("the command has not failed")
 		}
+		if failure, ok := errors.AsType[*commandError](p.hook.resumeProblem); ok && i == 0 {
+			failure.at = failure.at.Add(-time.Hour) // the problem names the second in which it began
+		}
 		problems = append(problems, p.status(t.Context()).Problem)
-		time.Sleep(time.Second) // the problem names the second in which it began
 	}
 	if problems[0] != problems[1] || !strings.Contains(problems[0], "the command resume has failed") {
 		t.Errorf("the problems are %q", problems)

@@ -283,7 +283,23 @@ func TestAHoldEnds(t *testing.T) {
 		if _, err := tx.Exec(t.Context(), "SELECT 1"); err != nil {
 			t.Fatal(err)
 		}
-		a := h.holdFor(3 * time.Second)
+		var a answer
+		var began time.Time
+		limit := time.Second
+		for ; ; limit *= 2 {
+			began = time.Now()
+			a, err = call(t.Context(), h.node.writes.dir, request{Op: opHold, HoldNS: limit})
+			if err == nil && a.Status.Held && len(a.Open) > 0 {
+				break
+			}
+			if limit > patience/4 {
+				t.Fatalf("clients are not held, or no transaction is open: %+v, %v", a, err)
+			}
+			t.Logf("a hold of %s is too short for this machine: %+v, %v", limit, a, err)
+			if err := h.node.Resume(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+		}
 		if a.Idle {
 			t.Error("the transaction was not waited for")
 		}
@@ -292,12 +308,13 @@ func TestAHoldEnds(t *testing.T) {
 			t.Fatalf("the open transactions are %+v", a.Open)
 		}
 		starts, err := h.server.TransactionStarts(t.Context(), []int{a.Open[0].PID, 1})
-		if since := time.Since(starts[a.Open[0].PID]); err != nil || len(starts) != 1 || since < 3*time.Second || since > patience {
+		if since := time.Since(starts[a.Open[0].PID]); err != nil || len(starts) != 1 || since < limit || since > time.Hour {
 			t.Errorf("transactions began at %v, %v", starts, err)
 		}
-		query := h.query(conn)
-		h.waits(query)
-		h.goesOn(query)
+		h.goesOn(h.query(conn))
+		if took := time.Since(began); took < 2*limit {
+			t.Errorf("a client went on after %s, before the end of the hold", took)
+		}
 		if err := tx.Commit(t.Context()); err != nil {
 			t.Error(err)
 		}

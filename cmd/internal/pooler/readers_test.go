@@ -32,14 +32,12 @@ func TestAStandbyStopsWhenItsReadersHaveLeft(t *testing.T) {
 		t.Fatal(err)
 	}
 	readAt := func(node string) bool { return p.status(t.Context()).Server == node }
-	leave := func() (took time.Duration) {
+	leave := func() time.Duration {
+		began := time.Now()
 		pgtest.WaitFor(t, "the standby answers in time", func() bool {
-			began := time.Now()
-			err := b.SendReadersAway(t.Context(), pooling.LoginRole)
-			took = time.Since(began)
-			return err == nil
+			return b.SendReadersAway(t.Context(), pooling.LoginRole) == nil
 		})
-		return took
+		return time.Since(began)
 	}
 	pgtest.WaitFor(t, "the pooler tells the standby at once that readers have left", func() bool {
 		pgtest.WaitFor(t, "clients read at the standby", func() bool { return readAt("b") })

@@ -181,11 +181,14 @@ func dirWithoutQuorum(t *testing.T) string {
 	if err := store.AddVoter(t.Context(), raftstore.Member{Name: "b", Incarnation: "12345678", Address: "127.255.255.254:1", Voter: true}); err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
-	defer cancel()
+	// The proposal ends when the leader steps down for lack of a majority.
 	pause := state.Command{At: time.Now(), Pause: &state.SetPause{Paused: true}}
-	if err := records.Propose(ctx, pause); err == nil {
-		t.Fatal("a command was agreed on with a voter that does not answer")
+	switch err := records.Propose(t.Context(), pause); {
+	case errors.Is(err, raftstore.ErrOutcomeUnknown):
+	case errors.Is(err, raftstore.ErrNotLeader): // this process stalled, so the log has no uncommitted entry
+		return dirWithoutQuorum(t)
+	default:
+		t.Fatalf("a proposal with a voter that does not respond: %v", err)
 	}
 	return dir
 }

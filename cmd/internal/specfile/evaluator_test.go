@@ -67,10 +67,12 @@ func TestAnExplodingSpecEndsWithAnErrorInAProcessOfItsOwn(t *testing.T) {
 			if !errors.Is(err, specfile.ErrTooExpensive) {
 				t.Errorf("%v", err)
 			}
-			began = time.Now()
-			if _, _, again := specfile.Load(t.Context(), []string{path}, opts); !errors.Is(again, specfile.ErrTooExpensive) || time.Since(began) > time.Second {
-				t.Errorf("the same spec was computed again: %v after %s", again, time.Since(began))
+			command := opts.Evaluator.Command
+			opts.Evaluator.Command = []string{"/nonexistent"} // another evaluation would fail with another error
+			if _, _, again := specfile.Load(t.Context(), []string{path}, opts); !errors.Is(again, specfile.ErrTooExpensive) {
+				t.Errorf("the same spec was computed again: %v", again)
 			}
+			opts.Evaluator.Command = command
 			if err := os.WriteFile(path, []byte(clusterIn(`"y"`)), 0o600); err != nil {
 				t.Fatal(err)
 			}

@@ -121,7 +121,10 @@ func TestExampleHAProxyKeepsSessionsWhileRamdRestarts(t *testing.T) {
 	write, read := listen(t), listen(t)
 	port := portOf(write)
 	config := filepath.Join(t.TempDir(), "haproxy.cfg")
-	if err := os.WriteFile(config, []byte(exampleHAProxy(t, s, "--port", strconv.Itoa(port), "--read-port", strconv.Itoa(portOf(read)))), 0o600); err != nil {
+	text := exampleHAProxy(t, s, "--port", strconv.Itoa(port), "--read-port", strconv.Itoa(portOf(read)))
+	// A stall of this process is no failed check. Without the setting, the timeout would be the check interval.
+	text = strings.Replace(text, "timeout check 3s\n", "timeout check 10m\n", 1)
+	if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	write.Close()
