@@ -167,6 +167,26 @@ func TestExistingClusterIsTakenOverStandbysFirst(t *testing.T) {
 	}
 }
 
+// An imported spec has PostgreSQL's default, with which commits would wait for 5 s after the restart of the primary.
+func TestStandbysReconnectQuicklyDuringATakeOver(t *testing.T) {
+	c := newTakenOver(t)
+	desired := existingSpec(t, "a b c")
+	desired.Postgres.Parameters = map[string]string{"wal_retrieve_retry_interval": "5s"}
+	c.propose(state.Command{AcceptSpec: &state.AcceptSpec{Base: c.rec.Revision, Spec: desired, Trigger: state.TriggerApply}})
+	for round := 0; c.rec.Assignments["a"].Role == ""; round++ {
+		if round == 10 {
+			t.Fatal("the primary is not taken over")
+		}
+		c.lead()
+		c.act()
+	}
+	for _, name := range []string{"b", "c"} {
+		if got := c.rec.Assignments[name].Settings["wal_retrieve_retry_interval"]; got != "100ms" {
+			t.Errorf("when the primary restarts, node %s has wal_retrieve_retry_interval = %q", name, got)
+		}
+	}
+}
+
 // The agent tries again with a new run. If that came before the corrected settings, it would try the former ones once more.
 func TestNewRunComesWithTheCorrectedSettings(t *testing.T) {
 	c := newTakenOver(t)

@@ -36,13 +36,21 @@ func jobEnded(c *cluster.Cluster) (job state.Job) {
 	return job
 }
 
+// sleepRandomly chooses the moment of a fault, and logs it.
+func sleepRandomly(t *testing.T, limit time.Duration) {
+	t.Helper()
+	delay := rand.N(limit)
+	t.Logf("striking after %s", delay)
+	time.Sleep(delay)
+}
+
 // struckJob begins a job and strikes when its node is at it.
 func struckJob(t *testing.T, c *cluster.Cluster, s strike, kind state.JobKind, command ...string) {
 	t.Helper()
 	logs, before := c.MarkLogs(), len(backups(c))
 	c.CtlOK(append(append([]string{"backup"}, command...), "--detach")...)
 	node, _ := c.Logged(logs, ofJob(kind))
-	time.Sleep(rand.N(time.Second))
+	sleepRandomly(t, time.Second)
 	s.kill(c, node)
 	job := jobEnded(c)
 	c.CheckHealthy()
@@ -140,7 +148,7 @@ func TestBackupsAreStruck(t *testing.T) {
 		c.CtlFails([]string{"the cluster is being restored"}, "backup", "create")
 		for _, s := range []strike{strikes[0], strikes[2]} {
 			node, _ := c.Logged(logs, ofAgent("restore"))
-			time.Sleep(rand.N(time.Second / 2))
+			sleepRandomly(t, time.Second/2)
 			logs = c.MarkLogs()
 			s.kill(c, node)
 		}

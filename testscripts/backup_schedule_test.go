@@ -140,22 +140,29 @@ func TestBackupsOfASchedule(t *testing.T) {
 		c.Apply(fewer, "--allow-destroy")
 		kept(c, newest[1])
 	})
-	c.Part("moments that pass while the cluster is down are made up for once", func(t *testing.T) {
-		if s := time.Now().Second(); s > 30 {
-			time.Sleep(time.Duration(61-s) * time.Second)
+	// Several missed times: see TestSeveralMissedRunsAreMadeUpByOne in reconcile/backups.
+	c.Part("a time that passes while the cluster is down is made up for once", func(t *testing.T) {
+		// The schedule names one time of the day, so a later backup can only be the missed one.
+		var at time.Time
+		var before int
+		for lead := 10 * time.Second; !time.Now().Before(at); lead *= 2 {
+			at = time.Now().UTC().Add(lead).Truncate(time.Minute).Add(time.Minute)
+			c.Apply(scheduled(url, schedule(fmt.Sprintf("%d %d * * *", at.Minute(), at.Hour()))))
+			before = len(bySchedule(c, state.JobBackup))
 		}
-		before := len(bySchedule(c, state.JobBackup))
-		c.Apply(scheduled(url, schedule(eachMinute)))
 		c.KillTree(threeNodes.Nodes...)
-		down := time.Now()
-		time.Sleep(time.Until(down.Truncate(time.Minute).Add(2*time.Minute + time.Second)))
+		time.Sleep(time.Until(at.Add(time.Second)))
 		c.Start(threeNodes.Nodes...)
 		c.AwaitConverged()
-		job := scheduledJob(c, state.JobBackup, before+1)
-		if late := job.Started.Sub(down); late > 2*time.Minute+cluster.Patience {
-			t.Errorf("it was begun %s after the cluster went down", late)
-		}
+		c.Until("the missed backup is done", cluster.Patience+time.Minute, func() bool {
+			jobs := bySchedule(c, state.JobBackup)
+			return len(jobs) > before && jobs[len(jobs)-1].State == state.JobDone
+		})
 		c.Apply(scheduled(url, schedule(never)))
+		isRetry := func(j state.Job) bool { return j.Attempt > 1 }
+		if jobs := slices.DeleteFunc(bySchedule(c, state.JobBackup)[before:], isRetry); len(jobs) != 1 {
+			t.Errorf("the missed time was made up for by %+v", jobs)
+		}
 		onceAMoment(t, c)
 		c.CheckHealthy()
 	})

@@ -6,7 +6,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -77,9 +76,8 @@ func TestTablespacesAreBackedUpAndCopied(t *testing.T) {
 		// replayed that they are smaller again: each is a restart.
 		c.Until("b restarts no more", cluster.Patience, func() bool {
 			last := c.LastEvent()
-			time.Sleep(2 * time.Second)
-			status, ok := c.Status()
-			return ok && status.Converged && c.LastEvent() == last
+			awaitReports(c)
+			return c.LastEvent() == last
 		})
 		c.CheckHealthy()
 		sameContents(t, c)

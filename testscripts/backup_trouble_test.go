@@ -159,10 +159,22 @@ func TestRepositoryInTrouble(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		// ramd restarts its WAL service when the key file changes, and creates the socket again.
+		listening := func() (since time.Time) {
+			c.Until("the WAL service listens", cluster.Patience, func() bool {
+				info, err := os.Stat(filepath.Join(c.StateDir("a"), "run", "wal.sock"))
+				if err == nil {
+					since = info.ModTime()
+				}
+				return err == nil
+			})
+			return since
+		}
+		before := listening()
 		if err := os.WriteFile(key, slices.Concat(added, old), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(2 * time.Second) // ramd looks each second
+		c.Until("ramd uses the new key", cluster.Patience, func() bool { return !listening().Equal(before) })
 		backUp(c)
 		if err := os.WriteFile(key, added, 0o600); err != nil {
 			t.Fatal(err)

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -194,8 +195,9 @@ func TestClusterOutlivesItsDaemons(t *testing.T) {
 	}
 	c.Part("a ramd that is alone after a stop says so, changes nothing, and ends its primary when the lease is over", func(t *testing.T) {
 		s := openSession(t, c, "a")
-		seq, stopped := c.LastEvent(), time.Now()
+		seq := c.LastEvent()
 		c.Stop("a", "b", "c") // which lets the primary go on without a lease
+		stopped := time.Now()
 		s.mustWork()
 		c.Start("a")
 		c.Await("node a says that there is no quorum", func(s status.Status) error {
@@ -216,7 +218,8 @@ func TestClusterOutlivesItsDaemons(t *testing.T) {
 		}
 		c.Await("PostgreSQL on a is ended by its guard", nodeState("a", status.NodeStopped))
 		s.mustBeCut()
-		time.Sleep(12*time.Second - time.Since(stopped)) // longer than any election
+		// Only 10 s without a leader are worth an event. Most of that has passed with the lease.
+		time.Sleep(11*time.Second - time.Since(stopped))
 		c.Start("b", "c")
 		c.SetSpec(threeNodes.String())
 		c.CheckHealthy()
@@ -268,7 +271,10 @@ func TestClusterOutlivesItsDaemons(t *testing.T) {
 			c.KillTree("a", "b", "c")
 			for _, name := range order {
 				c.Start(name)
-				time.Sleep(500 * time.Millisecond) // so that the order is one
+				c.Until("ramd of node "+name+" listens for Raft", cluster.Patience, func() bool {
+					conn, err := net.Dial("tcp", c.Host(name)+":7400")
+					return err == nil && conn.Close() == nil
+				})
 			}
 			c.CheckHealthy()
 		})

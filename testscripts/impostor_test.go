@@ -78,7 +78,7 @@ func (i impostor) run() error {
 	return server.Serve(listener)
 }
 
-// impersonate has user nobody take the port of a stopped ramd for some seconds, and returns what that user was told.
+// impersonate has user nobody take the port of a stopped ramd for 20 requests to join, and returns what that user was told.
 func impersonate(t *testing.T, c *cluster.Cluster, node string) (lines []string) {
 	t.Helper()
 	leader := c.Leader()
@@ -121,12 +121,17 @@ func impersonate(t *testing.T, c *cluster.Cluster, node string) (lines []string)
 		}
 		return err == nil
 	})
-	time.AfterFunc(4*time.Second, func() { _ = cmd.Process.Kill() })
+	defer time.AfterFunc(cluster.Patience, func() { _ = cmd.Process.Kill() }).Stop()
 	if r := c.CtlAt([]string{node}, "status"); r.Code == 0 || !strings.Contains(r.Stderr, "does not prove to be a ramd of the cluster") {
 		t.Errorf("ramctrl asks the impostor: %s", r)
 	}
-	for scanner := bufio.NewScanner(out); scanner.Scan(); {
+	for scanner, joins := bufio.NewScanner(out), 0; scanner.Scan(); {
 		lines = append(lines, scanner.Text())
+		if strings.HasPrefix(scanner.Text(), joinLine) {
+			if joins++; joins == 20 {
+				_ = cmd.Process.Kill()
+			}
+		}
 	}
 	var killed *exec.ExitError
 	if err := cmd.Wait(); !errors.As(err, &killed) || killed.ExitCode() != -1 {

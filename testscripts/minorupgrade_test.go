@@ -6,7 +6,6 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/pgtest"
@@ -14,6 +13,14 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
+
+// awaitReports waits for three more rounds of reports from all nodes of a converged cluster. By then each agent has
+// observed its host, and the leader has planned with the result.
+func awaitReports(c *cluster.Cluster) {
+	for range 3 {
+		c.AwaitConverged()
+	}
+}
 
 func TestAMinorUpgrade(t *testing.T) {
 	t.Parallel()
@@ -46,7 +53,7 @@ func TestAMinorUpgrade(t *testing.T) {
 		before := pg.ReleaseOf(installed.Version)
 		postmasters := postmastersOf(c)
 		upgradePackages(t)
-		time.Sleep(2 * time.Second)
+		awaitReports(c)
 		if now := postmastersOf(c); now != postmasters {
 			t.Errorf("the servers were %s, and are %s", postmasters, now)
 		}

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net"
 	"testing"
-	"time"
 
 	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/reconcile/status"
@@ -18,11 +17,14 @@ func nobodyIsToldAPassword(c *cluster.Cluster) func(t *testing.T) {
 		c.CtlOK("pause")
 		c.PgCtl(primary, "stop", "-m", "fast")
 		impostor, stop := pgtest.Impersonate(t, net.JoinHostPort(c.Host(primary), "5432"))
-		c.Until("a standby has come", cluster.Patience, func() bool {
+		c.Until("the standbys have connected 20 times", cluster.Patience, func() bool {
 			connected, _ := impostor.Clients()
-			return len(connected) > 0
+			total := 0
+			for _, n := range connected {
+				total += n
+			}
+			return total >= 20
 		})
-		time.Sleep(time.Second)
 		stop()
 		connected, told := impostor.Clients()
 		t.Logf("connected: %v, told their password: %v", connected, told)

@@ -12,6 +12,9 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
+// switchoverLead is the time that a test has to inject a fault before a scheduled switchover, also on a busy machine.
+const switchoverLead = 15 * time.Second
+
 // planIn plans a switchover, and returns its time.
 func planIn(t *testing.T, c *cluster.Cluster, in time.Duration, flags ...string) time.Time {
 	t.Helper()
@@ -37,7 +40,7 @@ func TestASwitchoverAtATime(t *testing.T) {
 	c.Part("the next leader begins it, once", func(t *testing.T) {
 		before := c.AwaitConverged()
 		to, seq := others(threeNodes.Nodes, before.Primary)[1], c.LastEvent()
-		at := planIn(t, c, 9*time.Second, "--to", to)
+		at := planIn(t, c, switchoverLead, "--to", to)
 		s, _ := c.Status()
 		if s.Scheduled == nil || s.Scheduled.To != to || !s.Scheduled.At.Equal(at) {
 			t.Errorf("status has planned %+v", s.Scheduled)
@@ -62,7 +65,7 @@ func TestASwitchoverAtATime(t *testing.T) {
 	c.Part("a leader that is found shortly after begins it", func(t *testing.T) {
 		before := c.AwaitConverged()
 		to := others(threeNodes.Nodes, before.Primary)[0]
-		at := planIn(t, c, 5*time.Second, "--to", to)
+		at := planIn(t, c, switchoverLead, "--to", to)
 		c.Stop(threeNodes.Nodes...)
 		time.Sleep(time.Until(at.Add(time.Second)))
 		c.Start(threeNodes.Nodes...)
@@ -74,7 +77,7 @@ func TestASwitchoverAtATime(t *testing.T) {
 	c.Part("one that is refused at its time is dropped, and it is said why", func(t *testing.T) {
 		before := c.AwaitConverged()
 		to, seq := others(threeNodes.Nodes, before.Primary)[0], c.LastEvent()
-		planIn(t, c, 10*time.Second, "--to", to)
+		planIn(t, c, switchoverLead, "--to", to)
 		c.KillTree(to)
 		e := c.AwaitEvent(seq, "the switchover to "+to+" scheduled for", "is dropped")
 		if e.Kind != state.EventScheduled || e.Severity != state.Warning || !strings.Contains(e.Reason, "node "+to+" cannot become the primary") {

@@ -3,7 +3,6 @@ package testscripts
 import (
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -86,7 +85,7 @@ func killedRecovery(t *testing.T, c *cluster.Cluster, node string, flags ...stri
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	time.Sleep(rand.N(150 * time.Millisecond))
+	sleepRandomly(t, 150*time.Millisecond)
 	_ = cmd.Process.Kill()
 	_ = cmd.Wait()
 }

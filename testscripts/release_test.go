@@ -171,6 +171,11 @@ func TestClusterIsReleasedUnderLoad(t *testing.T) {
 	t.Log(c.CtlOK("release", "--auto-approve"))
 	writer.end()
 	writer.checkPause(t)
+	for _, name := range []string{"b", "c"} { // with the default, commits would wait for 5 s after the restart of the primary
+		if got := c.SQLOutside(name, "postgres", "SHOW wal_retrieve_retry_interval"); !slices.Equal(got, []string{"100ms"}) {
+			t.Errorf("node %s has wal_retrieve_retry_interval = %s", name, got)
+		}
+	}
 	writer.checkReleasedLedger(t, c, "a", "b", "c")
 	checkNothingLeft(t, c, "a", "b", "c")
 	if got := c.SQLOutside("a", "postgres", "SELECT application_name || '-' || state || '-' || sync_state FROM pg_stat_replication ORDER BY 1"); !slices.Equal(got, []string{"standby_b-streaming-quorum", "standby_c-streaming-quorum"}) {

@@ -80,9 +80,6 @@ func (s secrets) opens(t *testing.T, c *cluster.Cluster) (valid []string) {
 	return valid
 }
 
-// maxRotationPause is how long a write may take while the standbys lose their connections again and again.
-const maxRotationPause = 5 * time.Second
-
 // writeWhileStandbysReconnect has a client write to the primary all the time while its standbys are disconnected again and
 // again. stop ends that, and fails the test if a write has failed or taken long.
 func writeWhileStandbysReconnect(t *testing.T, c *cluster.Cluster, primary string) (stop func()) {
@@ -108,7 +105,7 @@ func writeWhileStandbysReconnect(t *testing.T, c *cluster.Cluster, primary strin
 	return func() {
 		t.Helper()
 		cancel()
-		if slowest := <-longest; slowest > maxRotationPause {
+		if slowest := <-longest; slowest > maxWritePause {
 			t.Errorf("a write took %s", slowest)
 		} else {
 			t.Logf("the slowest write took %s", slowest)

@@ -185,7 +185,7 @@ func TestExistingServerComesBackWhenItsPortIsTaken(t *testing.T) {
 		if err := os.WriteFile(taken, nil, 0o644); err != nil {
 			t.Fatal(err)
 		}
-		c.Until("it runs again", 30*time.Second, func() bool {
+		c.Until("it runs again", cluster.Patience, func() bool {
 			conn, err := pgx.Connect(t.Context(), conninfoOf(c.Host("a"), "5432"))
 			if err == nil {
 				conn.Close(t.Context())

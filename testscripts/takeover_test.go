@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -17,17 +18,20 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
+// maxWritePause tells a write that was blocked until a timeout from a slow one on a busy machine. Stopping and starting a
+// server time out after a minute or more. The usual pause is about a second; benchmarks measure it.
+const maxWritePause = 45 * time.Second
+
 // client writes numbered rows without a pause. It connects again when it has to.
 type client struct {
 	conninfo string
 	stop     context.CancelFunc
+	ending   atomic.Bool // the next write is the last one
 	ended    sync.WaitGroup
 	// The following fields belong to the client until it has stopped.
 	acknowledged  int
 	interruptions int // how often its connection ended
 	longestPause  time.Duration
-	// longestCommit is that of the first commits after an interruption.
-	longestCommit time.Duration
 }
 
 // writeTo starts a client that writes to whichever of some nodes takes writes.
@@ -50,27 +54,29 @@ func conninfoOf(hosts, port string) string {
 func (w *client) start(t testing.TB, first string) {
 	t.Helper()
 	ctx, stop := context.WithCancel(t.Context())
-	conn, err := pgx.Connect(ctx, w.conninfo)
+	conn, err := pgx.Connect(ctx, w.conninfo+" connect_timeout=180") // unlike later attempts, this one is not retried
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := conn.Exec(ctx, first); err != nil {
 		t.Fatal(err)
 	}
-	w.stop, w.interruptions, w.longestPause, w.longestCommit = stop, 0, 0, 0
+	w.stop, w.interruptions, w.longestPause = stop, 0, 0
+	w.ending.Store(false)
 	w.ended.Go(func() { w.write(ctx, conn) })
 	t.Cleanup(w.end)
 }
 
 func (w *client) write(ctx context.Context, conn *pgx.Conn) {
-	last, connected := time.Now(), time.Now()
+	last := time.Now()
 	for ; ctx.Err() == nil; time.Sleep(5 * time.Millisecond) {
+		isLast := w.ending.Load()
 		if conn.IsClosed() {
 			next, err := pgx.Connect(ctx, w.conninfo)
 			if err != nil {
 				continue
 			}
-			conn, connected = next, time.Now()
+			conn = next
 			w.interruptions++
 		}
 		// A row whose acknowledgement was lost may be there already.
@@ -78,31 +84,30 @@ func (w *client) write(ctx context.Context, conn *pgx.Conn) {
 			continue
 		}
 		w.longestPause = max(w.longestPause, time.Since(last))
-		if last.Before(connected) {
-			w.longestCommit = max(w.longestCommit, time.Since(connected))
-		}
 		last = time.Now()
 		w.acknowledged++
+		if isLast {
+			break
+		}
 	}
 	w.longestPause = max(w.longestPause, time.Since(last)) // one that has not ended counts too
 	conn.Close(context.Background())
 }
 
-// end stops the client.
+// end stops the client after one more acknowledged write, so that it has noticed every earlier restart.
 func (w *client) end() {
-	w.stop()
+	w.ending.Store(true)
+	defer time.AfterFunc(cluster.Patience, w.stop).Stop()
 	w.ended.Wait()
+	w.stop()
 }
 
 // checkPause checks that the client has noticed one restart, and no other long wait.
 func (w *client) checkPause(t *testing.T) {
 	t.Helper()
 	t.Logf("%d rows, the longest pause was %s", w.acknowledged, w.longestPause.Round(time.Millisecond))
-	if w.interruptions != 1 || w.longestPause > 5*time.Second { // it is about one second, and the machine may be busy
+	if w.interruptions != 1 || w.longestPause > maxWritePause {
 		t.Errorf("the client was interrupted %d times, and waited for up to %s", w.interruptions, w.longestPause)
-	}
-	if w.longestCommit > 4*time.Second { // PostgreSQL's standbys connect again after 5 s, unless they are told otherwise
-		t.Errorf("the first commit after the restart took %s", w.longestCommit)
 	}
 }
 
