@@ -13,13 +13,14 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/rs/zerolog"
 )
 
 // testTimeout is how long a test waits for something before it fails.
-const testTimeout = 60 * time.Second
+const testTimeout = 3 * time.Minute
 
 var errRejected = errors.New("rejected by the machine")
 
@@ -123,10 +124,22 @@ func (s *logSink) count(text string) int {
 
 var testSecret = []byte("a secret of the tests, 32 bytes.")
 
-// newCluster opens nodes that do not form a group yet.
+// runInBubble runs a subtest in a synctest bubble.
+func runInBubble(t *testing.T, name string, test func(*testing.T)) {
+	t.Helper()
+	t.Run(name, func(t *testing.T) { synctest.Test(t, test) })
+}
+
+// newCluster opens nodes that do not form a group yet. Call it in a synctest bubble: there the clock stands still while a
+// node computes or writes, so a busy machine causes no election.
 func newCluster(t *testing.T, names ...string) *cluster {
 	t.Helper()
-	c := &cluster{t: t, network: newNetwork(), log: &logSink{}, nodes: map[string]*node{}}
+	return newClusterOn(t, newNetwork(), names...)
+}
+
+func newClusterOn(t *testing.T, network *network, names ...string) *cluster {
+	t.Helper()
+	c := &cluster{t: t, network: network, log: &logSink{}, nodes: map[string]*node{}}
 	t.TempDir() // the first call has all of them removed, which is to come after the stores are closed
 	t.Cleanup(func() {
 		for _, n := range c.made {
@@ -153,7 +166,7 @@ func (c *cluster) add(name string) *node {
 		Logger:     zerolog.New(c.log).With().Timestamp().Str("node", name).Logger(),
 		Timeouts:   Timeouts{Heartbeat: 500 * time.Millisecond, Election: 500 * time.Millisecond, Lease: 400 * time.Millisecond, Commit: 20 * time.Millisecond},
 		Compaction: Compaction{Threshold: 1 << 20, Trailing: 1 << 20, Interval: time.Hour},
-		Listen:     listenTCP, Dial: c.network.dialFrom(name),
+		Listen:     c.network.listen, Dial: c.network.dialFrom(name), tick: c.network.tick,
 	}}
 	c.nodes[name] = n
 	c.made = append(c.made, n)
@@ -213,7 +226,13 @@ func freeAddress(t *testing.T) string {
 // bootstrappedCluster is a cluster of voters with a leader.
 func bootstrappedCluster(t *testing.T, names ...string) *cluster {
 	t.Helper()
-	c := newCluster(t, names...)
+	return bootstrappedOn(t, newNetwork(), names...)
+}
+
+// bootstrappedOn is bootstrappedCluster on a given network. With the real clock the leader may change at any time.
+func bootstrappedOn(t *testing.T, network *network, names ...string) *cluster {
+	t.Helper()
+	c := newClusterOn(t, network, names...)
 	var members []Member
 	for _, name := range names {
 		members = append(members, c.nodes[name].Self())

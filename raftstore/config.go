@@ -53,6 +53,9 @@ type Config struct {
 	// proven nothing. A member must not speak for another one. It is called after the first bytes were read,
 	// and may be nil.
 	NodeOf func(net.Conn) string
+
+	// tick replaces clock.Ticker.Wait unless it is nil. Tests set it, because synctest cannot control a kernel timer.
+	tick func(ctx context.Context, interval time.Duration) bool
 }
 
 // Timeouts are Raft's. Shorter ones replace a failed leader sooner and cost more CPU in an idle

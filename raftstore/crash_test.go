@@ -198,8 +198,9 @@ func TestNoAcknowledgedCommandIsLostByKill(t *testing.T) {
 			}
 			for range tc.kills {
 				awaitProgress(t, acks)
-				time.Sleep(rand.N(150 * time.Millisecond))
-				hit := victims()
+				delay, hit := rand.N(150*time.Millisecond), victims()
+				t.Logf("killing members %v after %s", hit, delay)
+				time.Sleep(delay)
 				for _, i := range hit {
 					_ = children[i].cmd.Process.Kill()
 				}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -138,92 +139,100 @@ func TestHandshakeOfAnotherVersionIsRefused(t *testing.T) {
 }
 
 func TestNodeWithAnotherSecretCannotConnectInEitherDirection(t *testing.T) {
-	c := bootstrappedCluster(t, "a")
-	stranger := c.add("s")
-	stranger.config.Secret = secret("a secret of somebody else's tests")
-	c.reopen(stranger)
-	a := c.nodes["a"]
-	dial := func(from, to *node) error {
-		conn, err := from.stream.Dial(targetOf(to.id, raft.ServerAddress(to.Address())), testTimeout)
-		if err == nil {
-			conn.Close()
+	synctest.Test(t, func(t *testing.T) {
+		c := bootstrappedCluster(t, "a")
+		stranger := c.add("s")
+		stranger.config.Secret = secret("a secret of somebody else's tests")
+		c.reopen(stranger)
+		a := c.nodes["a"]
+		dial := func(from, to *node) error {
+			conn, err := from.stream.Dial(targetOf(to.id, raft.ServerAddress(to.Address())), testTimeout)
+			if err == nil {
+				conn.Close()
+			}
+			return err
 		}
-		return err
-	}
-	for range 3 {
-		if err := dial(stranger, a); !errors.Is(err, errWrongSecret) {
-			t.Errorf("a stranger reaches a member: %v", err)
+		for range 3 {
+			if err := dial(stranger, a); !errors.Is(err, errWrongSecret) {
+				t.Errorf("a stranger reaches a member: %v", err)
+			}
+			if err := dial(a, stranger); !errors.Is(err, errWrongSecret) {
+				t.Errorf("a member reaches a stranger: %v", err)
+			}
 		}
-		if err := dial(a, stranger); !errors.Is(err, errWrongSecret) {
-			t.Errorf("a member reaches a stranger: %v", err)
+		c.eventually("each refusal to be logged", func() bool { return c.log.count("raft connection refused") >= 4 })
+		if n := c.log.count("raft connection refused"); n != 4 {
+			t.Errorf("%d refusals are logged for two pairs with two ends each", n)
 		}
-	}
-	c.eventually("each refusal to be logged", func() bool { return c.log.count("raft connection refused") >= 4 })
-	if n := c.log.count("raft connection refused"); n != 4 {
-		t.Errorf("%d refusals are logged for two pairs with two ends each", n)
-	}
-	// It takes part in nothing, even when it is in the list of members.
-	must(t, a.AddNonvoter(t.Context(), stranger.Self()))
-	c.propose("one")
-	if has, err := stranger.HasState(); has || err != nil {
-		t.Errorf("the stranger has state (%v)", err)
-	}
+		// It takes part in nothing, even when it is in the list of members.
+		must(t, a.AddNonvoter(t.Context(), stranger.Self()))
+		c.propose("one")
+		if has, err := stranger.HasState(); has || err != nil {
+			t.Errorf("the stranger has state (%v)", err)
+		}
+	})
 }
 
 func TestMemberWithoutSecretJoinsWhenItReceivesIt(t *testing.T) {
-	c := bootstrappedCluster(t, "a")
-	b := c.add("b")
-	var mu sync.Mutex
-	var learned []byte
-	b.config.Secret = func() []byte {
+	synctest.Test(t, func(t *testing.T) {
+		c := bootstrappedCluster(t, "a")
+		b := c.add("b")
+		var mu sync.Mutex
+		var learned []byte
+		b.config.Secret = func() []byte {
+			mu.Lock()
+			defer mu.Unlock()
+			return learned
+		}
+		c.reopen(b)
+		must(t, c.leader().AddNonvoter(t.Context(), b.Self()))
+		c.propose("one")
+		c.eventually("the refusal to be logged", func() bool { return c.log.count("has not received") > 0 })
+		if got := b.machine.commands(); got != nil {
+			t.Errorf("without the secret b has %v", got)
+		}
 		mu.Lock()
-		defer mu.Unlock()
-		return learned
-	}
-	c.reopen(b)
-	must(t, c.leader().AddNonvoter(t.Context(), b.Self()))
-	c.propose("one")
-	c.eventually("the refusal to be logged", func() bool { return c.log.count("has not received") > 0 })
-	if got := b.machine.commands(); got != nil {
-		t.Errorf("without the secret b has %v", got)
-	}
-	mu.Lock()
-	learned = testSecret
-	mu.Unlock()
-	c.converge("one")
-	c.eventually("the change to be logged", func() bool { return c.log.count("accepted again") > 0 })
+		learned = testSecret
+		mu.Unlock()
+		c.converge("one")
+		c.eventually("the change to be logged", func() bool { return c.log.count("accepted again") > 0 })
+	})
 }
 
 func TestConnectionOfSilentStrangerIsClosed(t *testing.T) {
-	c := newCluster(t, "a")
-	a := c.nodes["a"]
-	a.config.Timeouts.Handshake = 20 * time.Millisecond
-	c.reopen(a)
-	conn, err := net.Dial("tcp", a.Address())
-	must(t, err)
-	defer conn.Close()
-	must(t, conn.SetDeadline(time.Now().Add(testTimeout)))
-	if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, io.EOF) {
-		t.Errorf("a silent connection ended with %v", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, "a")
+		a := c.nodes["a"]
+		a.config.Timeouts.Handshake = 20 * time.Millisecond
+		c.reopen(a)
+		conn, err := c.network.dial(t.Context(), a.Address(), "a")
+		must(t, err)
+		defer conn.Close()
+		must(t, conn.SetDeadline(time.Now().Add(testTimeout)))
+		if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, io.EOF) {
+			t.Errorf("a silent connection ended with %v", err)
+		}
+	})
 }
 
 func TestMemberSpeaksForItselfOnly(t *testing.T) {
-	c := bootstrappedCluster(t, "a")
-	a, b := c.nodes["a"], c.add("b")
-	for _, test := range []struct {
-		proven  string
-		want    error
-		timeout time.Duration
-	}{{"b", os.ErrDeadlineExceeded, 200 * time.Millisecond}, {"", os.ErrDeadlineExceeded, 200 * time.Millisecond}, {"c", io.EOF, testTimeout}} {
-		a.config.NodeOf = func(net.Conn) string { return test.proven }
-		c.reopen(a)
-		conn, err := b.stream.Dial(targetOf(a.id, raft.ServerAddress(a.Address())), testTimeout)
-		must(t, err)
-		must(t, conn.SetReadDeadline(time.Now().Add(test.timeout)))
-		if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, test.want) {
-			t.Errorf("node b has proven to be %q: %v", test.proven, err)
+	synctest.Test(t, func(t *testing.T) {
+		c := bootstrappedCluster(t, "a")
+		a, b := c.nodes["a"], c.add("b")
+		for _, test := range []struct {
+			proven  string
+			want    error
+			timeout time.Duration
+		}{{"b", os.ErrDeadlineExceeded, 200 * time.Millisecond}, {"", os.ErrDeadlineExceeded, 200 * time.Millisecond}, {"c", io.EOF, testTimeout}} {
+			a.config.NodeOf = func(net.Conn) string { return test.proven }
+			c.reopen(a)
+			conn, err := b.stream.Dial(targetOf(a.id, raft.ServerAddress(a.Address())), testTimeout)
+			must(t, err)
+			_ = conn.SetReadDeadline(time.Now().Add(test.timeout)) // fails if node a has closed the pipe already
+			if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, test.want) {
+				t.Errorf("node b has proven to be %q: %v", test.proven, err)
+			}
+			conn.Close()
 		}
-		conn.Close()
-	}
+	})
 }

@@ -73,7 +73,11 @@ func (s *Store) runHeartbeats() {
 func (s *Store) sendHeartbeats(ctx context.Context) {
 	var ticker clock.Ticker
 	defer ticker.Close()
-	for ticker.Wait(ctx, s.timeouts.Heartbeat/heartbeatsPerTimeout) {
+	tick := ticker.Wait
+	if s.tick != nil {
+		tick = s.tick
+	}
+	for tick(ctx, s.timeouts.Heartbeat/heartbeatsPerTimeout) {
 		s.raft.VerifyLeader() // sends a heartbeat to every member; the result is of no interest here
 	}
 }

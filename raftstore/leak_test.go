@@ -9,6 +9,7 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -73,7 +74,7 @@ func TestCloseLeavesNothingBehind(t *testing.T) {
 					}()
 				}
 			}
-			time.Sleep(50 * time.Millisecond)
+			c.eventually("some commands to be applied", func() bool { return len(c.nodes["a"].machine.commands()) > 10 })
 		},
 		"of a leader without a majority": func(t *testing.T, c *cluster) {
 			leader := c.leader()
@@ -91,7 +92,7 @@ func TestCloseLeavesNothingBehind(t *testing.T) {
 	}
 	for name, work := range cases {
 		t.Run(name, func(t *testing.T) {
-			c := bootstrappedCluster(t, "a", "b", "c")
+			c := bootstrappedOn(t, newTCPNetwork(), "a", "b", "c")
 			work(t, c)
 			for _, n := range c.nodes {
 				must(t, n.Close())
@@ -106,42 +107,46 @@ func TestCloseLeavesNothingBehind(t *testing.T) {
 
 func TestFailedOpenLeavesNothingBehind(t *testing.T) {
 	wantNoGoroutines(t)
-	c, a := closed(t)
-	occupied, err := net.Listen("tcp", a.config.Bind)
-	must(t, err)
-	defer occupied.Close()
-	err = a.open(t.Context())
-	if err == nil || !strings.Contains(err.Error(), a.config.Bind) || !strings.Contains(err.Error(), "ports.raft") {
-		t.Fatalf("an occupied port gives %v", err)
-	}
-	if open := descriptors(t, a.config.Dir); len(open) > 0 {
-		t.Errorf("open: %v", open)
-	}
-	wantNoGoroutines(t)
-	occupied.Close()
-	c.open(a)
+	synctest.Test(t, func(t *testing.T) {
+		c, a := closed(t)
+		occupied, err := a.config.Listen(a.config.Bind)
+		must(t, err)
+		defer occupied.Close()
+		err = a.open(t.Context())
+		if err == nil || !strings.Contains(err.Error(), a.config.Bind) || !strings.Contains(err.Error(), "ports.raft") {
+			t.Fatalf("an occupied port gives %v", err)
+		}
+		if open := descriptors(t, a.config.Dir); len(open) > 0 {
+			t.Errorf("open: %v", open)
+		}
+		wantNoGoroutines(t)
+		occupied.Close()
+		c.open(a)
+	})
 }
 
 func TestLeaderTransfersLeadershipWhenItCloses(t *testing.T) {
-	c := bootstrappedCluster(t, "a", "b", "c")
-	// With these timeouts no follower starts an election during this test.
-	for _, n := range c.nodes {
-		n.config.Timeouts.Heartbeat, n.config.Timeouts.Election = time.Second, time.Second
-		c.reopen(n)
-	}
-	old := c.leader()
-	must(t, old.Close())
-	delete(c.nodes, old.name)
-	c.eventually("another to lead", func() bool {
+	synctest.Test(t, func(t *testing.T) {
+		c := bootstrappedCluster(t, "a", "b", "c")
+		// With these timeouts no follower starts an election during this test.
 		for _, n := range c.nodes {
-			if n.IsLeader() {
-				return true
-			}
+			n.config.Timeouts.Heartbeat, n.config.Timeouts.Election = time.Second, time.Second
+			c.reopen(n)
 		}
-		return false
+		old := c.leader()
+		must(t, old.Close())
+		delete(c.nodes, old.name)
+		c.eventually("another to lead", func() bool {
+			for _, n := range c.nodes {
+				if n.IsLeader() {
+					return true
+				}
+			}
+			return false
+		})
+		if c.log.count("rejecting") > 0 {
+			t.Log("the hand-over was not smooth")
+		}
+		c.propose("one")
 	})
-	if c.log.count("rejecting") > 0 {
-		t.Log("the hand-over was not smooth")
-	}
-	c.propose("one")
 }

@@ -6,10 +6,18 @@ import (
 	"fmt"
 	"net"
 	"sync"
+	"syscall"
+	"time"
+
+	"github.com/ramhq/ram/pg/clock"
 )
 
 // network connects the nodes of one test. It can cut a node off, or delay its answers.
 type network struct {
+	listen func(address string) (net.Listener, error)
+	dial   func(ctx context.Context, address, node string) (net.Conn, error)
+	tick   func(context.Context, time.Duration) bool // see Config
+
 	mu    sync.Mutex
 	names map[string]string        // address to node
 	cut   map[string]bool          // nodes that are cut off
@@ -18,8 +26,86 @@ type network struct {
 	hung  map[string]chan struct{} // nodes that answer nobody until it is closed
 }
 
+// newNetwork returns a network in memory, which works in a synctest bubble.
 func newNetwork() *network {
-	return &network{names: map[string]string{}, cut: map[string]bool{}, conns: map[net.Conn][2]string{}, late: map[string]*late{}, hung: map[string]chan struct{}{}}
+	p := &pipes{listeners: map[string]*pipeListener{}}
+	return &network{
+		listen: p.listen, dial: p.dial, tick: clock.Sleep,
+		names: map[string]string{}, cut: map[string]bool{}, conns: map[net.Conn][2]string{},
+		late: map[string]*late{}, hung: map[string]chan struct{}{},
+	}
+}
+
+// newTCPNetwork returns a network of real sockets, which needs the real clock.
+func newTCPNetwork() *network {
+	n := newNetwork()
+	n.listen, n.dial, n.tick = listenTCP, dialTCP, nil
+	return n
+}
+
+// pipes connects dialers and listeners with net.Pipe.
+type pipes struct {
+	mu        sync.Mutex
+	listeners map[string]*pipeListener // by address
+}
+
+func (p *pipes) listen(at string) (net.Listener, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.listeners[at] != nil {
+		return nil, syscall.EADDRINUSE
+	}
+	l := &pipeListener{pipes: p, at: at, conns: make(chan net.Conn), closed: make(chan struct{})}
+	p.listeners[at] = l
+	return l, nil
+}
+
+func (p *pipes) dial(ctx context.Context, to, _ string) (net.Conn, error) {
+	p.mu.Lock()
+	l := p.listeners[to]
+	p.mu.Unlock()
+	if l == nil {
+		return nil, syscall.ECONNREFUSED
+	}
+	near, far := net.Pipe()
+	select {
+	case l.conns <- far:
+		return near, nil
+	case <-l.closed:
+		return nil, syscall.ECONNREFUSED
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// pipeListener is a net.Listener of pipes.
+type pipeListener struct {
+	pipes  *pipes
+	at     string
+	conns  chan net.Conn
+	closed chan struct{}
+}
+
+func (l *pipeListener) Addr() net.Addr { return address(l.at) }
+
+func (l *pipeListener) Accept() (net.Conn, error) {
+	select {
+	case conn := <-l.conns:
+		return conn, nil
+	case <-l.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func (l *pipeListener) Close() error {
+	l.pipes.mu.Lock()
+	defer l.pipes.mu.Unlock()
+	if l.pipes.listeners[l.at] != l {
+		return net.ErrClosed
+	}
+	delete(l.pipes.listeners, l.at)
+	close(l.closed)
+	return nil
 }
 
 // hang makes a node receive requests without answering them until the returned function is called.
@@ -103,7 +189,7 @@ func (n *network) dialFrom(from string) func(context.Context, string, string) (n
 		if dark {
 			return nil, fmt.Errorf("no route from %s to %s", from, to)
 		}
-		conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+		conn, err := n.dial(ctx, address, to)
 		if err == nil {
 			n.mu.Lock()
 			n.conns[conn] = [2]string{from, to}

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -68,7 +69,7 @@ func (c *cluster) carriesOn(n *node, want ...string) {
 
 func TestLastNodeContinuesAloneWithItsWholeLog(t *testing.T) {
 	for name, compacting := range map[string]bool{"with a log from the beginning": false, "with snapshots": true} {
-		t.Run(name, func(t *testing.T) {
+		runInBubble(t, name, func(t *testing.T) {
 			c, n, want := lostMajority(t, compacting)
 			r, machine := remains(t, n)
 			if diff := cmp.Diff(want, machine.commands()); diff != "" {
@@ -104,96 +105,102 @@ func TestLastNodeContinuesAloneWithItsWholeLog(t *testing.T) {
 }
 
 func TestRecoveryKeepsEntriesThatMayBeCommittedWithoutMarkingThemCommitted(t *testing.T) {
-	c, n, want := lostMajority(t, false)
-	// After a power failure the saved index may be too small.
-	must(t, os.Remove(filepath.Join(n.config.Dir, appliedFile)))
-	for range 2 { // looking changes nothing
-		r, machine := remains(t, n)
-		if r.Committed != 0 || r.Last < uint64(len(want)) {
-			t.Errorf("knows of %d committed of %d", r.Committed, r.Last)
+	synctest.Test(t, func(t *testing.T) {
+		c, n, want := lostMajority(t, false)
+		// After a power failure the saved index may be too small.
+		must(t, os.Remove(filepath.Join(n.config.Dir, appliedFile)))
+		for range 2 { // looking changes nothing
+			r, machine := remains(t, n)
+			if r.Committed != 0 || r.Last < uint64(len(want)) {
+				t.Errorf("knows of %d committed of %d", r.Committed, r.Last)
+			}
+			if diff := cmp.Diff(want, machine.commands()); diff != "" {
+				t.Errorf("what it has (-want +got):\n%s", diff)
+			}
+			must(t, r.Close())
 		}
-		if diff := cmp.Diff(want, machine.commands()); diff != "" {
-			t.Errorf("what it has (-want +got):\n%s", diff)
+		c.open(n)
+		if got := n.machine.commands(); len(got) != 0 {
+			t.Errorf("after a look, a start shows %v, of which nothing was known to be committed", got)
 		}
-		must(t, r.Close())
-	}
-	c.open(n)
-	if got := n.machine.commands(); len(got) != 0 {
-		t.Errorf("after a look, a start shows %v, of which nothing was known to be committed", got)
-	}
+	})
 }
 
 // A node that was down for long receives a snapshot, and its log lacks the entries before it.
 func TestNodeThatOnceReceivedASnapshotIsRecovered(t *testing.T) {
-	c := bootstrappedCluster(t, "a", "b", "c")
-	want := commands("before", 5)
-	c.propose(want...)
-	c.converge(want...)
-	left := c.follower()
-	must(t, left.Close())
-	delete(c.nodes, left.name)
-	c.compacting()
-	missed := commands("missed", 30)
-	c.propose(missed...)
-	c.compacted(c.leader())
-	c.nodes[left.name] = left
-	c.open(left)
-	c.propose("together")
-	want = append(append(want, missed...), "together")
-	c.converge(want...)
-	for _, n := range c.nodes {
-		must(t, n.Close())
-	}
-	c.nodes = map[string]*node{left.name: left}
+	synctest.Test(t, func(t *testing.T) {
+		c := bootstrappedCluster(t, "a", "b", "c")
+		want := commands("before", 5)
+		c.propose(want...)
+		c.converge(want...)
+		left := c.follower()
+		must(t, left.Close())
+		delete(c.nodes, left.name)
+		c.compacting()
+		missed := commands("missed", 30)
+		c.propose(missed...)
+		c.compacted(c.leader())
+		c.nodes[left.name] = left
+		c.open(left)
+		c.propose("together")
+		want = append(append(want, missed...), "together")
+		c.converge(want...)
+		for _, n := range c.nodes {
+			must(t, n.Close())
+		}
+		c.nodes = map[string]*node{left.name: left}
 
-	r, machine := remains(t, left)
-	if diff := cmp.Diff(want, machine.commands()); diff != "" {
-		t.Errorf("what it has (-want +got):\n%s", diff)
-	}
-	_, err := refound(t, r, machine, "recovered").Activate()
-	must(t, err)
-	must(t, r.Close())
-	c.carriesOn(left, append(want, "recovered")...)
+		r, machine := remains(t, left)
+		if diff := cmp.Diff(want, machine.commands()); diff != "" {
+			t.Errorf("what it has (-want +got):\n%s", diff)
+		}
+		_, err := refound(t, r, machine, "recovered").Activate()
+		must(t, err)
+		must(t, r.Close())
+		c.carriesOn(left, append(want, "recovered")...)
+	})
 }
 
 func TestOldMembersAndTheNewGroupCannotConnect(t *testing.T) {
-	c, n, want := lostMajority(t, false)
-	made := c.made
-	r, machine := remains(t, n)
-	_, err := refound(t, r, machine, "recovered").Activate()
-	must(t, err)
-	must(t, r.Close())
-	c.open(n)
-	c.leader()
-	for _, old := range made {
-		if old.name == n.name {
-			continue
-		}
-		c.nodes[old.name] = old
-		c.open(old) // with its old directory, and even the same secret
-	}
-	// The two old ones are a majority of the old group: nobody can keep them from
-	// being one, but they stay among themselves.
-	var lead *node
-	c.eventually("the old group to have a leader", func() bool {
-		for _, old := range c.nodes {
-			if old != n && old.IsLeader() && old.VerifyLeader(t.Context()) == nil {
-				lead = old
+	synctest.Test(t, func(t *testing.T) {
+		c, n, want := lostMajority(t, false)
+		made := c.made
+		r, machine := remains(t, n)
+		_, err := refound(t, r, machine, "recovered").Activate()
+		must(t, err)
+		must(t, r.Close())
+		c.open(n)
+		c.leader()
+		for _, old := range made {
+			if old.name == n.name {
+				continue
 			}
+			c.nodes[old.name] = old
+			c.open(old) // with its old directory, and even the same secret
 		}
-		return lead != nil
+		// The two old ones are a majority of the old group: nobody can keep them from
+		// being one, but they stay among themselves.
+		var lead *node
+		c.eventually("the old group to have a leader", func() bool {
+			for _, old := range c.nodes {
+				if old != n && old.IsLeader() && old.VerifyLeader(t.Context()) == nil {
+					lead = old
+				}
+			}
+			return lead != nil
+		})
+		_, err = lead.Propose(t.Context(), []byte("of the old group"))
+		must(t, err)
+		_, err = n.Propose(t.Context(), []byte("of the new group"))
+		must(t, err)
+		if diff := cmp.Diff(append(want, "recovered", "of the new group"), n.machine.commands()); diff != "" {
+			t.Errorf("the new group (-want +got):\n%s", diff)
+		}
+		if diff := cmp.Diff(append(want, "of the old group"), lead.machine.commands()); diff != "" {
+			t.Errorf("the old group (-want +got):\n%s", diff)
+		}
+		must(t, n.Close())
 	})
-	_, err = lead.Propose(t.Context(), []byte("of the old group"))
-	must(t, err)
-	_, err = n.Propose(t.Context(), []byte("of the new group"))
-	must(t, err)
-	if diff := cmp.Diff(append(want, "recovered", "of the new group"), n.machine.commands()); diff != "" {
-		t.Errorf("the new group (-want +got):\n%s", diff)
-	}
-	if diff := cmp.Diff(append(want, "of the old group"), lead.machine.commands()); diff != "" {
-		t.Errorf("the old group (-want +got):\n%s", diff)
-	}
-	must(t, n.Close())
 }
 
 func TestKilledRecoveryIsFinishedOrStartsAnew(t *testing.T) {
@@ -232,7 +239,7 @@ func TestKilledRecoveryIsFinishedOrStartsAnew(t *testing.T) {
 			must(t, os.Rename(r.dir, r.dir+".lost-1"))
 		}, true},
 	} {
-		t.Run(killed.name, func(t *testing.T) {
+		runInBubble(t, killed.name, func(t *testing.T) {
 			c, n, want := lostMajority(t, false)
 			r, machine := remains(t, n)
 			before := r.Self.ID()
@@ -260,18 +267,20 @@ func TestKilledRecoveryIsFinishedOrStartsAnew(t *testing.T) {
 }
 
 func TestNodeIsRecoveredASecondTime(t *testing.T) {
-	c, n, want := lostMajority(t, false)
-	for _, command := range []string{"first", "second"} {
-		r, machine := remains(t, n)
-		refound(t, r, machine, "not this one") // killed before it came into force
-		must(t, r.Close())
-		r, machine = remains(t, n)
-		_, err := refound(t, r, machine, command).Activate()
-		must(t, err)
-		must(t, r.Close())
-		want = append(want, command)
-	}
-	c.carriesOn(n, want...)
+	synctest.Test(t, func(t *testing.T) {
+		c, n, want := lostMajority(t, false)
+		for _, command := range []string{"first", "second"} {
+			r, machine := remains(t, n)
+			refound(t, r, machine, "not this one") // killed before it came into force
+			must(t, r.Close())
+			r, machine = remains(t, n)
+			_, err := refound(t, r, machine, command).Activate()
+			must(t, err)
+			must(t, r.Close())
+			want = append(want, command)
+		}
+		c.carriesOn(n, want...)
+	})
 }
 
 func TestDirectoryWithoutStateCannotBeRecovered(t *testing.T) {
@@ -282,23 +291,23 @@ func TestDirectoryWithoutStateCannotBeRecovered(t *testing.T) {
 		}
 		return err
 	}
-	t.Run("from a directory that is not there", func(t *testing.T) {
+	runInBubble(t, "from a directory that is not there", func(t *testing.T) {
 		dir := filepath.Join(t.TempDir(), "raft")
 		wantError(t, open(dir), ErrNoState)
 		if _, err := os.Lstat(dir); !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("the directory was made: %v", err)
 		}
 	})
-	t.Run("of a node that was never a member", func(t *testing.T) {
+	runInBubble(t, "of a node that was never a member", func(t *testing.T) {
 		c := newCluster(t, "a")
 		must(t, c.nodes["a"].Close())
 		wantError(t, open(c.nodes["a"].config.Dir), ErrNoState)
 	})
-	t.Run("while a store has it open", func(t *testing.T) {
+	runInBubble(t, "while a store has it open", func(t *testing.T) {
 		c := bootstrappedCluster(t, "a")
 		wantError(t, open(c.nodes["a"].config.Dir), ErrLocked)
 	})
-	t.Run("beside a directory that has nothing to do with it", func(t *testing.T) {
+	runInBubble(t, "beside a directory that has nothing to do with it", func(t *testing.T) {
 		_, n, _ := lostMajority(t, false)
 		_, other, _ := lostMajority(t, false)
 		must(t, os.Rename(other.config.Dir, n.config.Dir+recoveringSuffix))
@@ -306,7 +315,7 @@ func TestDirectoryWithoutStateCannotBeRecovered(t *testing.T) {
 			t.Errorf("error is %v", err)
 		}
 	})
-	t.Run("when the log is of a newer ramd", func(t *testing.T) {
+	runInBubble(t, "when the log is of a newer ramd", func(t *testing.T) {
 		c := newCluster(t, "a")
 		n := c.nodes["a"]
 		n.machine.newVersion = true

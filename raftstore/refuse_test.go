@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -60,7 +61,7 @@ func TestDirectoryIsRefused(t *testing.T) {
 		}, ErrDamaged, []string{identityFile}},
 	}
 	for _, tc := range cases {
-		t.Run(tc.name, func(t *testing.T) {
+		runInBubble(t, tc.name, func(t *testing.T) {
 			_, n := closed(t)
 			tc.prepare(t, n)
 			err := n.open(t.Context())
@@ -70,12 +71,14 @@ func TestDirectoryIsRefused(t *testing.T) {
 }
 
 func TestDirectoryIsLockedByOneProcess(t *testing.T) {
-	c := bootstrappedCluster(t, "a")
-	second := c.nodes["a"].config
-	second.Machine = &commandLog{}
-	_, err := Open(t.Context(), second)
-	wantError(t, err, ErrLocked, "already using it", second.Dir)
-	c.propose("one")
+	synctest.Test(t, func(t *testing.T) {
+		c := bootstrappedCluster(t, "a")
+		second := c.nodes["a"].config
+		second.Machine = &commandLog{}
+		_, err := Open(t.Context(), second)
+		wantError(t, err, ErrLocked, "already using it", second.Dir)
+		c.propose("one")
+	})
 }
 
 func TestOnlyTheOwnerCanReadTheDirectory(t *testing.T) {
@@ -125,77 +128,83 @@ func TestConfigIsRefused(t *testing.T) {
 }
 
 func TestCommandOfANewerVersionStopsTheStore(t *testing.T) {
-	c := bootstrappedCluster(t, "a", "b", "c")
-	c.propose("one")
-	c.converge("one")
-	old := c.follower()
-	for _, n := range c.nodes {
-		n.machine.mu.Lock()
-		n.machine.newVersion = n != old
-		n.machine.mu.Unlock()
-	}
-	ended := make(chan error, 1)
-	go func() { ended <- old.Run(t.Context()) }()
-	c.eventually("the command of a newer version", func() bool {
-		_, err := c.leader().Propose(t.Context(), []byte("newer command"))
-		return err == nil
-	})
-	c.propose("after")
-	select {
-	case err := <-ended:
-		wantError(t, err, ErrIncompatible, "upgrade ramd on this node", "entry")
-	case <-time.After(testTimeout):
-		t.Fatal("the store runs on")
-	}
-	wantError(t, old.Err(), ErrIncompatible)
-	_, err := old.Propose(t.Context(), []byte("x"))
-	wantError(t, err, ErrIncompatible)
-	if got := old.machine.commands(); len(got) != 1 {
-		t.Errorf("the old one has applied %v", got)
-	}
-	must(t, old.Close())
-
-	// The same program stops again as soon as it learns that the command is committed. A newer
-	// program continues.
-	if err := old.open(t.Context()); err == nil {
-		err = old.Run(t.Context())
+	synctest.Test(t, func(t *testing.T) {
+		c := bootstrappedCluster(t, "a", "b", "c")
+		c.propose("one")
+		c.converge("one")
+		old := c.follower()
+		for _, n := range c.nodes {
+			n.machine.mu.Lock()
+			n.machine.newVersion = n != old
+			n.machine.mu.Unlock()
+		}
+		ended := make(chan error, 1)
+		go func() { ended <- old.Run(t.Context()) }()
+		c.eventually("the command of a newer version", func() bool {
+			_, err := c.leader().Propose(t.Context(), []byte("newer command"))
+			return err == nil
+		})
+		c.propose("after")
+		select {
+		case err := <-ended:
+			wantError(t, err, ErrIncompatible, "upgrade ramd on this node", "entry")
+		case <-time.After(testTimeout):
+			t.Fatal("the store runs on")
+		}
+		wantError(t, old.Err(), ErrIncompatible)
+		_, err := old.Propose(t.Context(), []byte("x"))
 		wantError(t, err, ErrIncompatible)
+		if got := old.machine.commands(); len(got) != 1 {
+			t.Errorf("the old one has applied %v", got)
+		}
 		must(t, old.Close())
-	} else {
-		wantError(t, err, ErrIncompatible)
-	}
-	old.machine = &commandLog{newVersion: true}
-	old.config.Machine = old.machine
-	old.Store, err = Open(t.Context(), old.config)
-	must(t, err)
-	c.converge("one", "newer command", "after")
+
+		// The same program stops again as soon as it learns that the command is committed. A newer
+		// program continues.
+		if err := old.open(t.Context()); err == nil {
+			err = old.Run(t.Context())
+			wantError(t, err, ErrIncompatible)
+			must(t, old.Close())
+		} else {
+			wantError(t, err, ErrIncompatible)
+		}
+		old.machine = &commandLog{newVersion: true}
+		old.config.Machine = old.machine
+		old.Store, err = Open(t.Context(), old.config)
+		must(t, err)
+		c.converge("one", "newer command", "after")
+	})
 }
 
 func TestSnapshotOfANewerFormatIsRefused(t *testing.T) {
-	c := bootstrappedCluster(t, "a")
-	a := c.nodes["a"]
-	c.propose("one")
-	must(t, a.Snapshot(t.Context()))
-	must(t, a.Close())
-	rewriteSnapshot(t, a, func(content []byte) []byte {
-		return bytes.Replace(content, []byte(`"format":1,"writer":"0.1"`), []byte(`"format":7,"writer":"9.9"`), 1)
+	synctest.Test(t, func(t *testing.T) {
+		c := bootstrappedCluster(t, "a")
+		a := c.nodes["a"]
+		c.propose("one")
+		must(t, a.Snapshot(t.Context()))
+		must(t, a.Close())
+		rewriteSnapshot(t, a, func(content []byte) []byte {
+			return bytes.Replace(content, []byte(`"format":1,"writer":"0.1"`), []byte(`"format":7,"writer":"9.9"`), 1)
+		})
+		wantError(t, a.open(t.Context()), ErrIncompatible, "9.9", "format 7", "up to 1", "upgrade ramd")
 	})
-	wantError(t, a.open(t.Context()), ErrIncompatible, "9.9", "format 7", "up to 1", "upgrade ramd")
 }
 
 func TestSnapshotThatTheMachineRefusesStopsTheStart(t *testing.T) {
-	c := bootstrappedCluster(t, "a")
-	a := c.nodes["a"]
-	c.propose("one")
-	must(t, a.Snapshot(t.Context()))
-	must(t, a.Close())
-	for _, reason := range []error{errors.New("record of version 9"), ErrIncompatible} {
-		a.config.Machine = &commandLog{refuse: reason}
-		_, err := Open(t.Context(), a.config)
-		wantError(t, err, reason)
-	}
-	c.open(a)
-	c.converge("one")
+	synctest.Test(t, func(t *testing.T) {
+		c := bootstrappedCluster(t, "a")
+		a := c.nodes["a"]
+		c.propose("one")
+		must(t, a.Snapshot(t.Context()))
+		must(t, a.Close())
+		for _, reason := range []error{errors.New("record of version 9"), ErrIncompatible} {
+			a.config.Machine = &commandLog{refuse: reason}
+			_, err := Open(t.Context(), a.config)
+			wantError(t, err, reason)
+		}
+		c.open(a)
+		c.converge("one")
+	})
 }
 
 // rewriteSnapshot changes the newest snapshot's content and corrects raft's own checksum.
@@ -229,7 +238,7 @@ func TestDamagedSnapshot(t *testing.T) {
 			must(t, err)
 			overwrite(t, filepath.Join(n.directory.file(snapshotsDir), stored[0].ID, at.file), 0, '?')
 		}
-		t.Run(at.what+" is reported when the log is compacted", func(t *testing.T) {
+		runInBubble(t, at.what+" is reported when the log is compacted", func(t *testing.T) {
 			c := bootstrappedCluster(t, "a")
 			a := c.nodes["a"]
 			a.config.Compaction.Trailing = 2
@@ -241,7 +250,7 @@ func TestDamagedSnapshot(t *testing.T) {
 			damage(t, a)
 			wantError(t, a.open(t.Context()), ErrDamaged, a.config.Dir, "rename", "rejoins")
 		})
-		t.Run(at.what+" is made up for by a log that still holds all", func(t *testing.T) {
+		runInBubble(t, at.what+" is made up for by a log that still holds all", func(t *testing.T) {
 			c := bootstrappedCluster(t, "a")
 			a := c.nodes["a"]
 			c.propose("one")
@@ -261,26 +270,30 @@ func TestDamagedSnapshot(t *testing.T) {
 }
 
 func TestLostSnapshotIsReported(t *testing.T) {
-	c := bootstrappedCluster(t, "a")
-	a := c.nodes["a"]
-	a.config.Compaction.Trailing = 2
-	c.reopen(a)
-	c.leader()
-	c.propose(commands("x", 10)...)
-	must(t, a.Snapshot(t.Context()))
-	must(t, a.Close())
-	must(t, os.RemoveAll(a.directory.file(snapshotsDir)))
-	wantError(t, a.open(t.Context()), ErrDamaged, "begins at")
+	synctest.Test(t, func(t *testing.T) {
+		c := bootstrappedCluster(t, "a")
+		a := c.nodes["a"]
+		a.config.Compaction.Trailing = 2
+		c.reopen(a)
+		c.leader()
+		c.propose(commands("x", 10)...)
+		must(t, a.Snapshot(t.Context()))
+		must(t, a.Close())
+		must(t, os.RemoveAll(a.directory.file(snapshotsDir)))
+		wantError(t, a.open(t.Context()), ErrDamaged, "begins at")
+	})
 }
 
 func TestHalfWrittenSnapshotIsRemoved(t *testing.T) {
-	_, a := closed(t)
-	half := filepath.Join(a.directory.file(snapshotsDir), "9-99-1.tmp")
-	must(t, os.MkdirAll(half, 0o700))
-	must(t, a.open(t.Context()))
-	if _, err := os.Stat(half); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("it is still there (%v)", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		_, a := closed(t)
+		half := filepath.Join(a.directory.file(snapshotsDir), "9-99-1.tmp")
+		must(t, os.MkdirAll(half, 0o700))
+		must(t, a.open(t.Context()))
+		if _, err := os.Stat(half); !errors.Is(err, os.ErrNotExist) {
+			t.Errorf("it is still there (%v)", err)
+		}
+	})
 }
 
 func crc64Of(content []byte) []byte {

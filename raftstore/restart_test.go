@@ -3,6 +3,7 @@ package raftstore
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -33,37 +34,41 @@ func (c *cluster) compacted(n *node) {
 }
 
 func TestMembersAreRestartedOneByOne(t *testing.T) {
-	c := bootstrappedCluster(t, "a", "b", "c")
-	want := commands("before", 5)
-	c.propose(want...)
-	for name, n := range c.nodes {
-		must(t, n.Close())
-		n.Store = nil
-		c.propose("without " + name)
-		c.open(n)
-		want = append(want, "without "+name)
-		c.converge(want...)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := bootstrappedCluster(t, "a", "b", "c")
+		want := commands("before", 5)
+		c.propose(want...)
+		for name, n := range c.nodes {
+			must(t, n.Close())
+			n.Store = nil
+			c.propose("without " + name)
+			c.open(n)
+			want = append(want, "without "+name)
+			c.converge(want...)
+		}
+	})
 }
 
 func TestAllMembersAreRestartedTogether(t *testing.T) {
-	c := bootstrappedCluster(t, "a", "b", "c")
-	want := commands("before", 5)
-	c.propose(want...)
-	c.converge(want...)
-	for _, n := range c.nodes {
-		must(t, n.Close())
-	}
-	for _, n := range c.nodes {
-		c.open(n)
-	}
-	c.propose("after")
-	c.converge(append(want, "after")...)
+	synctest.Test(t, func(t *testing.T) {
+		c := bootstrappedCluster(t, "a", "b", "c")
+		want := commands("before", 5)
+		c.propose(want...)
+		c.converge(want...)
+		for _, n := range c.nodes {
+			must(t, n.Close())
+		}
+		for _, n := range c.nodes {
+			c.open(n)
+		}
+		c.propose("after")
+		c.converge(append(want, "after")...)
+	})
 }
 
 func TestRestartedNodeHasCommittedEntriesBeforeItReachesAnyMember(t *testing.T) {
 	for _, compacting := range []bool{false, true} {
-		t.Run(fmt.Sprintf("compacting %v", compacting), func(t *testing.T) {
+		runInBubble(t, fmt.Sprintf("compacting %v", compacting), func(t *testing.T) {
 			c := bootstrappedCluster(t, "a", "b", "c")
 			if compacting {
 				c.compacting()
@@ -93,69 +98,77 @@ func TestRestartedNodeHasCommittedEntriesBeforeItReachesAnyMember(t *testing.T) 
 }
 
 func TestUncommittedEntryIsNotShownAfterRestart(t *testing.T) {
-	c := bootstrappedCluster(t, "a", "b")
-	c.propose("one")
-	c.converge("one")
-	leader := c.leader()
-	c.network.cutOff(leader.name)
-	if _, err := leader.Propose(t.Context(), []byte("alone")); err == nil {
-		t.Fatal("one of two committed")
-	}
-	must(t, leader.Close())
-	c.nodes = map[string]*node{leader.name: leader}
-	c.open(leader)
-	c.converge("one")
+	synctest.Test(t, func(t *testing.T) {
+		c := bootstrappedCluster(t, "a", "b")
+		c.propose("one")
+		c.converge("one")
+		leader := c.leader()
+		c.network.cutOff(leader.name)
+		if _, err := leader.Propose(t.Context(), []byte("alone")); err == nil {
+			t.Fatal("one of two committed")
+		}
+		must(t, leader.Close())
+		c.nodes = map[string]*node{leader.name: leader}
+		c.open(leader)
+		c.converge("one")
+	})
 }
 
 func TestDamagedAppliedFileIsIgnored(t *testing.T) {
-	c := bootstrappedCluster(t, "a")
-	a := c.nodes["a"]
-	c.propose("one", "two")
-	must(t, a.Close())
-	overwrite(t, a.directory.file(appliedFile), 3, 0xff)
-	c.open(a)
-	c.leader()
-	c.converge("one", "two")
+	synctest.Test(t, func(t *testing.T) {
+		c := bootstrappedCluster(t, "a")
+		a := c.nodes["a"]
+		c.propose("one", "two")
+		must(t, a.Close())
+		overwrite(t, a.directory.file(appliedFile), 3, 0xff)
+		c.open(a)
+		c.leader()
+		c.converge("one", "two")
+	})
 }
 
 func TestNewMemberReceivesASnapshotAfterCompactionAndRestart(t *testing.T) {
-	c := bootstrappedCluster(t, "a", "b", "c")
-	c.compacting()
-	want := commands("x", 60)
-	c.propose(want...)
-	c.converge(want...)
-	for _, n := range c.nodes {
-		c.compacted(n)
-	}
-	for _, n := range c.nodes {
-		c.reopen(n)
-	}
-	c.converge(want...)
-	c.compacted(c.leader())
+	synctest.Test(t, func(t *testing.T) {
+		c := bootstrappedCluster(t, "a", "b", "c")
+		c.compacting()
+		want := commands("x", 60)
+		c.propose(want...)
+		c.converge(want...)
+		for _, n := range c.nodes {
+			c.compacted(n)
+		}
+		for _, n := range c.nodes {
+			c.reopen(n)
+		}
+		c.converge(want...)
+		c.compacted(c.leader())
 
-	// The first log entries are deleted, so d can only receive a snapshot.
-	d := c.add("d")
-	must(t, c.leader().AddVoter(t.Context(), d.Self()))
-	c.propose("after")
-	c.converge(append(want, "after")...)
-	if d.Applied() < c.leader().Applied() {
-		t.Errorf("d has applied %d of %d", d.Applied(), c.leader().Applied())
-	}
-	c.reopen(d)
-	c.converge(append(want, "after")...)
+		// The first log entries are deleted, so d can only receive a snapshot.
+		d := c.add("d")
+		must(t, c.leader().AddVoter(t.Context(), d.Self()))
+		c.propose("after")
+		c.converge(append(want, "after")...)
+		if d.Applied() < c.leader().Applied() {
+			t.Errorf("d has applied %d of %d", d.Applied(), c.leader().Applied())
+		}
+		c.reopen(d)
+		c.converge(append(want, "after")...)
+	})
 }
 
 func TestSnapshotOnRequest(t *testing.T) {
-	c := bootstrappedCluster(t, "a")
-	a := c.nodes["a"]
-	c.propose(commands("x", 5)...)
-	must(t, a.Snapshot(t.Context()))
-	must(t, a.Snapshot(t.Context()))
-	stored, err := a.snapshots.List()
-	must(t, err)
-	if len(stored) != 1 {
-		t.Fatalf("%d snapshots of one state", len(stored))
-	}
-	c.reopen(a)
-	c.converge(commands("x", 5)...)
+	synctest.Test(t, func(t *testing.T) {
+		c := bootstrappedCluster(t, "a")
+		a := c.nodes["a"]
+		c.propose(commands("x", 5)...)
+		must(t, a.Snapshot(t.Context()))
+		must(t, a.Snapshot(t.Context()))
+		stored, err := a.snapshots.List()
+		must(t, err)
+		if len(stored) != 1 {
+			t.Fatalf("%d snapshots of one state", len(stored))
+		}
+		c.reopen(a)
+		c.converge(commands("x", 5)...)
+	})
 }

@@ -23,6 +23,7 @@ type Store struct {
 	id        raft.ServerID
 	logger    zerolog.Logger
 	timeouts  Timeouts
+	tick      func(context.Context, time.Duration) bool // see Config
 	directory *directory
 	log       *durableLog
 	snapshots *snapshotStore
@@ -68,7 +69,7 @@ func Open(ctx context.Context, cfg Config) (_ *Store, err error) {
 		return nil, err
 	}
 	s := &Store{
-		name: cfg.Name, logger: cfg.Logger, timeouts: cfg.Timeouts,
+		name: cfg.Name, logger: cfg.Logger, timeouts: cfg.Timeouts, tick: cfg.tick,
 		proposed: make(chan struct{}, 1), raftLeading: make(chan bool, 1), raftLeader: make(chan raft.Observation, 1),
 		ended: make(chan struct{}), stopped: make(chan struct{}), appending: semaphore.NewWeighted(allEntries),
 	}

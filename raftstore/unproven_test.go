@@ -36,7 +36,7 @@ func besiege(t *testing.T, n *node, connections int) {
 }
 
 func TestSilentStrangersDoNotKeepAClusterFromALeader(t *testing.T) {
-	c := bootstrappedCluster(t, "a", "b", "c")
+	c := bootstrappedOn(t, newTCPNetwork(), "a", "b", "c")
 	c.propose("one")
 	for _, n := range c.nodes {
 		n.config.Timeouts.Handshake = time.Hour // for which a stranger may be silent
