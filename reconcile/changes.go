@@ -21,13 +21,15 @@ func specChanges(before, after *spec.Cluster) []Change {
 	oldObjects, newObjects := specObjects(before), specObjects(after)
 	defaults := defaultObjects(after)
 	renumbered := renumberedNodes(before, after)
+	oldMarks, newMarks := marksOf(before), marksOf(after)
 	for _, name := range objectOrder(before, after, oldObjects, newObjects) {
 		was, existed := oldObjects[name]
 		is, wanted := newObjects[name]
-		if existed && wanted && reflect.DeepEqual(was, is) {
+		if existed && wanted && reflect.DeepEqual(was, is) && maps.Equal(oldMarks[name], newMarks[name]) {
 			continue
 		}
-		c := Change{Object: name, Action: ActionUpdate, Attributes: attributeChanges(flatten(was), flatten(is))}
+		c := Change{Object: name, Action: ActionUpdate}
+		c.Attributes = attributeChanges(flatten(was), flatten(is), oldMarks[name], newMarks[name])
 		switch {
 		case !existed:
 			c.Action = ActionCreate
@@ -42,7 +44,11 @@ func specChanges(before, after *spec.Cluster) []Change {
 			continue
 		}
 		for i := range c.Attributes {
-			c.Attributes[i].Forces = forces(c.Attributes[i], c.Action, after.Postgres.Version)
+			a := &c.Attributes[i]
+			if a.Action != ActionUpdate || a.Old != a.New { // otherwise only the mark changes
+				a.Forces = forces(*a, c.Action, after.Postgres.Version)
+			}
+			a.mask(oldMarks[name], newMarks[name])
 		}
 		changes = append(changes, c)
 	}
@@ -199,7 +205,58 @@ func objectOrder(before, after *spec.Cluster, oldObjects, newObjects map[string]
 	})
 }
 
-func attributeChanges(before, after attributes) []Attribute {
+// marks has the values of one object that are marked as sensitive, by the name of the attribute in lower case.
+type marks map[string]string
+
+func (m marks) has(attribute string) bool {
+	_, marked := m[strings.ToLower(attribute)]
+	return marked
+}
+
+// marksOf returns the marks of a spec, which may be nil, by the name of the object.
+func marksOf(c *spec.Cluster) map[string]marks {
+	if c == nil || len(c.Sensitive) == 0 {
+		return nil
+	}
+	all := map[string]marks{}
+	for _, v := range c.Values() {
+		if !v.Marked {
+			continue
+		}
+		object, attribute, _ := strings.Cut(v.Path, ".")
+		if object+" " == nodeObject {
+			var node string
+			node, attribute, _ = strings.Cut(attribute, ".")
+			object = nodeObject + node
+		}
+		if all[object] == nil {
+			all[object] = marks{}
+		}
+		all[object][attribute] = v.Text
+	}
+	return all
+}
+
+// mask replaces the sensitive values of an attribute. Both values of a parameter are masked if one is sensitive. Lines
+// move within their list, so the old and the new line at an index are judged separately: a reviewer has to see a rule
+// that is inserted before a sensitive one.
+func (a *Attribute) mask(before, after marks) {
+	name := strings.TrimPrefix(a.Name, "parameters.")
+	isLine := strings.HasSuffix(a.Name, "]") && a.Old != a.New
+	hideOld := before.has(a.Name) || spec.IsPlaceholder(a.Old) || spec.LooksSecret(name, a.Old) ||
+		isLine && slices.Contains(slices.Collect(maps.Values(after)), a.Old) // it moves and gets a mark
+	hideNew := after.has(a.Name) || spec.IsPlaceholder(a.New) || spec.LooksSecret(name, a.New)
+	a.Sensitive = hideOld || hideNew
+	if hideOld || a.Sensitive && !isLine {
+		a.Old = spec.Masked(a.Old)
+	}
+	if hideNew || a.Sensitive && !isLine {
+		a.New = spec.Masked(a.New)
+	}
+}
+
+// attributeChanges returns the attributes whose value or mark differs. The values are not masked yet.
+func attributeChanges(before, after attributes, oldMarks, newMarks marks) []Attribute {
 	names := slices.Collect(maps.Keys(before))
 	for name := range after {
 		if _, both := before[name]; !both {
@@ -213,16 +270,12 @@ func attributeChanges(before, after attributes) []Attribute {
 		_, existed := before[name]
 		_, wanted := after[name]
 		switch {
-		case existed && wanted && a.Old == a.New:
+		case existed && wanted && a.Old == a.New && oldMarks.has(name) == newMarks.has(name):
 			continue
 		case !existed:
 			a.Action = ActionCreate
 		case !wanted:
 			a.Action = ActionDestroy
-		}
-		if pgconf.SensitiveSetting(name) || pgconf.SensitiveValue(a.Old) || pgconf.SensitiveValue(a.New) {
-			a.Sensitive = true
-			a.Old, a.New = pgconf.Mask(a.Old), pgconf.Mask(a.New)
 		}
 		list = append(list, a)
 	}
@@ -284,11 +337,15 @@ func flattenInto(out attributes, path string, v any) {
 // addSettingChanges adds the settings of a running server that change to the plan.
 func (d *planner) addSettingChanges(name string, changed []pgconf.ChangedSetting) {
 	c := Change{Action: ActionUpdate, Object: "PostgreSQL on " + name, Attributes: []Attribute{}}
+	marked := marks{}
+	for _, v := range d.desired.Values() {
+		if v.Marked {
+			marked[v.Name] = v.Text
+		}
+	}
 	for _, s := range changed {
 		a := Attribute{Action: ActionUpdate, Name: s.Name, Old: s.From, New: s.To}
-		if pgconf.SensitiveSetting(s.Name) || pgconf.SensitiveValue(s.From) || pgconf.SensitiveValue(s.To) {
-			a.Sensitive, a.Old, a.New = true, pgconf.Mask(a.Old), pgconf.Mask(a.New)
-		}
+		a.mask(nil, marked)
 		c.Attributes = append(c.Attributes, a)
 	}
 	if len(c.Attributes) > 0 {

@@ -138,3 +138,29 @@ func TestLinesOfPgHBAKeepTheirOrder(t *testing.T) {
 		t.Error(diff)
 	}
 }
+
+func TestAPlanMasksMarkedValues(t *testing.T) {
+	const key, rule = "postgres.parameters.my.key", "; hba host all MARKER all reject"
+	for _, c := range []struct{ name, before, oldMark, after, newMark, want string }{
+		{"added", "", "", "; my.key=MARKER", key, "~+ postgres parameters.my.key:  -> (sensitive) # reload"},
+		{"removed", "; my.key=MARKER", key, "", "", "~- postgres parameters.my.key: (sensitive) ->  # reload"},
+		{
+			"only the mark is new", "; my.key=MARKER", "", "; my.key=MARKER", key,
+			"~~ postgres parameters.my.key: (sensitive) -> (sensitive)",
+		},
+		{
+			"a rule before a sensitive one is shown", rule, "postgres.hba[0]", "; hba local all all trust" + rule, "postgres.hba[1]",
+			"~~ postgres hba[0]: (sensitive) -> local all all trust # reload\n~+ postgres hba[1]:  -> (sensitive) # reload",
+		},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			w := reconciletest.SettledWorld(t, "a b"+c.before)
+			rec, before, after := *w.Record, *w.Record.Spec, reconciletest.MustSpec(t, "a b"+c.after)
+			rec.Spec, before.Sensitive, after.Sensitive = &before, strings.Fields(c.oldMark), strings.Fields(c.newMark)
+			plan := reconcile.Diff(after, &rec, w.Observed())
+			if diff := cmp.Diff(c.want, changeLines(plan.Changes)); diff != "" {
+				t.Error(diff)
+			}
+		})
+	}
+}

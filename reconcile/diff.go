@@ -50,6 +50,7 @@ func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 		d.planSteps()
 	}
 	d.plan.Summary = d.summary()
+	d.plan.redact(desired)
 	return d.plan
 }
 

@@ -2,10 +2,12 @@ package reconcile
 
 import (
 	"slices"
+	"sync"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 // PlanFormat is the version of a Plan's JSON form.
@@ -20,7 +22,7 @@ type Plan struct {
 	Base    Base   `json:"base"`
 	// Revision is the spec's revision after the plan has been applied.
 	Revision uint64 `json:"revision"`
-	// Spec is the digest of the spec that the plan leads to.
+	// Spec is the digest of the spec that the plan leads to. In outputs it does not depend on sensitive values.
 	Spec    string   `json:"spec"`
 	Changes []Change `json:"changes"`
 	Steps   []Step   `json:"steps"`
@@ -54,6 +56,23 @@ func (p Plan) Restarts(node string) bool {
 	return slices.ContainsFunc(p.Steps, func(s Step) bool { return s.Kind == state.StepRestart && s.Node == node })
 }
 
+// redact removes the sensitive values of a spec from the texts that can quote it: findings of the hosts, and lines of
+// pg_hba.conf. Texts from reports are redacted by the node that sends them.
+func (p *Plan) redact(c *spec.Cluster) {
+	redactor := sync.OnceValue(func() *spec.Redactor { return spec.NewRedactor(c.Values()) }) // most plans have no such text
+	for i, text := range p.Warnings {
+		p.Warnings[i] = redactor().Redact(text)
+	}
+	for i, o := range p.Blocked {
+		p.Blocked[i].Reason = redactor().Redact(o.Reason)
+	}
+	for _, s := range p.Steps {
+		for i, text := range s.Details {
+			s.Details[i] = redactor().Redact(text)
+		}
+	}
+}
+
 // Action is what happens to an object or an attribute.
 type Action string
 
@@ -80,7 +99,7 @@ type Attribute struct {
 	Name   string `json:"name"`
 	Old    string `json:"old,omitempty"`
 	New    string `json:"new,omitempty"`
-	// Sensitive is set for values that may hold a secret. Old and New are masked then.
+	// Sensitive is set if Old or New may hold a secret, and is masked for that reason.
 	Sensitive bool `json:"sensitive,omitempty"`
 	// Forces is "restart" or "reload" when PostgreSQL needs that to apply the change.
 	Forces string `json:"forces,omitempty"`

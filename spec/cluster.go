@@ -57,6 +57,11 @@ type Cluster struct {
 	//
 	// Default: ram runs them
 	ReleaseTo string `json:"release_to,omitempty"`
+
+	// Sensitive lists the values that no output may show, by Value.Path, sorted: "postgres.hba[0]",
+	// "node.a.parameters.myext.key". It is not an attribute of the spec language, which derives it from variables with
+	// sensitive = true. Responses contain such values only encrypted, as "(sensitive:...)"; an admin can send them back.
+	Sensitive []string `json:"sensitive,omitempty" spec:"derived"`
 }
 
 // Postgres is the PostgreSQL version and the configuration that all nodes share.

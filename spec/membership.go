@@ -59,6 +59,10 @@ func (c *Cluster) withNodes(nodes []Node) *Cluster {
 	byDefault.SetDefaultSyncStandbys()
 	next := *c
 	next.Nodes = nodes
+	values := next.Values()
+	next.Sensitive = slices.DeleteFunc(slices.Clone(c.Sensitive), func(path string) bool {
+		return !slices.ContainsFunc(values, func(v Value) bool { return v.Path == path })
+	})
 	if next.Replication.SyncStandbys == byDefault.Replication.SyncStandbys {
 		next.SetDefaultSyncStandbys()
 	}

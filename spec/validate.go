@@ -42,6 +42,7 @@ func (c *Cluster) Validate() []Problem {
 	if !slices.Contains([]string{"", ReleaseToService, ReleaseToPatroni}, c.ReleaseTo) {
 		p.errorf("release_to", `write "service" or "patroni", or leave it out`, "servers cannot be released to %q", c.ReleaseTo)
 	}
+	c.validateSensitive(&p)
 	return p
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 // HostValues has the parts of the configuration that only the node's own host knows. Agents add
@@ -264,8 +265,8 @@ func confDrift(where, want, have string) []state.Drift {
 	var drift []state.Drift
 	for _, name := range changedKeys(from, to) {
 		x := state.Drift{Where: where, Name: name, Have: from[name], Want: to[name]}
-		if SensitiveSetting(name) || SensitiveValue(x.Have) {
-			x.Have, x.Want = Mask(x.Have), Mask(x.Want)
+		if spec.LooksSecret(name, x.Have) || spec.LooksSecret(name, x.Want) {
+			x.Have, x.Want = spec.Masked(x.Have), spec.Masked(x.Want)
 		}
 		drift = append(drift, x)
 	}

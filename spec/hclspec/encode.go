@@ -2,9 +2,12 @@ package hclspec
 
 import (
 	"maps"
+	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 
+	"github.com/hashicorp/hcl/v2"
 	"github.com/hashicorp/hcl/v2/hclsyntax"
 	"github.com/hashicorp/hcl/v2/hclwrite"
 	"github.com/zclconf/go-cty/cty"
@@ -14,8 +17,11 @@ import (
 
 // Encode returns the text of a spec, from which Parse makes an equal cluster. Values that are equal to their default are left
 // out. The same cluster always gives the same text.
+//
+// A value that is marked as sensitive, or is a placeholder, is written as a sensitive variable without a default.
 func Encode(c *spec.Cluster) []byte {
 	f := hclwrite.NewEmptyFile()
+	c = declareSensitive(f.Body(), c)
 	w := writer{f.Body().AppendNewBlock("cluster", []string{c.Name}).Body()}
 	defaults := spec.NewCluster(c.Name)
 	defaults.Nodes, defaults.Replication.Mode = c.Nodes, c.Replication.Mode
@@ -69,6 +75,38 @@ func Encode(c *spec.Cluster) []byte {
 	return hclwrite.Format(f.Bytes())
 }
 
+// variablePrefix, followed by the name of a variable, is the value that declareSensitive leaves in the spec.
+const variablePrefix = spec.SealedPrefix + "var."
+
+var notIdentifier = regexp.MustCompile(`[^a-z0-9_-]+`)
+
+// declareSensitive writes a variable block for each sensitive value, and returns the spec with references to them.
+func declareSensitive(body *hclwrite.Body, c *spec.Cluster) *spec.Cluster {
+	declared := map[string]bool{}
+	return c.MapValues(func(v spec.Value) spec.Value {
+		if !v.Marked && !spec.IsPlaceholder(v.Text) {
+			return v
+		}
+		name := strings.TrimSuffix(notIdentifier.ReplaceAllString(v.Path, "_"), "_")
+		for declared[name] { // a.b_c and a_b.c
+			name += "_"
+		}
+		declared[name] = true
+		body.AppendNewBlock("variable", []string{name}).Body().SetAttributeValue("sensitive", cty.True)
+		body.AppendNewline()
+		v.Text = variablePrefix + name
+		return v
+	})
+}
+
+// expression returns the tokens of an element of a list or map: the reference that text stands for, or literal.
+func expression(text string, literal cty.Value) hclwrite.Tokens {
+	if name, ok := strings.CutPrefix(text, variablePrefix); ok {
+		return hclwrite.TokensForTraversal(hcl.Traversal{hcl.TraverseRoot{Name: "var"}, hcl.TraverseAttr{Name: name}})
+	}
+	return hclwrite.TokensForValue(literal)
+}
+
 // writer writes the content of one block.
 type writer struct{ body *hclwrite.Body }
 
@@ -105,14 +143,14 @@ func (w writer) booleanUnlessDefault(name string, value, byDefault bool) {
 
 // strings writes a list, on one line if it is short, otherwise with one element per line.
 func (w writer) strings(name string, list []string) {
-	values := make([]cty.Value, len(list))
+	values := make([]hclwrite.Tokens, len(list))
 	length := 0
 	for i, text := range list {
-		values[i] = cty.StringVal(text)
+		values[i] = expression(text, cty.StringVal(text))
 		length += len(text)
 	}
 	if length < 60 {
-		w.value(name, cty.TupleVal(values))
+		w.body.SetAttributeRaw(name, hclwrite.TokensForTuple(values))
 		return
 	}
 	tokens := hclwrite.Tokens{
@@ -120,7 +158,7 @@ func (w writer) strings(name string, list []string) {
 		{Type: hclsyntax.TokenNewline, Bytes: []byte("\n")},
 	}
 	for _, v := range values {
-		tokens = append(tokens, hclwrite.TokensForValue(v)...)
+		tokens = append(tokens, v...)
 		tokens = append(tokens,
 			&hclwrite.Token{Type: hclsyntax.TokenComma, Bytes: []byte(",")},
 			&hclwrite.Token{Type: hclsyntax.TokenNewline, Bytes: []byte("\n")})
@@ -140,7 +178,7 @@ func (w writer) table(name string, table map[string]string) {
 		if hclsyntax.ValidIdentifier(key) {
 			keyTokens = hclwrite.TokensForIdentifier(key)
 		}
-		items = append(items, hclwrite.ObjectAttrTokens{Name: keyTokens, Value: hclwrite.TokensForValue(asWritten(table[key]))})
+		items = append(items, hclwrite.ObjectAttrTokens{Name: keyTokens, Value: expression(table[key], asWritten(table[key]))})
 	}
 	w.body.SetAttributeRaw(name, hclwrite.TokensForObject(items))
 }

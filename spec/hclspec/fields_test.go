@@ -41,7 +41,7 @@ func fieldsOf(owner reflect.Type, block string, labelled bool) []field {
 			inner = inner.Elem()
 		}
 		switch {
-		case f.Name == "Name" && labelled:
+		case f.Name == "Name" && labelled, f.Tag.Get("spec") == "derived":
 		case inner.Kind() == reflect.Struct && !isText(inner):
 			all = append(all, fieldsOf(inner, join(block, name), false)...)
 		case inner.Kind() == reflect.Slice && inner.Elem().Kind() == reflect.Struct:

@@ -25,6 +25,7 @@ func Parse(sources []Source, opts Options) (*spec.Cluster, Diagnostics) {
 
 	c := r.mergeAndRead(r.blocksOf(sources, "cluster"), sources)
 	if c != nil {
+		c = r.markSensitive(c)
 		r.addProblems(c.Validate())
 	}
 	findings := r.findings()

@@ -108,10 +108,6 @@ func (r *reader) addProblems(problems []spec.Problem) {
 			continue
 		}
 		d := Diagnostic{Severity: p.Severity, Path: p.Path, Summary: p.Summary, Detail: p.Detail}
-		if within(r.places.sensitive, p.Path) {
-			d.Summary = p.Path + " cannot have this value, which is sensitive and not shown"
-			d.Detail = "look at the variable that it comes from"
-		}
 		if at, ok := r.places.find(p.Path); ok {
 			d = r.locate(at, d)
 		}
@@ -124,11 +120,10 @@ func (r *reader) addProblems(problems []spec.Problem) {
 
 // findings returns all diagnostics, sorted and without secrets.
 func (r *reader) findings() Diagnostics {
-	r.secret.sortValues()
 	for i := range r.diags {
 		d := &r.diags[i]
-		d.Summary, d.Detail = r.secret.clean(d.Summary), r.secret.clean(d.Detail)
-		if r.secret.clean(d.Snippet) != d.Snippet {
+		d.Summary, d.Detail = r.secret.Redact(d.Summary), r.secret.Redact(d.Detail)
+		if r.secret.Redact(d.Snippet) != d.Snippet {
 			d.Snippet = ""
 		}
 	}

@@ -1,20 +1,21 @@
 package hclspec
 
 import (
+	"bytes"
 	"slices"
-	"strconv"
-	"strings"
 
+	"github.com/hashicorp/hcl/v2"
+	"github.com/hashicorp/hcl/v2/hclsyntax"
 	"github.com/zclconf/go-cty/cty"
 	"github.com/zclconf/go-cty/cty/convert"
+
+	"github.com/ramhq/ram/spec"
 )
 
 // redactor removes the values of sensitive variables from diagnostics.
-type redactor struct{ values []string }
+type redactor struct{ spec.Redactor }
 
-const redacted = "(sensitive)"
-
-// hide adds all strings and numbers inside a value to the values that clean removes.
+// hide adds all strings and numbers inside a value to the values that Redact removes.
 func (r *redactor) hide(v cty.Value) {
 	v, _ = v.UnmarkDeep()
 	_ = cty.Walk(v, func(_ cty.Path, v cty.Value) (bool, error) {
@@ -22,48 +23,34 @@ func (r *redactor) hide(v cty.Value) {
 			return true, nil
 		}
 		if text, err := convert.Convert(v, cty.String); err == nil {
-			r.hideText(text.AsString())
+			r.Add(text.AsString())
 		}
 		return true, nil
 	})
 }
 
-func (r *redactor) hideText(text string) {
-	if text == "" {
-		return
+// WithoutSensitiveDefaults returns the text of a spec file with a comment in place of the default of each sensitive
+// variable. A default that only calls env or file with a name contains no value, and stays. The text must be one that
+// Parse has accepted.
+func WithoutSensitiveDefaults(text []byte) []byte {
+	if !bytes.Contains(text, []byte("sensitive")) {
+		return text
 	}
-	quoted := strconv.Quote(text)
-	r.values = append(r.values, text, quoted[1:len(quoted)-1])
-	for line := range strings.Lines(text) {
-		if line = strings.TrimSpace(line); line != "" {
-			r.values = append(r.values, line)
-		}
-	}
-}
-
-// sortValues sorts the values by length, so that clean removes a value before another one that is a part of it.
-func (r *redactor) sortValues() {
-	slices.SortFunc(r.values, func(a, b string) int {
-		if len(a) != len(b) {
-			return len(b) - len(a)
-		}
-		return strings.Compare(a, b)
-	})
-	r.values = slices.Compact(r.values)
-}
-
-// minPlain is the length of the shortest value that is removed everywhere. Shorter ones are removed only inside quotes and
-// after an equals sign.
-const minPlain = 4
-
-func (r *redactor) clean(text string) string {
-	for _, value := range r.values {
-		if len(value) >= minPlain {
-			text = strings.ReplaceAll(text, value, redacted)
+	file, _ := hclsyntax.ParseConfig(text, "", hcl.InitialPos)
+	for _, b := range slices.Backward(file.Body.(*hclsyntax.Body).Blocks) {
+		flag, fallback := b.Body.Attributes["sensitive"], b.Body.Attributes["default"]
+		if b.Type != "variable" || flag == nil || fallback == nil {
 			continue
 		}
-		text = strings.ReplaceAll(text, `"`+value+`"`, redacted)
-		text = strings.ReplaceAll(text, "= "+value, "= "+redacted)
+		if v, diags := flag.Expr.Value(nil); !diags.HasErrors() && v.RawEquals(cty.False) {
+			continue
+		}
+		call, isCall := fallback.Expr.(*hclsyntax.FunctionCallExpr)
+		if isCall && (call.Name == "env" || call.Name == "file") && len(call.Args) == 1 {
+			continue
+		}
+		at := fallback.SrcRange
+		text = slices.Concat(text[:at.Start.Byte], []byte("/* default = "+spec.Mask+" */"), text[at.End.Byte:])
 	}
 	return text
 }

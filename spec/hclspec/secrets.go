@@ -1,6 +1,7 @@
 package hclspec
 
 import (
+	"maps"
 	"slices"
 	"strings"
 
@@ -13,10 +14,41 @@ import (
 // noteSensitive records whether a part of the spec comes from a sensitive variable and must not be shown. A list or map is not
 // sensitive if only one of its elements is.
 func (r *reader) noteSensitive(path string, v cty.Value) {
-	if _, marks := v.Unmark(); has(marks, sensitive) {
+	bare, marks := v.Unmark()
+	if has(marks, sensitive) && !bare.IsNull() && !isEmpty(bare) {
 		r.places.sensitive[path] = true
 		r.secret.hide(v)
 	}
+}
+
+func isEmpty(v cty.Value) bool { return v.IsKnown() && v.CanIterateElements() && v.LengthInt() == 0 }
+
+// markSensitive returns the spec with a mark on each value that comes from a sensitive variable. It reports such a
+// variable in any other attribute, because status, events or metrics would show its value.
+func (r *reader) markSensitive(c *spec.Cluster) *spec.Cluster {
+	unmarked := map[string]bool{} // the paths in lower case, as spec.Value has them
+	for path := range r.places.sensitive {
+		unmarked[strings.ToLower(path)] = true
+	}
+	c = c.MapValues(func(v spec.Value) spec.Value {
+		v.Marked = unmarked[v.Path]
+		return v
+	})
+	for _, v := range c.Values() {
+		for path, ok := v.Path, true; ok; path, ok = outer(path) { // a whole list or map can be sensitive too
+			delete(unmarked, path)
+		}
+	}
+	for _, path := range slices.Sorted(maps.Keys(r.places.sensitive)) {
+		if !unmarked[strings.ToLower(path)] || within(r.places.failed, path) {
+			continue
+		}
+		r.places.failed[path] = true
+		at, _ := r.places.find(path)
+		r.errorAt(at, "use a variable that is not sensitive; only parameters, hba and ident can hold secrets",
+			"%s cannot be sensitive, because ram reports its value", path)
+	}
+	return c
 }
 
 func has(marks cty.ValueMarks, m mark) bool {
@@ -75,7 +107,7 @@ func (b *block) refuseHBASecret(path string, at hcl.Range, line string, v cty.Va
 	if !holds || hasMark(v, outside) || hasMark(v, sensitive) {
 		return
 	}
-	b.r.secret.hideText(line)
+	b.r.secret.Add(line)
 	b.r.places.failed[path] = true
 	b.r.secretAt(at, `read it from the environment: "... ldapbindpasswd=${env("NAME")}"`, "this line contains a secret, and a spec must not contain secrets")
 }

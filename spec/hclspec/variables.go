@@ -205,7 +205,7 @@ func (r *reader) convertGiven(v *variable, given *given) cty.Value {
 	if value == cty.NilVal {
 		at, source = v.declared, "--var"
 		if v.sensitive {
-			r.secret.hideText(given.text)
+			r.secret.Add(given.text)
 		}
 		var ok bool
 		if value, ok = r.parseGiven(v, given.text); !ok {

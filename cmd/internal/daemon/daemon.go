@@ -55,6 +55,7 @@ type Daemon struct {
 	audit     *auditLog
 	requests  metrics.Requests
 	failovers *metrics.Failovers
+	sensitive sensitiveCache
 
 	membership  atomic.Pointer[membership]   // nil while there is none
 	interrupted atomic.Pointer[interruption] // the latest one of this node's present membership, or nil
@@ -114,6 +115,7 @@ func Run(ctx context.Context, opts Options, written *logs.Log) (err error) {
 		started: time.Now(), audit: audit, cancel: cancel,
 		failovers: metrics.NewFailovers(time.Now()),
 	}
+	written.Redact(func() *spec.Redactor { return d.sensitive.of(d.record()).Redactor() })
 	if identity.PeerToken != "" {
 		d.interrupted.Store(&interruption{began: d.started})
 	}

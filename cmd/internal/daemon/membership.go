@@ -41,6 +41,7 @@ type membership struct {
 	audit   api.Auditor
 	// auditedChange is the latest change of a watched spec file in the audit log, for each node.
 	auditedChange sync.Map
+	sensitive     sensitiveCache
 
 	identity    *peer.IdentityFile
 	credentials *transport.Credentials // for the calls between members

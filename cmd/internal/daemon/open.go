@@ -181,8 +181,11 @@ func (m *membership) openAgent(repos repositories.Set, host hostfile.Host) {
 	cfg := agent.Config{
 		Name: m.start.Node.Name, Incarnation: m.raft.Incarnation(), Version: buildinfo.Short(),
 		Leader: m, Voters: m.voter, Ticker: &clock.Ticker{}, Timeouts: m.limits, Interval: reportInterval,
-		AddToReport: m.addToReport,
-		Logger:      m.logs.Component(logs.Agent),
+		AddToReport: func(r *state.Report) {
+			m.addToReport(r)
+			m.sensitive.of(m.store.Record()).RedactReport(r)
+		},
+		Logger: m.logs.Component(logs.Agent),
 	}
 	if !m.start.Node.Witness {
 		m.host = localpg.New(localpg.Config{

@@ -6,10 +6,13 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
 	"golang.org/x/term"
+
+	"github.com/ramhq/ram/spec"
 )
 
 // Component is a part of ramd. Each has a log level of its own.
@@ -42,6 +45,8 @@ type Log struct {
 	out  io.Writer
 	file *file // nil if there is none
 	node string
+	// redactor is shared with the copies that OfNode makes.
+	redactor *atomic.Pointer[func() *spec.Redactor]
 }
 
 // Options say where a log goes and what is in it.
@@ -60,7 +65,7 @@ func Open(w *os.File, o Options) (*Log, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &Log{Levels: levels, out: w}
+	l := &Log{Levels: levels, out: w, redactor: new(atomic.Pointer[func() *spec.Redactor])}
 	onTerminal := term.IsTerminal(int(w.Fd()))
 	switch o.Format {
 	case "json":
@@ -107,7 +112,7 @@ func (l *Log) Component(c Component) zerolog.Logger {
 	if l == nil {
 		return zerolog.Nop()
 	}
-	with := zerolog.New(l.out).With()
+	with := zerolog.New(redactingWriter{l.out, l.redactor}).With()
 	if l.node != "" {
 		with = with.Str("node", l.node)
 	}

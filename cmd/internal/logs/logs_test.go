@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ramhq/ram/spec"
 )
 
 // open returns a log, and a function that returns the lines that standard error has.
@@ -141,5 +143,17 @@ func TestTheLogFollowsNoLinkOfAnotherUser(t *testing.T) {
 	}
 	if err := own.reopen(); err == nil {
 		t.Error("the log goes where another user wants it")
+	}
+}
+
+func TestSensitiveValuesAreRemovedFromFields(t *testing.T) {
+	l, written := open(t, Options{Format: "json", Level: "info"})
+	log := l.OfNode("a").Component(Agent)
+	redactor := spec.NewRedactor([]spec.Value{{Text: `MAR"KER`, Marked: true}, {Text: "5432", Marked: true}})
+	l.Redact(func() *spec.Redactor { return redactor })
+	log.Warn().Str("error", `no file MAR"KER`).Strs("list", []string{`MAR"KER`}).Int("port", 5432).Msg("failed")
+	line := written()[0]
+	if strings.Contains(line, "KER") || !strings.Contains(line, "no file (sensitive)") || !json.Valid([]byte(line)) {
+		t.Error(line)
 	}
 }

@@ -40,10 +40,11 @@ func (b *Backend) desired(given *spec.Cluster) (desired *spec.Cluster, source st
 
 // Plan implements api.Backend.
 func (b *Backend) Plan(ctx context.Context, r api.PlanRequest) (api.PlanAnswer, error) {
-	if err := validate(r.Spec); err != nil {
+	given, err := b.received(ctx, r.Spec)
+	if err != nil {
 		return api.PlanAnswer{}, err
 	}
-	desired, _ := b.desired(r.Spec)
+	desired, _ := b.desired(given)
 	if r.Spec != nil && !api.HolderIn(ctx).Role.Includes(access.Admin) {
 		if text, err := json.Marshal(desired); err != nil || len(text) > maxUntried {
 			return api.PlanAnswer{}, api.Errorf(http.StatusForbidden, "to plan a spec of this size needs a token with the role %s", access.Admin)
@@ -62,7 +63,8 @@ func (b *Backend) answerPlan(plan reconcile.Plan, desired *spec.Cluster) api.Pla
 			"To bring a spec file up to date instead: ramctrl spec pull", earlier, rec.Revision))
 	}
 	plan.Warnings = append(plan.Warnings, status.ProgramWarnings(b.Leader.Observed())...)
-	return api.PlanAnswer{Plan: plan, Spec: desired}
+	plan.Spec = desired.PublicDigest()
+	return api.PlanAnswer{Plan: plan, Spec: newSealer(rec).seal(desired)}
 }
 
 // earlierRevision returns the latest revision with a digest; zero if there is none, or if it is in force.
@@ -139,7 +141,7 @@ func (b *Backend) planTried(ctx context.Context, desired *spec.Cluster) reconcil
 			if whyNot, err := b.TryStart(ctx, a); err == nil && whyNot != "" {
 				mu.Lock()
 				defer mu.Unlock()
-				reasons[node] = whyNot
+				reasons[node] = spec.NewRedactor(desired.Values()).Redact(whyNot)
 			}
 		})
 	}
@@ -166,10 +168,11 @@ func validate(c *spec.Cluster) error {
 // Apply implements api.Backend. It makes the plan again, and puts the spec in force if the plan
 // is still the one that the operator saw and destroys nothing without permission.
 func (b *Backend) Apply(ctx context.Context, r api.ApplyRequest) (api.ApplyAnswer, error) {
-	if err := validate(r.Spec); err != nil {
+	given, err := b.received(ctx, r.Spec)
+	if err != nil {
 		return api.ApplyAnswer{}, err
 	}
-	desired, source := b.desired(r.Spec)
+	desired, source := b.desired(given)
 	if r.Source == "" {
 		r.Source = source
 	}
@@ -177,6 +180,7 @@ func (b *Backend) Apply(ctx context.Context, r api.ApplyRequest) (api.ApplyAnswe
 		r.Cause = state.TriggerApply
 	}
 	plan := b.plan(ctx, desired)
+	plan.Spec = desired.PublicDigest()
 	answer := api.ApplyAnswer{Revision: plan.Revision, Plan: plan}
 	if err := refuseApply(b.Store.Record(), plan, r); err != nil {
 		return answer, err

@@ -70,21 +70,23 @@ func (b *Backend) Nodes(context.Context) ([]api.NodeInfo, error) {
 
 // Observed implements api.Backend. The record in the answer has no secrets.
 func (b *Backend) Observed(context.Context) (api.ObservedFile, error) {
-	rec := *b.Store.Record()
-	rec.Secrets, rec.Rotation, rec.Tokens = state.Secrets{}, rec.Rotation.Masked(), nil
-	return api.ObservedFile{Format: api.ObservedFormat, Record: &rec, Observed: b.Leader.Observed()}, nil
+	return api.ObservedFile{Format: api.ObservedFormat, Record: b.Store.Record().Redacted(), Observed: b.Leader.Observed()}, nil
 }
 
 // Spec implements api.Backend.
 func (b *Backend) Spec(context.Context) (api.SpecAnswer, error) {
 	desired, source := b.desired(nil)
 	rec := b.Store.Record()
-	return api.SpecAnswer{Revision: rec.Revision, Source: source, Spec: desired, Waiting: rec.PendingSpec, TLS: rec.VerifiesServers()}, nil
+	sensitive, seal := rec.SensitiveValues(), newSealer(rec).seal
+	return api.SpecAnswer{
+		Revision: rec.Revision, Source: sensitive.Source(desired, source), Spec: seal(desired),
+		Waiting: sensitive.Proposal(rec.PendingSpec, seal), TLS: rec.VerifiesServers(),
+	}, nil
 }
 
 // History implements api.Backend. The revisions in the answer have no spec.
 func (b *Backend) History(context.Context) ([]state.Revision, error) {
-	list := slices.Clone(b.Store.Record().History)
+	list := b.Store.Record().Redacted().History
 	for i := range list {
 		list[i].Spec, list[i].Source = nil, ""
 	}
@@ -93,9 +95,10 @@ func (b *Backend) History(context.Context) ([]state.Revision, error) {
 
 // Revision implements api.Backend.
 func (b *Backend) Revision(_ context.Context, number uint64) (state.Revision, error) {
-	for _, r := range b.Store.Record().History {
+	rec := b.Store.Record()
+	for _, r := range rec.History {
 		if r.Number == number {
-			return r, nil
+			return rec.SensitiveValues().Revision(r, newSealer(rec).seal), nil
 		}
 	}
 	return state.Revision{}, api.Errorf(http.StatusNotFound, "there is no revision %d: see ramctrl history", number)

@@ -55,14 +55,14 @@ type Loaded struct {
 }
 
 // Text is the source that is kept with a revision. Several files are joined, each below a comment
-// with its name.
+// with its name. The defaults of sensitive variables are left out.
 func (l Loaded) Text() string {
 	if len(l.Sources) == 1 {
-		return string(l.Sources[0].Text)
+		return string(hclspec.WithoutSensitiveDefaults(l.Sources[0].Text))
 	}
 	var text strings.Builder
 	for _, source := range l.Sources {
-		fmt.Fprintf(&text, "# file: %s\n%s", filepath.Base(source.Name), source.Text)
+		fmt.Fprintf(&text, "# file: %s\n%s", filepath.Base(source.Name), hclspec.WithoutSensitiveDefaults(source.Text))
 		if !strings.HasSuffix(text.String(), "\n") {
 			text.WriteByte('\n')
 		}

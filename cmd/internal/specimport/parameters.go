@@ -87,7 +87,7 @@ func (d *drafting) addParameter(block string, parameters *map[string]string, kno
 			return // it only lacks what the primary has, and that is named
 		}
 		what := known.Name
-		if !hasSecret(known.Name, value) {
+		if !spec.LooksSecret(known.Name, value) {
 			what += " = " + value
 		}
 		d.leaveOut(block+".parameters", what, is.source, why)
@@ -101,7 +101,7 @@ func (d *drafting) addParameter(block string, parameters *map[string]string, kno
 	if other, set := usual[strings.ToLower(known.Name)]; set && !known.Equal(other, value) {
 		remark = fmt.Sprintf("%s; ram's is %s", cmp.Or(is.source, "PostgreSQL's default"), other)
 	}
-	if is.awaits != "" && !hasSecret(known.Name, is.awaits) {
+	if is.awaits != "" && !spec.LooksSecret(known.Name, is.awaits) {
 		remark += fmt.Sprintf("; a restart would have made it %s", is.awaits)
 	}
 	d.after(at, remark)
@@ -113,7 +113,7 @@ func (d *drafting) whyLeftOut(name, value string) string {
 	switch {
 	case is:
 		return managed.Reason
-	case hasSecret(name, value):
+	case spec.LooksSecret(name, value):
 		return noSecrets
 	case name == "stats_temp_directory" && strings.HasPrefix(value, "/var/run/"):
 		return "only Debian's pg_ctlcluster makes this directory after a reboot, and PostgreSQL does not start without it"
@@ -122,11 +122,6 @@ func (d *drafting) whyLeftOut(name, value string) string {
 }
 
 const noSecrets = `a spec has no secrets; write it with env("NAME")`
-
-// hasSecret reports whether the value of a parameter may be a secret or contain one.
-func hasSecret(name, value string) bool {
-	return value != "" && (spec.IsSecretName(name) || pgconf.SensitiveSetting(name) || pgconf.SensitiveValue(value))
-}
 
 // addAddresses adds where clients find the servers. ram itself adds the host of each node, and a socket for itself.
 func (d *drafting) addAddresses() {

@@ -139,7 +139,7 @@ func (f *found) addTags(s *server, m apiMember) {
 		value := m.Tags[name]
 		why, known := knownTags[name]
 		switch {
-		case !known && hasSecret(name, value.Value):
+		case !known && spec.LooksSecret(name, value.Value):
 			f.leftOut = append(f.leftOut, LeftOut{What: "tag " + name + " of " + m.Name, Why: noSecrets})
 		case !known && value.Kind == yaml.ScalarNode:
 			if s.tags == nil {

@@ -76,6 +76,9 @@ func (a app) plan(ctx context.Context, f planFlags, args []string) error {
 	if answer.Plan.Refused() {
 		return errors.New("the cluster refuses this spec for the reasons above")
 	}
+	if f.out != "" && f.observed != "" && answer.Spec.HasSensitive() {
+		return errors.New("the plan was not saved, because only the cluster can encrypt its sensitive values: plan without --observed")
+	}
 	if f.out != "" {
 		if err := a.savePlan(f.out, answer, p.source); err != nil {
 			return err
@@ -133,7 +136,12 @@ func planOffline(path string, p proposal) (api.PlanAnswer, error) {
 	if want == nil {
 		return api.PlanAnswer{}, cli.Usagef("%s has no spec in force: name the spec to plan", path)
 	}
-	return api.PlanAnswer{Plan: reconcile.Diff(want, file.Record, file.Observed), Spec: want}, nil
+	want = want.Redacted() // as the saved record is
+	plan := reconcile.Diff(want, file.Record, file.Observed)
+	if want.HasSensitive() && file.Record.Spec.HasSensitive() {
+		plan.Warnings = append(plan.Warnings, "sensitive values were not compared, because the saved state does not contain them")
+	}
+	return api.PlanAnswer{Plan: plan, Spec: want}, nil
 }
 
 func (a app) saveObserved(ctx context.Context, client *api.Client, path string) error {

@@ -43,7 +43,8 @@ stay. After other changes, the file gets the text of the revision in force, and 
 former text is kept beside it, in a file whose name ends in ~.
 
 SPEC is a file. Without it, ramctrl takes --spec, RAM_SPEC or ./cluster.hcl. A file with
-changes that were never applied stays as it is, unless --force is given.`,
+changes that were never applied stays as it is, unless --force is given. Sensitive
+values are neither compared nor written.`,
 		Example: `  ramctrl spec pull cluster.hcl`,
 		Args:    cobra.MaximumNArgs(1),
 	}
@@ -81,8 +82,8 @@ func (a app) pull(ctx context.Context, path string, f specFlags, force bool) err
 	if loaded.Older.Spec != nil {
 		return fmt.Errorf("%s is a file of the older ramd, so nothing was changed: make a spec from it with ramctrl config import", path)
 	}
-	digest := loaded.Spec.Digest()
-	if digest == inForce.Spec.Digest() {
+	digest := loaded.Spec.PublicDigest()
+	if digest == inForce.Spec.PublicDigest() {
 		a.Say("%s says the same as revision %d, which is in force.", path, inForce.Revision)
 		return nil
 	}
@@ -100,7 +101,7 @@ func (a app) pull(ctx context.Context, path string, f specFlags, force bool) err
 func (a app) write(ctx context.Context, path string, f specFlags, loaded specfile.Loaded, inForce api.SpecAnswer) error {
 	before := loaded.Sources[0].Text
 	for i, text := range [][]byte{hclspec.EditNodes(before, inForce.Spec), []byte(inForce.Source), hclspec.Encode(inForce.Spec)} {
-		if !a.means(ctx, path, f, text, inForce.Spec.Digest()) {
+		if !a.means(ctx, path, f, text, inForce.Spec.PublicDigest()) {
 			continue
 		}
 		if i > 0 {
@@ -135,5 +136,5 @@ func (a app) means(ctx context.Context, path string, f specFlags, text []byte, d
 		return false
 	}
 	read, findings, err := specfile.Load(ctx, []string{try.Name()}, a.specOptions(f))
-	return err == nil && !findings.HasErrors() && read.Spec.Digest() == digest
+	return err == nil && !findings.HasErrors() && read.Spec.PublicDigest() == digest
 }

@@ -108,7 +108,7 @@ func (a app) validateOne(ctx context.Context, path string, f specFlags) (validat
 	}
 	v.Diagnostics = append(v.Diagnostics, findings...)
 	if loaded.Spec != nil {
-		v.Valid, v.Cluster, v.Digest = true, loaded.Spec.Name, loaded.Spec.Digest()
+		v.Valid, v.Cluster, v.Digest = true, loaded.Spec.Name, loaded.Spec.PublicDigest()
 	}
 	return v, nil
 }

@@ -1,0 +1,177 @@
+package state
+
+import (
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ramhq/ram/spec"
+)
+
+// SensitiveValues are the sensitive values of all revisions that a record stores. A mark follows its value: a value
+// that one revision marks is also hidden in earlier revisions and in assignments. SensitiveValues is immutable.
+type SensitiveValues struct {
+	inForce *spec.Cluster
+	// values has the name and text of each sensitive value, and whether a revision has marked it.
+	values   map[namedValue]bool
+	redactor *spec.Redactor
+}
+
+type namedValue struct{ name, text string }
+
+// SensitiveValues returns the sensitive values of the record's revisions. A value that the spec in force has without a
+// mark is public, whatever earlier revisions did. The cost grows with the size of the history.
+func (r *Record) SensitiveValues() *SensitiveValues {
+	s := &SensitiveValues{inForce: r.Spec, values: map[namedValue]bool{}}
+	marked := map[namedValue]bool{}
+	for _, revision := range r.History {
+		for _, v := range revision.Spec.Values() {
+			key := namedValue{v.Name, v.Text}
+			marked[key] = marked[key] || v.Marked
+		}
+	}
+	current := r.Spec.Values()
+	for _, v := range current {
+		marked[namedValue{v.Name, v.Text}] = false
+	}
+	for _, v := range current {
+		if v.Marked {
+			marked[namedValue{v.Name, v.Text}] = true
+		}
+	}
+	var values []spec.Value
+	for key, isMarked := range marked {
+		if v := (spec.Value{Name: key.name, Text: key.text, Marked: isMarked}); v.Sensitive() {
+			s.values[key], values = isMarked, append(values, v)
+		}
+	}
+	s.redactor = spec.NewRedactor(values)
+	return s
+}
+
+// Redactor returns what removes the values from free text.
+func (s *SensitiveValues) Redactor() *spec.Redactor { return s.redactor }
+
+// Mark returns a stored spec with marks on the values that other revisions have marked. The spec in force keeps its own
+// marks, so that applying it again makes no new revision.
+func (s *SensitiveValues) Mark(c *spec.Cluster) *spec.Cluster {
+	marked := c.MapValues(func(v spec.Value) spec.Value {
+		v.Marked = v.Marked || s.values[namedValue{v.Name, v.Text}]
+		return v
+	})
+	if marked != c && s.inForce != nil && c.Digest() == s.inForce.Digest() {
+		return c
+	}
+	return marked
+}
+
+// minSourceMatch is the length in bytes of the shortest value that Source looks for. Shorter ones occur by chance.
+const minSourceMatch = 4
+
+// Source returns the text from which c was read, or an empty string if a sensitive value is written in it. Readers then
+// show c itself. Masking the value in place would reveal it wherever it is equal to an unrelated word.
+func (s *SensitiveValues) Source(c *spec.Cluster, source string) string {
+	for _, v := range s.Mark(c).Values() {
+		quoted := strconv.Quote(v.Text)
+		written := strings.Contains(source, v.Text) || strings.Contains(source, quoted[1:len(quoted)-1])
+		if written && len(v.Text) >= minSourceMatch && v.Sensitive() {
+			return ""
+		}
+	}
+	return source
+}
+
+// Revision returns a revision for output. Hide replaces the sensitive values of its spec.
+func (s *SensitiveValues) Revision(r Revision, hide func(*spec.Cluster) *spec.Cluster) Revision {
+	if marked := s.Mark(r.Spec); marked.HasSensitive() {
+		r.Source = s.Source(r.Spec, r.Source)
+		r.Spec, r.Digest = hide(marked), marked.PublicDigest()
+	}
+	return r
+}
+
+// Proposal is like Revision for a spec that waits for approval, which may be nil.
+func (s *SensitiveValues) Proposal(p *ProposedSpec, hide func(*spec.Cluster) *spec.Cluster) *ProposedSpec {
+	if p == nil {
+		return nil
+	}
+	out := *p
+	out.Spec, out.Source = hide(s.Mark(p.Spec)), s.Source(p.Spec, p.Source)
+	return &out
+}
+
+// assignment returns an assignment with spec.Mask in place of each sensitive value.
+func (s *SensitiveValues) assignment(a Assignment) Assignment {
+	mask := func(name, text string) string {
+		if _, sensitive := s.values[namedValue{name, text}]; sensitive {
+			return spec.Mask
+		}
+		return text
+	}
+	a.Settings, a.HBA, a.Ident = maps.Clone(a.Settings), slices.Clone(a.HBA), slices.Clone(a.Ident)
+	for name, text := range a.Settings {
+		a.Settings[name] = mask(name, text)
+	}
+	for i, line := range a.HBA {
+		a.HBA[i] = mask(spec.HBAValue, line)
+	}
+	for i, line := range a.Ident {
+		a.Ident[i] = mask(spec.IdentValue, line)
+	}
+	return a
+}
+
+// RedactReport removes the sensitive values from the texts of a report, which quote PostgreSQL and its configuration
+// files. It does not modify the memory that the report points to. Events, notifications and status are made from
+// reports, so each node redacts its report before sending it.
+func (s *SensitiveValues) RedactReport(r *Report) {
+	if len(s.values) == 0 {
+		return
+	}
+	redact := s.redactor.Redact
+	r.TLSProblem, r.CertificateProblem = redact(r.TLSProblem), redact(r.CertificateProblem)
+	r.SlotProblem, r.SpecFileProblem = redact(r.SlotProblem), redact(r.SpecFileProblem)
+	r.Problem = edited(r.Problem, func(p *Problem) { p.Text = redact(p.Text) })
+	r.Rejected = edited(r.Rejected, func(p *RejectedSettings) { p.Reason = redact(p.Reason) })
+	r.Job = edited(r.Job, func(j *JobReport) { j.Error = redact(j.Error) })
+	r.Archive = edited(r.Archive, func(a *ArchiveReport) { a.Failure = redact(a.Failure) })
+	r.Pooler = edited(r.Pooler, func(p *PoolerReport) { p.Problem = redact(p.Problem) })
+	r.ReadPooler = edited(r.ReadPooler, func(p *PoolerReport) { p.Problem = redact(p.Problem) })
+	r.Drift = slices.Clone(r.Drift)
+	for i := range r.Drift {
+		d := &r.Drift[i]
+		d.Have, d.Want = redact(d.Have), redact(d.Want)
+		for value := range s.values { // whatever was set by hand for a sensitive parameter is probably a secret too
+			if strings.EqualFold(value.name, d.Name) {
+				d.Have, d.Want = spec.Masked(d.Have), spec.Masked(d.Want)
+			}
+		}
+	}
+}
+
+// edited returns a pointer to an edited copy of *p, or nil if p is nil.
+func edited[T any](p *T, edit func(*T)) *T {
+	if p == nil {
+		return nil
+	}
+	copied := *p
+	edit(&copied)
+	return &copied
+}
+
+// Redacted returns a copy of the record without the cluster's secrets and tokens, and with spec.Mask in place of each
+// sensitive value. A redacted spec can be planned against it.
+func (r *Record) Redacted() *Record {
+	s, out := r.SensitiveValues(), *r
+	out.Secrets, out.Rotation, out.Tokens = Secrets{}, r.Rotation.Masked(), nil
+	out.Spec, out.PendingSpec = r.Spec.Redacted(), s.Proposal(r.PendingSpec, (*spec.Cluster).Redacted)
+	out.History, out.Assignments = slices.Clone(r.History), maps.Clone(r.Assignments)
+	for i, revision := range out.History {
+		out.History[i] = s.Revision(revision, (*spec.Cluster).Redacted)
+	}
+	for node, a := range out.Assignments {
+		out.Assignments[node] = s.assignment(a)
+	}
+	return &out
+}
