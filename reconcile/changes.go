@@ -158,6 +158,16 @@ func specObjects(c *spec.Cluster) map[string]any {
 	for _, n := range c.Nodes {
 		objects[nodeObject+n.Name] = n
 	}
+	for _, s := range c.Slots {
+		slot := struct {
+			spec.Slot
+			Kind string `json:"kind"` // a physical slot has no other attribute
+		}{s, "physical"}
+		if s.Logical() {
+			slot.Kind = "logical"
+		}
+		objects["slot "+s.Name] = slot
+	}
 	for _, r := range c.Repositories {
 		objects["repository "+r.Name] = r
 	}

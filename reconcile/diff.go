@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/pgconf"
@@ -48,6 +49,7 @@ func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 	default:
 		d.addWarnings()
 		d.planSteps()
+		d.markDestructiveChanges()
 	}
 	d.plan.Summary = d.summary()
 	d.plan.redact(desired)
@@ -205,6 +207,7 @@ func (d *planner) summary() Summary {
 		case ActionDestroy:
 			s.Destroy++
 		}
+		s.Destructive = s.Destructive || c.Destroys != "" && d.protected(strings.HasPrefix(c.Object, "backup "))
 	}
 	for _, step := range d.plan.Steps {
 		switch step.Kind {
@@ -215,17 +218,7 @@ func (d *planner) summary() Summary {
 			s.Restarts++
 		}
 		s.WritesInterrupted = s.WritesInterrupted || step.Interrupts != ""
-		s.Destructive = s.Destructive || step.Destroys != "" && d.protected(step)
+		s.Destructive = s.Destructive || step.Destroys != "" && d.protected(step.Kind == state.StepPrune)
 	}
 	return s
-}
-
-// protected reports whether the operator has to allow what a step destroys. A spec that
-// removes a protection is still subject to it: the removal counts from the next revision on.
-func (d *planner) protected(s Step) bool {
-	what := spec.ProtectData
-	if s.Kind == state.StepPrune {
-		what = spec.ProtectBackups
-	}
-	return d.desired.Protects(what) || d.rec.Spec != nil && d.rec.Spec.Protects(what)
 }

@@ -51,6 +51,17 @@ func (p Plan) Refused() bool {
 	return slices.ContainsFunc(p.Blocked, func(b Obstacle) bool { return b.Refused })
 }
 
+// Destroyed returns descriptions of everything that the plan's changes and steps destroy.
+func (p Plan) Destroyed() (list []string) {
+	for _, c := range p.Changes {
+		list = append(list, c.Destroys)
+	}
+	for _, s := range p.Steps {
+		list = append(list, s.Destroys)
+	}
+	return slices.DeleteFunc(list, func(text string) bool { return text == "" })
+}
+
 // Restarts reports whether a step restarts the server of a node.
 func (p Plan) Restarts(node string) bool {
 	return slices.ContainsFunc(p.Steps, func(s Step) bool { return s.Kind == state.StepRestart && s.Node == node })
@@ -90,6 +101,8 @@ type Change struct {
 	// Drift is set when somebody changed the node by hand and the spec is the same.
 	Drift      bool        `json:"drift,omitempty"`
 	Attributes []Attribute `json:"attributes"`
+	// Destroys describes what this change destroys, unless a step of the plan does. It is empty otherwise.
+	Destroys string `json:"destroys,omitempty"`
 }
 
 // Attribute is one value that changes. Old is empty when the value is created, New when it is

@@ -24,9 +24,7 @@ func (d *planner) planPrune() {
 			Summary: fmt.Sprintf("delete %s of %s: %s", state.Count(len(expired), "backup"), b.Name, strings.Join(expired, ", ")),
 			Reason:  describeKeep(b.Keep),
 		}
-		if kept := d.keptBySpecInForce(b, expired); len(kept) > 0 {
-			s.Destroys = fmt.Sprintf("%s that the current spec would keep: %s", state.Count(len(kept), "backup"), strings.Join(kept, ", "))
-		}
+		s.Destroys = d.destroyedBackups(b, expired)
 		switch {
 		case d.rec.Job != nil && d.rec.Job.Kind == state.JobPrune && d.rec.Job.Schedule == b.Name:
 		case d.rec.Job != nil:
@@ -62,7 +60,7 @@ func (d *planner) keptBySpecInForce(b spec.Backup, expired []string) []string {
 		return nil
 	}
 	i := slices.IndexFunc(d.rec.Spec.Backups, func(old spec.Backup) bool { return old.Name == b.Name })
-	if i < 0 {
+	if i < 0 || d.rec.Spec.Backups[i].Repository != b.Repository { // no rule applied to these backups
 		return expired
 	}
 	already := backups.Expired(d.rec.Spec.Backups[i], d.rec.Catalogs[b.Repository].Backups, d.obs.Now)

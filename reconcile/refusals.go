@@ -296,6 +296,7 @@ func (d *planner) addWarnings() {
 	if before == nil {
 		return
 	}
+	d.warnOfIrreversible(before)
 	warn := func(format string, args ...any) {
 		d.plan.Warnings = append(d.plan.Warnings, fmt.Sprintf(format, args...))
 	}

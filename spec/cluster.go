@@ -45,7 +45,7 @@ type Cluster struct {
 	Bootstrap    *Bootstrap   `json:"bootstrap,omitempty"`
 	Notify       []Notify     `json:"notify,omitempty"`
 	// Protect is what a plan must not destroy unless it is applied with --allow-destroy: data
-	// directories, backups, or both.
+	// directories and replication slots ("data"), backups, or both.
 	//
 	// Allowed: "data", "backups"
 	//

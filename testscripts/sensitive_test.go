@@ -117,6 +117,7 @@ func TestSensitiveValuesReachNoOutput(t *testing.T) {
 			hasNoMarker(t, path, string(text))
 		}
 	})
+	c.Part("a slot is dropped only with --allow-destroy", func(t *testing.T) { removeDeclaredSlot(t, c, base) })
 }
 
 func hasNoMarker(t *testing.T, what, output string) {

@@ -25,6 +25,19 @@ func slotsOf(c *cluster.Cluster, node string) string {
 	return strings.Join(c.Query(node, `SELECT slot_name::text FROM pg_replication_slots WHERE slot_name NOT LIKE 'ram\_%' AND NOT temporary ORDER BY 1`), " ")
 }
 
+// removeDeclaredSlot adds a slot block to the spec of a cluster whose primary is a, and removes it again.
+func removeDeclaredSlot(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
+	with := base
+	with.Cluster = `slot "barman" {}`
+	c.Apply(with.String())
+	r := c.TryApply(base.String())
+	if r.Code != 1 || !strings.Contains(r.Stdout, "destroys: replication slot barman") || slotsOf(c, "a") != "barman" {
+		t.Errorf("without --allow-destroy, a has the slots %q after: %s", slotsOf(c, "a"), r)
+	}
+	c.Apply(base.String(), "--allow-destroy")
+	c.Until("the slot is dropped", cluster.Patience, func() bool { return slotsOf(c, "a") == "" })
+}
+
 // switchoverWithSlots makes b the primary instead of a. The slots of declaredSlots go along, and one that is
 // not declared stays behind.
 func switchoverWithSlots(t *testing.T, c *cluster.Cluster) {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -216,12 +217,4 @@ func refuseApply(rec *state.Record, plan reconcile.Plan, r api.ApplyRequest) err
 	return nil
 }
 
-// destroyed returns what the first destructive step of a plan destroys.
-func destroyed(p reconcile.Plan) string {
-	for _, s := range p.Steps {
-		if s.Destroys != "" {
-			return s.Destroys
-		}
-	}
-	return "something"
-}
+func destroyed(p reconcile.Plan) string { return strings.Join(p.Destroyed(), "; ") }

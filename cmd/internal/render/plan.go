@@ -81,6 +81,9 @@ func (r *planText) change(c reconcile.Change) {
 	for _, l := range lines {
 		r.attribute(l, width)
 	}
+	if c.Destroys != "" {
+		r.printf("      %s\n", r.style.Bad("destroys: "+oneLine(c.Destroys)))
+	}
 	r.printf("\n")
 }
 

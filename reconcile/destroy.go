@@ -1,0 +1,96 @@
+package reconcile
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/backups"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// markDestructiveChanges sets Change.Destroys where accepting the spec destroys something, and no step shows it.
+//
+// Approval is checked once, when the spec is accepted, and the leader plans further steps later. So it must not depend
+// on which steps are possible now: a blocked node gets none, and none are planned during a failover or a restore.
+func (d *planner) markDestructiveChanges() {
+	if d.rec.Spec == nil {
+		return
+	}
+	stepsDeferred := d.rec.Failover != nil || d.rec.Restoring != nil
+	for i := range d.plan.Changes {
+		c := &d.plan.Changes[i]
+		kind, name, _ := strings.Cut(c.Object, " ")
+		switch {
+		case kind == "slot" && c.Action == ActionDestroy && d.hasServers():
+			c.Destroys = fmt.Sprintf("replication slot %s, whose consumer loses its position", name)
+		case kind == "replication" && d.hasServers() &&
+			d.desired.Replication.DropUndeclaredSlots && !d.rec.Spec.Replication.DropUndeclaredSlots:
+			c.Destroys = "the inactive replication slots on standbys that no slot block declares"
+		case kind == "node" && c.Action == ActionDestroy && stepsDeferred && d.rec.Assignments[name].Generation > 0:
+			c.Destroys = fmt.Sprintf("the copy of the data on %s (the renamed directory stays on the host)", name)
+		case kind == "backup" && c.Action != ActionDestroy && stepsDeferred:
+			b := d.desired.Backups[slices.IndexFunc(d.desired.Backups, func(b spec.Backup) bool { return b.Name == name })]
+			c.Destroys = d.destroyedBackups(b, backups.Expired(b, d.rec.Catalogs[b.Repository].Backups, d.obs.Now))
+		}
+	}
+}
+
+// hasServers reports whether ram manages a server, which may have replication slots.
+func (d *planner) hasServers() bool { return d.rec.SystemID != 0 || d.rec.Primary != "" }
+
+// destroyedBackups describes those expired backups that the spec in force would keep. It is empty if there are none.
+func (d *planner) destroyedBackups(b spec.Backup, expired []string) string {
+	kept := d.keptBySpecInForce(b, expired)
+	if len(kept) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%s that the current spec would keep: %s", state.Count(len(kept), "backup"), strings.Join(kept, ", "))
+}
+
+// protected reports whether the operator has to allow the destruction of backups, or else of data. A spec that removes
+// a protection is still subject to it: the removal counts from the next revision on.
+func (d *planner) protected(isBackup bool) bool {
+	what := spec.ProtectData
+	if isBackup {
+		what = spec.ProtectBackups
+	}
+	return d.desired.Protects(what) || d.rec.Spec != nil && d.rec.Spec.Protects(what)
+}
+
+// warnOfIrreversible warns of changes that delete nothing by themselves, but whose effect a rollback cannot undo.
+func (d *planner) warnOfIrreversible(before *spec.Cluster) {
+	if d.rec.SystemID == 0 {
+		return
+	}
+	if before.Archive != nil && (d.desired.Archive == nil || *d.desired.Archive != *before.Archive) {
+		d.plan.Warnings = append(d.plan.Warnings, fmt.Sprintf("repository %s gets no more WAL: "+
+			"its backups can never be recovered to a later time, even if archiving is resumed", before.Archive.Repository))
+	}
+	// value returns a parameter of the primary as SHOW prints it, or an empty string for the default.
+	value := func(c *spec.Cluster, name string) string {
+		primary, _ := c.Node(d.rec.Primary)
+		setting, known := pg.LookupSetting(name, d.major())
+		if text := c.Parameter(primary, name); known && text != "" {
+			return setting.Normalize(text)
+		}
+		return ""
+	}
+	const timestamps = "track_commit_timestamp"
+	if value(before, timestamps) == "on" && value(d.desired, timestamps) != "on" {
+		d.plan.Warnings = append(d.plan.Warnings, "PostgreSQL deletes all commit timestamps when it starts without "+timestamps)
+	}
+	for _, limit := range []struct {
+		name      string
+		unlimited int
+	}{{"max_slot_wal_keep_size", -1}, {"idle_replication_slot_timeout", 0}} {
+		next := value(d.desired, limit.name)
+		if len(d.desired.Slots) > 0 && next != "" && next != strconv.Itoa(limit.unlimited) && next != value(before, limit.name) {
+			d.plan.Warnings = append(d.plan.Warnings, fmt.Sprintf(
+				"PostgreSQL invalidates a slot that exceeds the new %s, and its consumer loses its position", limit.name))
+		}
+	}
+}
