@@ -16,7 +16,7 @@ import (
 //
 // Some lines are refused although PostgreSQL accepts them, because they refer to files outside of the spec or are
 // probably mistakes: include directives, lists in other files (@file), quotes that are not closed, abbreviated IP
-// addresses (10/8) and host names with unusual characters.
+// addresses (10/8, but not 0/0) and host names with unusual characters.
 //
 // Errors do not contain the values of options, which may be secret.
 func CheckHBA(line string, major int) error {
@@ -215,12 +215,21 @@ func (r *hbaRule) checkAddress() error {
 	case strings.Contains(token.text, "/"):
 		return r.checkCIDR(token.text)
 	}
-	addr, err := netip.ParseAddr(token.text)
+	addr, err := parseHBAAddr(token.text)
 	if err != nil {
 		r.otherHosts = token.text != "localhost"
 		return checkHostname(token.text)
 	}
 	return r.checkMask(addr)
+}
+
+// parseHBAAddr parses an IP address or a mask. PostgreSQL uses getaddrinfo, which also accepts the short forms of
+// inet_aton(3). Of those only zero is accepted, as in 0/0: the address in 10/8 is 0.0.0.10, which nobody means.
+func parseHBAAddr(text string) (netip.Addr, error) {
+	if text == "0" || text == "0.0" || text == "0.0.0" {
+		return netip.IPv4Unspecified(), nil
+	}
+	return netip.ParseAddr(text)
 }
 
 // loopbackBits returns how many bits a mask must have at least, so that a network around a loopback address has no
@@ -234,7 +243,7 @@ func loopbackBits(addr netip.Addr) int {
 
 func (r *hbaRule) checkCIDR(text string) error {
 	host, bits, _ := strings.Cut(text, "/")
-	addr, err := netip.ParseAddr(host)
+	addr, err := parseHBAAddr(host)
 	if err != nil {
 		if checkHostname(host) == nil {
 			return fmt.Errorf("address %q: a host name takes no mask; leave out /%s", text, bits)
@@ -277,7 +286,7 @@ func (r *hbaRule) checkMask(addr netip.Addr) error {
 	if err != nil {
 		return err
 	}
-	mask, err := netip.ParseAddr(token.text)
+	mask, err := parseHBAAddr(token.text)
 	if err != nil {
 		return fmt.Errorf("mask %q is not an IP address; write the address as %s/%d, or a mask such as 255.0.0.0", token.text, addr, addr.BitLen())
 	}

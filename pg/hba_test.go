@@ -35,6 +35,9 @@ var hbaCases = []struct {
 	{line: "host all all db-1.example.com scram-sha-256"},
 	{line: "host all all 0.0.0.0/0 password"},
 	{line: "host all all 0.0.0.0/00 password"},
+	{line: "host all all 0/0 password"},
+	{line: "host all all 0.0/0 password"},
+	{line: "host all all 0 0 password"},
 	{line: "host replication repl 127.0.0.1/32 scram-sha-256"},
 	{line: `host "replication","a b", orders "all",+admins,bob 127.0.0.1/32 scram-sha-256`},
 	{line: `host "a""b" "#x" 127.0.0.1/32 trust`},
@@ -248,6 +251,7 @@ func FuzzCheckHBANeverPanics(f *testing.F) {
 
 func TestLinesThatTrustTheNetwork(t *testing.T) {
 	for line, want := range map[string]bool{
+		"host all all 0/0 trust":                       true,
 		"host all all 0.0.0.0/0 trust":                 true,
 		"host all all 127.0.0.1/0 trust":               true, // a slip for /32
 		"host all all 127.0.0.1/7 trust":               true,

@@ -46,7 +46,7 @@ func specChanges(before, after *spec.Cluster) []Change {
 		for i := range c.Attributes {
 			a := &c.Attributes[i]
 			if a.Action != ActionUpdate || a.Old != a.New { // otherwise only the mark changes
-				a.Forces = forces(*a, c.Action, after.Postgres.Version)
+				a.Forces = forces(*a, c.Action, before, after)
 			}
 			a.mask(oldMarks[name], newMarks[name])
 		}
@@ -120,19 +120,21 @@ func nonDefault(list []Attribute, defaults attributes) []Attribute {
 }
 
 // forces returns "restart" or "reload" when PostgreSQL needs that to apply a changed attribute.
-func forces(a Attribute, action Action, major int) string {
+func forces(a Attribute, action Action, before, after *spec.Cluster) string {
 	if action != ActionUpdate {
 		return ""
 	}
 	name, isParameter := strings.CutPrefix(a.Name, "parameters.")
+	_, wasManaged := before.ManagedParameter(name)
+	_, isManaged := after.ManagedParameter(name)
 	switch {
 	case a.Name == "ports.postgres":
 		return "restart"
 	case strings.HasPrefix(a.Name, "hba"), strings.HasPrefix(a.Name, "ident["):
 		return "reload"
-	case !isParameter:
+	case !isParameter, wasManaged && isManaged:
 		return ""
-	case pgconf.NeedsRestart(name, major) && !pgconf.ChangesOnlyPgraft(name, a.Old, a.New):
+	case pgconf.NeedsRestart(name, after.Postgres.Version) && !pgconf.ChangesOnlyPgraft(name, a.Old, a.New):
 		return "restart"
 	}
 	return "reload"

@@ -89,7 +89,7 @@ type Postgres struct {
 	// Default: ramd makes the certificates
 	TLSCAFile string `json:"tls_ca_file,omitempty"`
 	// Parameters are settings of postgresql.conf. Those that ramd manages itself, such as port,
-	// are refused with a hint.
+	// are refused with a hint, unless they have the value that ramd sets.
 	//
 	// The values are in PostgreSQL's own notation: decimal numbers, on and off, no quotes.
 	Parameters map[string]string `json:"parameters,omitempty"`

@@ -3,6 +3,7 @@ package spec
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -50,11 +51,19 @@ func SuggestName(name string) string {
 	return mapped
 }
 
+// aboutPasswords are prefixes of the parameters of PostgreSQL and of its password policy modules that configure how
+// passwords are handled, and hold none.
+var aboutPasswords = []string{
+	"credcheck.", "md5_password_warnings", "password_encryption", "password_expiration_warning_threshold",
+	"passwordcheck.", "ssl_passphrase_command",
+}
+
 // IsSecretName reports whether a parameter or attribute with this name probably holds a secret. A spec must not contain
 // secrets, and a plan must not print them.
 func IsSecretName(name string) bool {
 	lower := strings.ToLower(name)
-	if strings.HasSuffix(lower, "_file") || lower == "password_encryption" || strings.HasPrefix(lower, "ssl_passphrase_command") {
+	hasPrefix := func(prefix string) bool { return strings.HasPrefix(lower, prefix) }
+	if strings.HasSuffix(lower, "_file") || slices.ContainsFunc(aboutPasswords, hasPrefix) {
 		return false
 	}
 	for _, word := range []string{"password", "passwd", "passphrase", "secret", "token", "credential", "private_key", "access_key", "api_key", "apikey"} {

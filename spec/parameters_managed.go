@@ -2,10 +2,13 @@ package spec
 
 import (
 	"slices"
+	"strconv"
 	"strings"
+
+	"github.com/ramhq/ram/pg"
 )
 
-// Managed describes a parameter of postgresql.conf that ramd sets itself, so that a spec must not.
+// Managed describes a parameter of postgresql.conf that ramd sets itself, so that a spec cannot change it.
 type Managed struct {
 	Reason  string // why ramd sets it
 	Instead string // what the operator can do
@@ -61,4 +64,28 @@ func (c *Cluster) ManagedParameter(name string) (Managed, bool) {
 		}
 	}
 	return Managed{}, false
+}
+
+// repeatsManaged reports whether a managed parameter has the value that it has on each of the nodes anyway. Settings
+// that are copied from other tools often do. Such a parameter is accepted, and has no effect.
+func (c *Cluster) repeatsManaged(name, value string, nodes []Node) bool {
+	equals := func(own string) bool {
+		setting, known := pg.LookupSetting(name, c.Postgres.Version)
+		return known && setting.Check(value) == nil && setting.Equal(value, own)
+	}
+	switch strings.ToLower(name) {
+	case "hot_standby", "wal_log_hints":
+		return equals("on")
+	case "archive_mode":
+		return equals("always")
+	case "recovery_target_timeline":
+		return equals("latest")
+	case "cluster_name":
+		return value == c.Name
+	case "archive_cleanup_command", "archive_library", "external_pid_file", "promote_trigger_file", "recovery_end_command":
+		return value == ""
+	case "port":
+		return !slices.ContainsFunc(nodes, func(n Node) bool { return !n.Witness && !equals(strconv.Itoa(n.Ports.Postgres)) })
+	}
+	return false
 }

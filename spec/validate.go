@@ -69,7 +69,7 @@ func (c *Cluster) validatePostgres(p *problems) {
 		p.errorf("postgres.user", `name a system user, such as "postgres"`, "%q is not the name of a system user", postgres.User)
 	}
 	c.validateTLS(p)
-	c.validateParameters(p, "postgres.parameters", postgres.Parameters, wholeCluster)
+	c.validateParameters(p, "postgres.parameters", postgres.Parameters, nil)
 	validateHBA(p, "postgres.hba", postgres.HBA, postgres.Version)
 	for i, line := range postgres.Ident {
 		if err := pg.CheckIdent(line); err != nil {

@@ -55,7 +55,7 @@ func (c *Cluster) validateNode(p *problems, at string, n Node) {
 		p.errorf(at+".data_dir", `write the whole path of a directory, such as "/var/lib/postgresql/15/orders"`,
 			"data_dir %q is not the absolute path of a directory", n.DataDir)
 	}
-	c.validateParameters(p, at+".parameters", n.Parameters, oneNode)
+	c.validateParameters(p, at+".parameters", n.Parameters, &n)
 }
 
 func validateWitness(p *problems, at string, n Node) {

@@ -11,17 +11,9 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// scope says to which nodes a set of parameters applies.
-type scope int
-
-const (
-	wholeCluster scope = iota
-	oneNode
-)
-
 // validateParameters checks a parameters map. If the version of PostgreSQL is not supported, it checks only the rules that
-// apply to all versions.
-func (c *Cluster) validateParameters(p *problems, at string, parameters map[string]string, who scope) {
+// apply to all versions. Node is the node that has the map, or nil for the postgres block.
+func (c *Cluster) validateParameters(p *problems, at string, parameters map[string]string, node *Node) {
 	spelled := make(map[string]string, len(parameters))
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
 		here := at + "." + name
@@ -30,16 +22,22 @@ func (c *Cluster) validateParameters(p *problems, at string, parameters map[stri
 			p.errorf(here, "keep one of them", "%s and %s are the same parameter", name, other)
 		}
 		spelled[lower] = name
-		c.validateParameter(p, here, name, parameters[name], who)
+		c.validateParameter(p, here, name, parameters[name], node)
 	}
 }
 
-func (c *Cluster) validateParameter(p *problems, at, name, value string, who scope) {
+func (c *Cluster) validateParameter(p *problems, at, name, value string, node *Node) {
 	if managed, ok := c.ManagedParameter(name); ok {
-		p.errorf(at, managed.Instead, "%s cannot be set here: %s", name, managed.Reason)
+		nodes := c.Nodes
+		if node != nil {
+			nodes = []Node{*node}
+		}
+		if !c.repeatsManaged(name, value, nodes) {
+			p.errorf(at, managed.Instead, "%s cannot be set here: %s", name, managed.Reason)
+		}
 		return
 	}
-	if who == oneNode && slices.Contains(sameEverywhere, strings.ToLower(name)) {
+	if node != nil && slices.Contains(sameEverywhere, strings.ToLower(name)) {
 		p.errorf(at, "write it in postgres { parameters = { ... } }",
 			"%s cannot differ between nodes: a standby stops if its value is smaller than the primary's", name)
 	}

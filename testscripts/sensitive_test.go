@@ -118,6 +118,19 @@ func TestSensitiveValuesReachNoOutput(t *testing.T) {
 		}
 	})
 	c.Part("a slot is dropped only with --allow-destroy", func(t *testing.T) { removeDeclaredSlot(t, c, base) })
+	c.Part("input that other tools accept is valid", func(t *testing.T) {
+		foreign, started := base, c.StartedAt("a")["a"]
+		foreign.Parameters, foreign.Postgres = "wal_log_hints = true\nhot_standby = \"yes\"", `hba = ["host all nobody 0/0 reject"]`+"\n"
+		c.Apply(foreign.String())
+		rule := c.Query("a", "SELECT address || '/' || netmask FROM pg_hba_file_rules WHERE user_name = '{nobody}'")
+		if !slices.Equal(rule, []string{"0.0.0.0/0.0.0.0"}) || !c.StartedAt("a")["a"].Equal(started) {
+			t.Errorf("PostgreSQL was restarted, or reads 0/0 as %q", rule)
+		}
+		var backups []any
+		if err := c.Ask("a", "/backup/list", &backups); err != nil || backups == nil {
+			t.Errorf("backups without a repository: %v, %v", backups, err)
+		}
+	})
 }
 
 func hasNoMarker(t *testing.T, what, output string) {

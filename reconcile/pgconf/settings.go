@@ -84,7 +84,9 @@ func SettingsFor(c *spec.Cluster, n spec.Node) map[string]string {
 	// PostgreSQL ignores the case of names. Parameters of the node override those of the cluster.
 	for _, parameters := range []map[string]string{c.Postgres.Parameters, n.Parameters} {
 		for name, v := range parameters {
-			s[strings.ToLower(name)] = v
+			if _, managed := c.ManagedParameter(name); !managed { // a valid spec can only repeat ramd's value
+				s[strings.ToLower(name)] = v
+			}
 		}
 	}
 	if _, archives := s[archiveModeSetting]; archives && c.Archive == nil && s[archiveCommandSetting] == "" {

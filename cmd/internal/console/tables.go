@@ -203,10 +203,6 @@ func eventRows(ctx context.Context, c Cluster, limit int) (rows [][]any, err err
 }
 
 func backupRows(ctx context.Context, c Cluster, _ int) (rows [][]any, err error) {
-	inForce, err := c.Spec(ctx)
-	if err != nil || inForce.Spec == nil || len(inForce.Spec.Repositories) == 0 {
-		return nil, err
-	}
 	backups, err := c.Backups(ctx, "")
 	if err != nil {
 		return nil, err

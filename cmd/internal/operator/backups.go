@@ -1,6 +1,7 @@
 package operator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -12,14 +13,15 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
-// Backups implements api.Backend. Without a name it reads every repository of the spec.
+// Backups implements api.Backend. Without a name it reads every repository of the spec, which may have none.
 func (b *Backend) Backups(ctx context.Context, name string) ([]api.BackupInfo, error) {
 	names := []string{name}
-	if c := b.Store.Record().Spec; name == "" && c != nil && len(c.Repositories) > 0 {
+	if c := b.Store.Record().Spec; name == "" {
 		names = nil
-		for _, r := range c.Repositories {
+		for _, r := range cmp.Or(c, &spec.Cluster{}).Repositories {
 			names = append(names, r.Name)
 		}
 	}
