@@ -3,6 +3,7 @@ package notify
 import (
 	"cmp"
 	"encoding/json"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -43,8 +44,12 @@ func (m Message) alerts() []alert {
 	if m.LeftOut > 0 {
 		alerts = append(alerts, alert{Labels: label("RamdEventsLeftOut", "warning"), Annotations: map[string]string{"summary": m.leftOut()}})
 	}
-	for _, e := range m.Events {
+	active := slices.Concat(without(m.Firing, m.Events), without(m.Events, m.Resolved))
+	for i, e := range slices.Concat(active, m.Resolved) {
 		from, to := e.At, time.Time{}
+		if i >= len(active) {
+			from, to = time.Time{}, m.ResolvedAt // e.At may be later, by the clock of an earlier leader
+		}
 		if m.Ends != "" { // the labels have to be those of the alert that ends
 			e.Severity, from, to = state.Failure, time.Time{}, e.At
 		}

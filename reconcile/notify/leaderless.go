@@ -15,7 +15,7 @@ import (
 // two, and a primary stops when it has been without a majority for failover.lease, which is 5 s by default.
 const LeaderlessLimit = 10 * time.Second
 
-// AlertInterval is the time between two messages of a voter to Alertmanager while there is no leader. Alertmanager ends an alert that
+// AlertInterval is the time between two messages to Alertmanager while a problem lasts. Alertmanager ends an alert that
 // is not repeated, by default after five minutes.
 const AlertInterval = time.Minute
 

@@ -29,6 +29,11 @@ type Message struct {
 	ID   string `json:"id,omitempty"`
 	// Ends is the ID of an earlier message if the node tells that it knows a leader again.
 	Ends string `json:"ends,omitempty"`
+
+	// Firing are the events of problems that last, and Resolved those of problems that were found to be over at
+	// ResolvedAt. Only the Alertmanager format has them; see WithAlerts.
+	Firing, Resolved []state.Event `json:"-"`
+	ResolvedAt       time.Time     `json:"-"`
 }
 
 const (
@@ -57,6 +62,28 @@ func Next(rec *state.Record, n spec.Notify, told state.Notified) (m Message, aft
 	m = Message{Format: messageFormat, Cluster: rec.Cluster, Notify: n.Name, LeftOut: told.LeftOut + tooMany, Events: append([]state.Event{}, events[tooMany:]...)}
 	m.Text = strings.Join(m.lines(), "\n")
 	return m, state.Notified{Event: rec.LastEvent, LeftOut: told.LeftOut}, true
+}
+
+// WithAlerts returns a message that also repeats the alerts of open problems, and ends those of fired whose problem is
+// over. Fired is the Firing of the last message that the receiver accepted. For other formats it returns m.
+//
+// Alertmanager resolves an alert that is not sent again within its resolve_timeout, so such a message is due every
+// AlertInterval. See https://prometheus.io/docs/alerting/latest/alerts_api/.
+func (m Message) WithAlerts(cluster string, n spec.Notify, open, fired []state.Event, now time.Time) Message {
+	if n.Format != spec.NotifyAlertmanager {
+		return m
+	}
+	m.Format, m.Cluster, m.Notify, m.ResolvedAt = messageFormat, cluster, n.Name, now.UTC()
+	m.Firing = slices.DeleteFunc(slices.Clone(open), func(e state.Event) bool { return !e.Concerns(n) })
+	m.Resolved = without(fired, m.Firing)
+	return m
+}
+
+// without returns the events that are not among others.
+func without(events, others []state.Event) []state.Event {
+	return slices.DeleteFunc(slices.Clone(events), func(e state.Event) bool {
+		return slices.ContainsFunc(others, func(other state.Event) bool { return other.Seq == e.Seq })
+	})
 }
 
 // Ahead returns how far a receiver knows the events, if it has taken messages that are not in the record yet. These are in unsaved.

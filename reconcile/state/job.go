@@ -294,12 +294,12 @@ func (r *Record) endJob(at time.Time, cmd EndJob) error {
 	job.Result.Catalog = nil
 	r.Job = nil
 	r.Jobs = appendBounded(r.Jobs, maxJobs, job)
-	r.addEvent(at, job.endEvent())
+	r.addEvent(at, job.EndEvent())
 	return nil
 }
 
-// endEvent returns the event that reports the job's end.
-func (j Job) endEvent() Event {
+// EndEvent returns the event that reports the job's end.
+func (j Job) EndEvent() Event {
 	e := Event{Kind: EventJob, Node: j.Node, Reason: fmt.Sprintf("took %s", j.Finished.Sub(j.Started).Round(10*time.Millisecond))}
 	switch j.State {
 	case JobDone:

@@ -90,13 +90,16 @@ func WaitingWrites(rec *state.Record, obs state.Observed, waited time.Duration) 
 
 // writesWaitReported reports whether the latest event that receivers were told about synchronous replication is that writes wait. Only
 // that one is a failure. The others are warnings, or say that there are enough standbys.
-func writesWaitReported(rec *state.Record) bool {
+func writesWaitReported(rec *state.Record) bool { return lastSyncReport(rec).Severity == state.Failure }
+
+// lastSyncReport returns the latest event that begins or ends a problem of synchronous replication, or the zero Event.
+func lastSyncReport(rec *state.Record) state.Event {
 	for _, e := range slices.Backward(rec.Events) {
 		if e.Kind == state.EventSync && (e.Severity != state.Info || e.Reason == state.EnoughStandbys) {
-			return e.Severity == state.Failure
+			return e
 		}
 	}
-	return false
+	return state.Event{}
 }
 
 const keptInfix = " has put aside "

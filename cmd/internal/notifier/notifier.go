@@ -63,6 +63,8 @@ type receiver struct {
 	// unsaved is what the receiver was told since the record was changed last. See notify.Ahead.
 	unsaved state.Notified
 	toldAt  time.Time
+	// fired are the lasting problems in the last message that Alertmanager accepted from this leader.
+	fired []state.Event
 	// since is when this leader first had something to tell. It is zero while there is nothing.
 	since   time.Time
 	sending bool
@@ -119,6 +121,7 @@ func (n *Notifier) sendWhatIsDue(ctx context.Context, sending *sync.WaitGroup, r
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	next, now := idle, time.Now()
+	open := sync.OnceValue(func() []state.Event { return status.OpenProblems(rec) })
 	for _, block := range rec.Spec.Notify {
 		recorded, known := rec.Notified[block.Name]
 		if !known {
@@ -133,11 +136,19 @@ func (n *Notifier) sendWhatIsDue(ctx context.Context, sending *sync.WaitGroup, r
 			r.block, r.retryAt = block, time.Time{} // what was wrong with it may be corrected
 		}
 		m, after, ok := notify.Next(rec, block, notify.Ahead(recorded, r.unsaved))
+		if block.Format == spec.NotifyAlertmanager {
+			m = m.WithAlerts(rec.Cluster, block, open(), r.fired, now)
+			repeatIn := r.toldAt.Add(notify.AlertInterval).Sub(now)
+			ok = ok || len(m.Resolved) > 0 || len(m.Firing) > 0 && repeatIn <= 0
+			if !ok && len(m.Firing) > 0 {
+				next = min(next, repeatIn)
+			}
+		}
 		switch {
 		case r.sending:
 			continue
 		case !ok: // after a failure too, if the block does not ask for those events any more
-			*r = receiver{block: block, unsaved: r.unsaved, toldAt: r.toldAt}
+			*r = receiver{block: block, unsaved: r.unsaved, toldAt: r.toldAt, fired: r.fired}
 			continue
 		case r.since.IsZero():
 			r.since = now
@@ -174,7 +185,7 @@ func (n *Notifier) send(ctx context.Context, r *receiver, block spec.Notify, m n
 		if recorded := n.cfg.Store.Record().Notified[block.Name]; r.unsaved.Event > recorded.Event {
 			after.LeftOut += r.unsaved.LeftOut
 		}
-		*r = receiver{block: block, unsaved: after, toldAt: now}
+		*r = receiver{block: block, unsaved: after, toldAt: now, fired: m.Firing}
 	}
 	select {
 	case n.wake <- struct{}{}:
@@ -240,7 +251,12 @@ func (n *Notifier) Status(rec *state.Record) (list []status.Receiver) {
 			continue
 		}
 		m, _, _ := notify.Next(rec, block, notify.Ahead(rec.Notified[block.Name], r.unsaved))
-		list = append(list, status.Receiver{Name: block.Name, Waiting: len(m.Events) + m.LeftOut, Failure: r.failure, FailingSince: r.failingSince.UTC()})
+		waiting := len(m.Events) + m.LeftOut
+		if waiting == 0 && r.failure != "" { // alerts could not be repeated or resolved
+			m = m.WithAlerts(rec.Cluster, block, status.OpenProblems(rec), r.fired, time.Now())
+			waiting = len(m.Firing) + len(m.Resolved)
+		}
+		list = append(list, status.Receiver{Name: block.Name, Waiting: waiting, Failure: r.failure, FailingSince: r.failingSince.UTC()})
 	}
 	return list
 }

@@ -1,0 +1,63 @@
+package status
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// OpenProblems returns the events that report a problem which still lasts, oldest first: a topic of a node that is not
+// in order, too few synchronous standbys, a failover that has not completed, and a scheduled job whose latest attempt
+// failed. It depends only on the record, so a new leader finds the same ones.
+func OpenProblems(rec *state.Record) (open []state.Event) {
+	if rec.Spec == nil {
+		return nil
+	}
+	for about, e := range latestByTopic(rec.Events) {
+		// No event ends the problems of a node that has left, or of an archive that was removed.
+		_, isMember := rec.Members[about.node]
+		archives := rec.Spec.Archive != nil || pgconf.ArchivedByOther(rec.Assignments[about.node])
+		if e.Severity != state.Info && isMember && (about.topic != topicArchive || archives) {
+			open = append(open, e)
+		}
+	}
+	addLatest := func(matches func(state.Event) bool) {
+		for _, e := range slices.Backward(rec.Events) {
+			if matches(e) {
+				open = append(open, e)
+				return
+			}
+		}
+	}
+	last := lastSyncReport(rec)
+	if last.Severity == state.Failure || last.Severity == state.Warning && syncQuorumReduced(rec) != "" {
+		open = append(open, last)
+	}
+	if rec.Failover != nil && rec.Failover.Kind == state.KindFailover {
+		addLatest(func(e state.Event) bool { return e.Kind == state.EventFailover })
+	}
+	for _, b := range rec.Spec.Backups {
+		for _, kind := range scheduledJobs(b) {
+			job, ok := rec.LastJobOf(func(j state.Job) bool {
+				return j.Kind == kind && j.Schedule == b.Name && j.State != state.JobCancelled
+			})
+			if ok && job.State == state.JobFailed {
+				message := job.EndEvent().Message
+				addLatest(func(e state.Event) bool { return e.Message == message })
+			}
+		}
+	}
+	slices.SortFunc(open, func(a, b state.Event) int { return cmp.Compare(a.Seq, b.Seq) })
+	return open
+}
+
+// scheduledJobs returns the kinds of jobs that a backup block runs regularly.
+func scheduledJobs(b spec.Backup) []state.JobKind {
+	if b.Verify == nil {
+		return []state.JobKind{state.JobBackup}
+	}
+	return []state.JobKind{state.JobBackup, state.JobVerify}
+}
