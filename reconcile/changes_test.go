@@ -39,6 +39,7 @@ func TestChangesSayWhatTheyCost(t *testing.T) {
 		{"a restart", "a b", "a b; shared_buffers=1GB", "~+ postgres parameters.shared_buffers:  -> 1GB # restart"},
 		{"a restart whatever the spelling", "a b", "a b; Max_Connections=50", "~+ postgres parameters.Max_Connections:  -> 50 # restart"},
 		{"back to the default", "a b; max_connections=50", "a b", "~- postgres parameters.max_connections: 50 ->  # restart"},
+		{"a value that ramd sets anyway", "a b", "a b; wal_log_hints=true", "~+ postgres parameters.wal_log_hints:  -> true"},
 		{"one node", "a b", "a(shared_buffers=1GB) b", "~+ node a parameters.shared_buffers:  -> 1GB # restart"},
 		{"the port", "a b", "a b(port=6000)", "~~ node b ports.postgres: 5432 -> 6000 # restart"},
 		{"a line of pg_hba.conf", "a b", "a b; hba host all all 10.0.0.0/8 md5", "~+ postgres hba[0]:  -> host all all 10.0.0.0/8 md5 # reload"},
@@ -136,5 +137,31 @@ func TestLinesOfPgHBAKeepTheirOrder(t *testing.T) {
 	}
 	if diff := cmp.Diff(desired.Postgres.HBA, shown); diff != "" {
 		t.Error(diff)
+	}
+}
+
+func TestAPlanMasksMarkedValues(t *testing.T) {
+	const key, rule = "postgres.parameters.my.key", "; hba host all MARKER all reject"
+	for _, c := range []struct{ name, before, oldMark, after, newMark, want string }{
+		{"added", "", "", "; my.key=MARKER", key, "~+ postgres parameters.my.key:  -> (sensitive) # reload"},
+		{"removed", "; my.key=MARKER", key, "", "", "~- postgres parameters.my.key: (sensitive) ->  # reload"},
+		{
+			"only the mark is new", "; my.key=MARKER", "", "; my.key=MARKER", key,
+			"~~ postgres parameters.my.key: (sensitive) -> (sensitive)",
+		},
+		{
+			"a rule before a sensitive one is shown", rule, "postgres.hba[0]", "; hba local all all trust" + rule, "postgres.hba[1]",
+			"~~ postgres hba[0]: (sensitive) -> local all all trust # reload\n~+ postgres hba[1]:  -> (sensitive) # reload",
+		},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			w := reconciletest.SettledWorld(t, "a b"+c.before)
+			rec, before, after := *w.Record, *w.Record.Spec, reconciletest.MustSpec(t, "a b"+c.after)
+			rec.Spec, before.Sensitive, after.Sensitive = &before, strings.Fields(c.oldMark), strings.Fields(c.newMark)
+			plan := reconcile.Diff(after, &rec, w.Observed())
+			if diff := cmp.Diff(c.want, changeLines(plan.Changes)); diff != "" {
+				t.Error(diff)
+			}
+		})
 	}
 }

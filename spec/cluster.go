@@ -45,7 +45,7 @@ type Cluster struct {
 	Bootstrap    *Bootstrap   `json:"bootstrap,omitempty"`
 	Notify       []Notify     `json:"notify,omitempty"`
 	// Protect is what a plan must not destroy unless it is applied with --allow-destroy: data
-	// directories, backups, or both.
+	// directories and replication slots ("data"), backups, or both.
 	//
 	// Allowed: "data", "backups"
 	//
@@ -57,6 +57,11 @@ type Cluster struct {
 	//
 	// Default: ram runs them
 	ReleaseTo string `json:"release_to,omitempty"`
+
+	// Sensitive lists the values that no output may show, by Value.Path, sorted: "postgres.hba[0]",
+	// "node.a.parameters.myext.key". It is not an attribute of the spec language, which derives it from variables with
+	// sensitive = true. Responses contain such values only encrypted, as "(sensitive:...)"; an admin can send them back.
+	Sensitive []string `json:"sensitive,omitempty" spec:"derived"`
 }
 
 // Postgres is the PostgreSQL version and the configuration that all nodes share.
@@ -84,7 +89,7 @@ type Postgres struct {
 	// Default: ramd makes the certificates
 	TLSCAFile string `json:"tls_ca_file,omitempty"`
 	// Parameters are settings of postgresql.conf. Those that ramd manages itself, such as port,
-	// are refused with a hint.
+	// are refused with a hint, unless they have the value that ramd sets.
 	//
 	// The values are in PostgreSQL's own notation: decimal numbers, on and off, no quotes.
 	Parameters map[string]string `json:"parameters,omitempty"`
