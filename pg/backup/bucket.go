@@ -17,7 +17,7 @@ import (
 )
 
 // bucketClient speaks with one bucket. Its errors wrap those of package rest that say
-// what happened.
+// what happened. A call that has failed can be repeated with the same arguments.
 type bucketClient interface {
 	// Put creates an object with one request. With ifAbsent it replaces none.
 	Put(ctx context.Context, key string, content []byte, ifAbsent bool) error
@@ -43,7 +43,7 @@ type bucket struct {
 	unconditional atomic.Bool
 }
 
-func openBucket(l location) (*bucket, error) {
+func openBucket(l location, retry Retry) (*bucket, error) {
 	client, err := openClient(l.scheme, l.bucket, l.query)
 	if err != nil {
 		return nil, fmt.Errorf("repository %s: %w", l, err)
@@ -55,6 +55,7 @@ func openBucket(l location) (*bucket, error) {
 	if l.scheme == "gs" {
 		b.atOnce = 1 // Google takes the parts of an object in their order
 	}
+	b.retryOutages(retry)
 	return b, nil
 }
 
@@ -112,30 +113,21 @@ func (b *bucket) open(ctx context.Context, name string) (io.ReadCloser, error) {
 		defer watch.cancel(nil)
 		return nil, b.failure(ctx, name, err)
 	}
-	return &bucketReader{ctx: ctx, watch: watch, b: b, name: name, r: r}, nil
+	return &bucketReader{watchedBody: watchedBody{ctx: ctx, watch: watch, r: r}, b: b, name: name}, nil
 }
 
 type bucketReader struct {
-	ctx   context.Context // of the call that opened it, watched
-	watch *watch
-	b     *bucket
-	name  string
-	r     io.ReadCloser
+	watchedBody
+	b    *bucket
+	name string
 }
 
 func (r *bucketReader) Read(p []byte) (int, error) {
-	r.watch.begin()
-	n, err := r.r.Read(p)
-	r.watch.end()
+	n, err := r.watchedBody.Read(p)
 	if err != nil && err != io.EOF {
 		err = r.b.failure(r.ctx, r.name, err)
 	}
 	return n, err
-}
-
-func (r *bucketReader) Close() error {
-	r.watch.cancel(nil)
-	return r.r.Close()
 }
 
 func (b *bucket) list(ctx context.Context, prefix string) ([]storedObject, error) {

@@ -1,22 +1,26 @@
 package backup
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/ramhq/ram/pg/backup/internal/rest"
 	"github.com/ramhq/ram/testscripts/s3server"
 )
 
@@ -29,6 +33,7 @@ func TestBucket(t *testing.T) {
 	t.Run("repository", func(t *testing.T) { testRepository(t, newPlace) })
 	t.Run("a large object goes in parts", func(t *testing.T) { testLargeObject(t, newPlace(t)) })
 	t.Run("server without conditional requests", func(t *testing.T) { testNoConditions(t, server) })
+	t.Run("a lost response to the completion of an upload", func(t *testing.T) { testLostCompletion(t, server) })
 	t.Run("a bucket that is not there is unavailable", func(t *testing.T) {
 		r := repository(t, Config{URL: strings.Replace(server.URL("x"), "s3://"+s3server.Bucket, "s3://nowhere", 1)})
 		_, err := r.Read(t.Context(), "wal/x")
@@ -112,6 +117,45 @@ func testNoConditions(t *testing.T, server s3server.Server) {
 	wantError(t, "the third attempt", createAbsent(t, fresh, "wal/x"), ErrExists)
 }
 
+// testLostCompletion puts a proxy in front of the server that loses the response to CompleteMultipartUpload, and
+// answers the repeated request as MinIO does. The server itself would answer it with 200.
+func testLostCompletion(t *testing.T, server s3server.Server) {
+	target, err := url.Parse(server.Endpoint)
+	if err != nil {
+		t.Fatal(err)
+	}
+	proxy := &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(target); r.Out.Host = r.In.Host }}
+	var completed sync.Map // by upload ID
+	lossy := listen(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		id := r.URL.Query().Get("uploadId")
+		if r.Method != http.MethodPost || id == "" {
+			proxy.ServeHTTP(w, r)
+			return
+		}
+		if _, repeated := completed.LoadOrStore(id, true); !repeated {
+			proxy.ServeHTTP(httptest.NewRecorder(), r)
+			panic(http.ErrAbortHandler)
+		}
+		status, code := http.StatusNotFound, "NoSuchUpload"
+		if r.Header.Get("If-None-Match") != "" {
+			status, code = http.StatusPreconditionFailed, "PreconditionFailed"
+		}
+		w.WriteHeader(status)
+		fmt.Fprintf(w, "<Error><Code>%s</Code></Error>", code)
+	}))
+	r := repository(t, Config{URL: strings.Replace(server.URL("lost"), server.Endpoint, lossy, 1), Compression: "none"})
+	content := sample(uploadPart + 1)
+	for _, ifAbsent := range []bool{true, false} {
+		name := fmt.Sprint("wal/", ifAbsent)
+		if err := write(t.Context(), r, name, content, ifAbsent); err != nil {
+			t.Errorf("IfAbsent %t: %v", ifAbsent, err)
+		}
+		if got, err := get(r, name); err != nil || !bytes.Equal(got, content) {
+			t.Errorf("IfAbsent %t: read %d bytes, %v", ifAbsent, len(got), err)
+		}
+	}
+}
+
 func createAbsent(t *testing.T, r *Repository, name string) error {
 	t.Helper()
 	w, err := r.Create(t.Context(), name, CreateOptions{IfAbsent: true})
@@ -163,6 +207,7 @@ func TestBucketWithoutAServerIsUnavailable(t *testing.T) {
 	r := repository(t, Config{URL: "s3://b/p?region=x&use_path_style=true&endpoint=" + nobody})
 	_, err = r.Owner(t.Context())
 	wantError(t, "Owner", err, ErrUnavailable)
+	wantError(t, "Owner", err, rest.ErrTemporary)
 }
 
 // TestBucketWhoseServerHangsIsUnavailable: it takes requests and never answers.

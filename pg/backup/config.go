@@ -24,6 +24,8 @@ type Config struct {
 	// AllowUnauthenticated makes a repository with a key also read what has no authentication
 	// code: objects of earlier versions of ram, and unencrypted ones.
 	AllowUnauthenticated bool
+	// Retry is how long requests wait for an object store that is unavailable.
+	Retry Retry
 }
 
 // location is a parsed Config.URL.

@@ -3,6 +3,7 @@ package backup
 import (
 	"context"
 	"errors"
+	"io"
 	"time"
 )
 
@@ -37,3 +38,25 @@ func watched(ctx context.Context, limit time.Duration) (context.Context, *watch)
 
 func (w *watch) begin() { w.timer.Reset(w.limit) }
 func (w *watch) end()   { w.timer.Stop() }
+
+// watchedBody is a download of which each Read has a timeout.
+type watchedBody struct {
+	ctx   context.Context // of the download
+	watch *watch
+	r     io.ReadCloser
+}
+
+func (b *watchedBody) Read(p []byte) (int, error) {
+	b.watch.begin()
+	n, err := b.r.Read(p)
+	b.watch.end()
+	if err != io.EOF {
+		err = orTimeout(b.ctx, err)
+	}
+	return n, err
+}
+
+func (b *watchedBody) Close() error {
+	b.watch.cancel(nil)
+	return b.r.Close()
+}

@@ -55,7 +55,7 @@ func Open(_ context.Context, c Config) (*Repository, error) {
 	if err != nil {
 		return nil, err
 	}
-	s, err := openStore(l)
+	s, err := openStore(l, c.Retry)
 	if err != nil {
 		return nil, err
 	}
@@ -66,11 +66,11 @@ func Open(_ context.Context, c Config) (*Repository, error) {
 	return r, nil
 }
 
-func openStore(l location) (store, error) {
+func openStore(l location, retry Retry) (store, error) {
 	if l.scheme == "file" {
 		return newDirectory(l.path), nil
 	}
-	return openBucket(l)
+	return openBucket(l, retry)
 }
 
 // Close releases connections. Readers and writers must be done.

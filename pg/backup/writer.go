@@ -11,6 +11,8 @@ import (
 	"io"
 
 	"filippo.io/age"
+
+	"github.com/ramhq/ram/pg/backup/internal/rest"
 )
 
 // CreateOptions are the options of Create.
@@ -201,8 +203,8 @@ func (w *Writer) failure() error {
 	return fmt.Errorf("object %s: %w", w.object, context.Cause(w.ctx))
 }
 
-// Commit makes the object durable and visible. After an error the object is not visible, unless only
-// the answer of the store was lost.
+// Commit makes the object durable and visible. After an error the object is not visible, unless the
+// response of the store was lost and the store has been unavailable since.
 func (w *Writer) Commit() (Stored, error) {
 	if w.done {
 		return Stored{}, fmt.Errorf("object %s: Commit after Commit or Abort", w.object)
@@ -215,7 +217,9 @@ func (w *Writer) Commit() (Stored, error) {
 	defer w.cancel(nil)
 	if err := w.upload.commit(); err != nil {
 		w.upload.abort()
-		return Stored{}, err
+		if err := w.resolveCommit(err); err != nil {
+			return Stored{}, err
+		}
 	}
 	for _, other := range w.others {
 		if other.Stored == w.object || other.Name == other.Stored {
@@ -226,6 +230,32 @@ func (w *Writer) Commit() (Stored, error) {
 		}
 	}
 	return Stored{Object: w.object, Size: w.stored.size, Plain: w.mark.plain, SHA256: hex.EncodeToString(w.stored.hash.Sum(nil))}, nil
+}
+
+// resolveCommit returns nil if a commit has taken effect in spite of its error, and an error that wraps it otherwise.
+//
+// If the response to the last request of an upload is lost, the request is sent again. Stores then report that the
+// object exists (if the request is conditional), or that there is no such upload. Only the stored bytes tell whether
+// the first request has succeeded.
+func (w *Writer) resolveCommit(commitErr error) error {
+	if !errors.Is(commitErr, ErrExists) && !errors.Is(commitErr, rest.ErrNoUpload) {
+		return commitErr
+	}
+	hash := sha256.New()
+	stored, err := w.r.store.open(w.ctx, w.object)
+	if err == nil {
+		defer stored.Close()
+		_, err = io.Copy(hash, io.LimitReader(stored, w.stored.size+1))
+	}
+	switch {
+	case errors.Is(err, ErrNotFound):
+		return commitErr
+	case err != nil:
+		return fmt.Errorf("%w; cannot tell whether this upload has created it: %w", commitErr, err)
+	case !bytes.Equal(hash.Sum(nil), w.stored.hash.Sum(nil)):
+		return commitErr
+	}
+	return nil
 }
 
 // complete writes the rest of the object and its end mark.

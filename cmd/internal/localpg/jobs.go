@@ -39,11 +39,21 @@ func (p jobProgress) in(phase string) func(done, total pg.Bytes) {
 	return func(done, total pg.Bytes) { p(phase, done, total) }
 }
 
+// outageLimit is how long a job waits for an object store that is unavailable.
+const outageLimit = 15 * time.Minute
+
+// phaseWaiting is the phase of a job during an outage of the object store.
+const phaseWaiting = "waiting for the repository"
+
 // RunJob implements agent.JobRunner.
 func (r JobRunner) RunJob(ctx context.Context, job state.Job, progress func(phase string, done, total pg.Bytes)) (state.JobResult, error) {
 	// A job needs much more memory than ramd needs otherwise.
 	defer debug.FreeOSMemory()
 	defer gomaxprocs.BeginWork()()
+	r.repositories.Retry = backup.Retry{For: outageLimit, Notify: func(err error) {
+		r.manager.log.Warn().Err(err).Str("repository", job.Repository).Msg("the repository is unavailable; retrying")
+		progress(phaseWaiting, 0, 0)
+	}}
 	switch job.Kind {
 	case state.JobBackup:
 		return r.backUp(ctx, job, progress)

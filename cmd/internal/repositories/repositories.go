@@ -26,6 +26,8 @@ type Set struct {
 	Record func() *state.Record
 	// Allow returns an error if this host does not allow to begin a repository. Nil allows all.
 	Allow func(spec.Repository) error
+	// Retry is how long the repositories that Set opens wait for an object store that is unavailable.
+	Retry backup.Retry
 	// stateDir is a directory of this host. It has a small file for each repository that the
 	// cluster has written to.
 	stateDir string
@@ -66,7 +68,7 @@ func (s Set) Open(ctx context.Context, name string) (*backup.Repository, error) 
 	if err != nil {
 		return nil, err
 	}
-	config := backup.Config{URL: r.URL, Compression: r.Compression}
+	config := backup.Config{URL: r.URL, Compression: r.Compression, Retry: s.Retry}
 	if r.Encryption != nil {
 		config.KeyFile, config.AllowUnauthenticated = r.Encryption.KeyFile, r.Encryption.AllowUnauthenticated
 	}

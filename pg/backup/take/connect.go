@@ -78,6 +78,9 @@ func connConfig(c pg.Conninfo, password string) (*pgconn.Config, error) {
 		return nil, err
 	}
 	config.Password = password
+	// While the repository is unavailable nothing is read from the connection. Linux counts the time in which the
+	// receive window is zero against the server's tcp_user_timeout, and would close the connection (see tcp(7)).
+	config.RuntimeParams["tcp_user_timeout"] = "0"
 	if password != "" {
 		config.RequireAuth = pg.SCRAM // whoever listens on the port of a stopped server does not get the password
 	}

@@ -88,8 +88,7 @@ func (p *partWriter) beginPart(tablespace uint32) error {
 		return context.Cause(p.ctx)
 	}
 	n := len(p.parts) + 1
-	// The ID belongs to the backup that creates the first part. Later parts may exist: a
-	// store whose answer was lost finds what this backup has written itself.
+	// The ID belongs to the backup that creates the first part.
 	object, err := p.repository.Create(p.ctx, backup.PartName(p.id, n), backup.CreateOptions{IfAbsent: n == 1, Workers: p.workers})
 	if err != nil {
 		return fmt.Errorf("begin part %d: %w", n, err)

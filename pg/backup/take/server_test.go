@@ -103,6 +103,7 @@ var template struct {
 const hba = `local replication,all guarded scram-sha-256
 local replication,all plain trust
 local replication,all postgres trust
+host replication postgres 127.0.0.0/8 trust
 `
 
 // owner returns the user that PostgreSQL runs as, because it refuses to run as root. Nil means

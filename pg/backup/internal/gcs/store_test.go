@@ -9,6 +9,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -150,6 +151,40 @@ func TestCancelledUploadIsTakenBack(t *testing.T) {
 	err = u.Finish(t.Context(), 2, []byte("end"))
 	if err == nil || errors.Is(err, rest.ErrNotFound) || strings.Contains(err.Error(), "sessions") {
 		t.Errorf("Finish of an upload that is not there: %v", err)
+	}
+}
+
+func TestRepeatedSendContinuesAfterTheConfirmedBytes(t *testing.T) {
+	server := blobserver.Google(t)
+	t.Setenv("STORAGE_EMULATOR_HOST", server.URL)
+	u, err := opened(t, server).Begin(t.Context(), "x", false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var requests atomic.Int64
+	sent := make(chan string, 10)
+	server.Disturb(func(w http.ResponseWriter, r *http.Request) bool {
+		body, _ := io.ReadAll(r.Body)
+		sent <- r.Header.Get("Content-Range") + " " + string(body)
+		switch requests.Add(1) {
+		case 1:
+			w.Header().Set("Range", "bytes=0-3")
+			w.WriteHeader(statusIncomplete)
+		case 2:
+			w.WriteHeader(http.StatusBadRequest)
+		}
+		return true
+	})
+	if err := u.Finish(t.Context(), 1, []byte("abcdef")); err == nil {
+		t.Fatal("the first call succeeded")
+	}
+	if err := u.Finish(t.Context(), 1, []byte("abcdef")); err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{"bytes 0-5/6 abcdef", "bytes 4-5/6 ef", "bytes 4-5/6 ef"} {
+		if got := <-sent; got != want {
+			t.Errorf("sent %q, want %q", got, want)
+		}
 	}
 }
 

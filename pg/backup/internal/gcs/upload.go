@@ -22,6 +22,7 @@ type upload struct {
 	store   *Store
 	session *url.URL // a secret: whoever has this URL can write the object
 	stored  int64    // bytes that the server has confirmed
+	offset  int64    // of the part that is being sent; at most stored
 }
 
 // Begin begins an object that is sent in parts. With ifAbsent an existing object is not replaced.
@@ -46,13 +47,13 @@ func (u *upload) Send(ctx context.Context, _ int, part []byte) error {
 
 // Finish is rest.Upload's.
 func (u *upload) Finish(ctx context.Context, _ int, last []byte) error {
-	return u.send(ctx, last, strconv.FormatInt(u.stored+int64(len(last)), 10))
+	return u.send(ctx, last, strconv.FormatInt(u.offset+int64(len(last)), 10))
 }
 
 // send sends a part, and again the rest that the server has not stored. total is the size of
 // the object, or a star while it is not known.
 func (u *upload) send(ctx context.Context, part []byte, total string) error {
-	begin := u.stored
+	begin := u.offset
 	for {
 		content := part[u.stored-begin:]
 		answer, err := u.store.sessions.Fetch(ctx, rest.Request{
@@ -68,6 +69,7 @@ func (u *upload) send(ctx context.Context, part []byte, total string) error {
 		}
 		u.stored = stored
 		if total == "*" && stored == begin+int64(len(part)) {
+			u.offset = stored
 			return nil
 		}
 	}
@@ -93,6 +95,6 @@ func (u *upload) Cancel(ctx context.Context) error {
 func explainSession(answer *rest.Answer, e *rest.Error) {
 	explain(answer, e)
 	if errors.Is(e.Kind, rest.ErrNotFound) {
-		e.Kind = nil
+		e.Kind = rest.ErrNoUpload
 	}
 }

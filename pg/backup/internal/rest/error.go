@@ -20,6 +20,10 @@ var (
 	// ErrNoConditions: the server cannot create an object on condition that there is none.
 	ErrNoConditions = errors.New("the server does not support conditional requests")
 	ErrDenied       = errors.New("access denied")
+	// ErrNoUpload: the upload in parts was completed or cancelled, or has expired.
+	ErrNoUpload = errors.New("there is no such upload")
+	// ErrTemporary: the same request may succeed later. The request may have taken effect.
+	ErrTemporary = errors.New("temporary failure")
 )
 
 // maxRetryAfter limits how long a server can make a client wait.
@@ -52,9 +56,12 @@ func (e *Error) Error() string {
 	return text
 }
 
-// Unwrap returns the kind and the cause for errors.Is.
+// Unwrap returns the kind, the cause and, if Again is set, ErrTemporary.
 func (e *Error) Unwrap() []error {
 	var errs []error
+	if e.Again {
+		errs = append(errs, ErrTemporary)
+	}
 	for _, err := range []error{e.Kind, e.cause} {
 		if err != nil {
 			errs = append(errs, err)

@@ -9,7 +9,8 @@ import (
 // for other requests, because the failure of one part loses all the others.
 const UploadAttempts = 6
 
-// Upload is an object that is sent in parts. The object is not visible before Finish.
+// Upload is an object that is sent in parts. The object is not visible before Finish. After an error,
+// Send and Finish can be called again with the same arguments.
 type Upload interface {
 	// Send sends a part that is not the last. Parts are numbered from 1.
 	Send(ctx context.Context, number int, part []byte) error

@@ -11,6 +11,7 @@ import (
 var kinds = map[string]error{
 	"NoSuchBucket":               rest.ErrNoBucket,
 	"NoSuchKey":                  rest.ErrNotFound,
+	"NoSuchUpload":               rest.ErrNoUpload,
 	"PreconditionFailed":         rest.ErrExists,
 	"ConditionalRequestConflict": rest.ErrConflict,
 	"NotImplemented":             rest.ErrNoConditions,

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/xml"
 	"errors"
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -20,8 +21,8 @@ type upload struct {
 	key, id  string
 	ifAbsent bool
 
-	mu    sync.Mutex // guards parts
-	parts []part
+	mu    sync.Mutex   // guards parts
+	parts map[int]part // by number
 }
 
 // part is an element of the request that completes an upload.
@@ -48,7 +49,7 @@ func (s *Store) Begin(ctx context.Context, key string, ifAbsent bool) (rest.Uplo
 	if err := xml.Unmarshal(answer.Body, &begun); err != nil || begun.ID == "" {
 		return nil, errors.New("the server begins an upload without a name")
 	}
-	return &upload{store: s, key: key, id: begun.ID, ifAbsent: ifAbsent}, nil
+	return &upload{store: s, key: key, id: begun.ID, ifAbsent: ifAbsent, parts: map[int]part{}}, nil
 }
 
 // Send is rest.Upload's. Parts may be sent at the same time.
@@ -67,20 +68,22 @@ func (u *upload) Send(ctx context.Context, number int, content []byte) error {
 	sent.ETag = answer.Header.Get("ETag")
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.parts = append(u.parts, sent)
+	u.parts[number] = sent
 	return nil
 }
 
 // Finish is rest.Upload's.
 func (u *upload) Finish(ctx context.Context, number int, last []byte) error {
-	if err := u.Send(ctx, number, last); err != nil {
-		return err
+	if _, sent := u.parts[number]; !sent {
+		if err := u.Send(ctx, number, last); err != nil {
+			return err
+		}
 	}
-	slices.SortFunc(u.parts, func(a, b part) int { return a.PartNumber - b.PartNumber })
+	parts := slices.SortedFunc(maps.Values(u.parts), func(a, b part) int { return a.PartNumber - b.PartNumber })
 	body, err := xml.Marshal(struct {
 		XMLName xml.Name `xml:"http://s3.amazonaws.com/doc/2006-03-01/ CompleteMultipartUpload"`
 		Part    []part
-	}{Part: u.parts})
+	}{Part: parts})
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,219 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"hash/crc32"
+	"io"
+	"math/rand/v2"
+	"time"
+
+	"github.com/ramhq/ram/pg/backup/internal/rest"
+	"github.com/ramhq/ram/pg/clock"
+)
+
+// Retry makes a repository in an object store wait for the end of an outage. It covers errors that may pass: no
+// connection, no response, throttling and server errors. A refusal, such as missing permissions or a missing bucket,
+// is returned at once. It has no effect on a directory. The zero Retry does not wait.
+type Retry struct {
+	// For is how long each request is retried, counted from its first attempt.
+	For time.Duration
+	// Notify is called with the error of each failed attempt that will be retried, possibly from several goroutines
+	// at once. It may be nil.
+	Notify func(error) `json:"-"`
+}
+
+// The pause between two attempts doubles from minRetryPause to maxRetryPause.
+const (
+	minRetryPause = time.Second
+	maxRetryPause = 15 * time.Second
+)
+
+// retryingClient repeats the calls of a bucketClient according to a Retry. It needs two things from the client: that
+// errors which may pass wrap rest.ErrTemporary, and that every call can be repeated.
+type retryingClient struct {
+	bucketClient
+	retry    Retry
+	timeouts patience // of one attempt
+}
+
+// retryOutages makes the bucket wait for the end of outages. It must be called before the first use.
+func (b *bucket) retryOutages(retry Retry) {
+	if retry.For <= 0 {
+		return
+	}
+	b.client = retryingClient{bucketClient: b.client, retry: retry, timeouts: b.patience}
+	b.patience.request += retry.For
+	b.patience.upload += retry.For
+}
+
+// isTemporary reports whether a request may succeed when it is repeated. A conflict is what a repeated conditional
+// request gets while the server is still working on the previous attempt.
+func isTemporary(err error) bool {
+	return errors.Is(err, rest.ErrTemporary) || errors.Is(err, rest.ErrConflict) || errors.Is(err, errNoAnswer)
+}
+
+// repeat calls attempt until it succeeds or fails permanently, or the time for retries is over.
+func (c retryingClient) repeat(ctx context.Context, attempt func() error) error {
+	deadline := time.Now().Add(c.retry.For)
+	for pause := minRetryPause; ; pause = min(2*pause, maxRetryPause) {
+		err := attempt()
+		if !isTemporary(err) || ctx.Err() != nil || time.Now().After(deadline) {
+			return err
+		}
+		if c.retry.Notify != nil {
+			c.retry.Notify(err)
+		}
+		if !clock.Sleep(ctx, pause/2+rand.N(pause/2)) {
+			return err
+		}
+	}
+}
+
+// call is repeat with a timeout for each attempt.
+func (c retryingClient) call(ctx context.Context, timeout time.Duration, attempt func(context.Context) error) error {
+	return c.repeat(ctx, func() error {
+		ctx, cancel := context.WithTimeoutCause(ctx, timeout, errNoAnswer)
+		defer cancel()
+		return orTimeout(ctx, attempt(ctx))
+	})
+}
+
+// orTimeout returns errNoAnswer instead of the error of an attempt that was cancelled by its timeout.
+func orTimeout(ctx context.Context, err error) error {
+	if err != nil && errors.Is(context.Cause(ctx), errNoAnswer) {
+		return errNoAnswer
+	}
+	return err
+}
+
+// Put implements bucketClient.
+func (c retryingClient) Put(ctx context.Context, key string, content []byte, ifAbsent bool) error {
+	return c.call(ctx, c.timeouts.upload, func(ctx context.Context) error {
+		return c.bucketClient.Put(ctx, key, content, ifAbsent)
+	})
+}
+
+// List implements bucketClient.
+func (c retryingClient) List(ctx context.Context, prefix, page string) (found []rest.Object, next string, err error) {
+	err = c.call(ctx, c.timeouts.request, func(ctx context.Context) (err error) {
+		found, next, err = c.bucketClient.List(ctx, prefix, page)
+		return err
+	})
+	return found, next, err
+}
+
+// Delete implements bucketClient.
+func (c retryingClient) Delete(ctx context.Context, key string) error {
+	return c.call(ctx, c.timeouts.request, func(ctx context.Context) error { return c.bucketClient.Delete(ctx, key) })
+}
+
+// Begin implements bucketClient.
+func (c retryingClient) Begin(ctx context.Context, key string, ifAbsent bool) (rest.Upload, error) {
+	u := retryingUpload{client: c}
+	err := c.call(ctx, c.timeouts.request, func(ctx context.Context) (err error) {
+		u.Upload, err = c.bucketClient.Begin(ctx, key, ifAbsent)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return u, nil
+}
+
+// retryingUpload repeats Send and Finish. Cancel is not worth waiting for.
+type retryingUpload struct {
+	rest.Upload
+	client retryingClient
+}
+
+// Send implements rest.Upload.
+func (u retryingUpload) Send(ctx context.Context, number int, part []byte) error {
+	return u.client.call(ctx, u.client.timeouts.upload, func(ctx context.Context) error {
+		return u.Upload.Send(ctx, number, part)
+	})
+}
+
+// Finish implements rest.Upload.
+func (u retryingUpload) Finish(ctx context.Context, number int, last []byte) error {
+	return u.client.call(ctx, u.client.timeouts.upload, func(ctx context.Context) error {
+		return u.Upload.Finish(ctx, number, last)
+	})
+}
+
+// Get implements bucketClient.
+func (c retryingClient) Get(ctx context.Context, key string) (io.ReadCloser, error) {
+	d := &retryingDownload{ctx: ctx, client: c, key: key}
+	if err := c.repeat(ctx, d.open); err != nil {
+		return nil, err
+	}
+	return d, nil
+}
+
+// errReplaced is returned if an object has other content after an outage than before it.
+var errReplaced = errors.New("the object was replaced while it was read")
+
+// retryingDownload reads an object again from its beginning if an outage interrupts the download, and skips the bytes
+// that it has already returned.
+type retryingDownload struct {
+	ctx    context.Context // of Get
+	client retryingClient
+	key    string
+	body   *watchedBody // nil after an error
+
+	offset int64  // number of bytes returned
+	crc    uint32 // of these bytes
+}
+
+// open starts a download and advances it to the offset.
+func (d *retryingDownload) open() error {
+	ctx, watch := watched(d.ctx, d.client.timeouts.request)
+	watch.begin()
+	r, err := d.client.bucketClient.Get(ctx, d.key)
+	watch.end()
+	if err != nil {
+		defer watch.cancel(nil)
+		return orTimeout(ctx, err)
+	}
+	body := &watchedBody{ctx: ctx, watch: watch, r: r}
+	skipped := crc32.NewIEEE()
+	_, err = io.CopyN(skipped, body, d.offset)
+	if err == io.EOF || err == nil && skipped.Sum32() != d.crc {
+		err = errReplaced
+	}
+	if err != nil {
+		body.Close()
+		return err
+	}
+	d.body = body
+	return nil
+}
+
+// Read implements io.Reader.
+func (d *retryingDownload) Read(p []byte) (n int, err error) {
+	err = d.client.repeat(d.ctx, func() (err error) {
+		if d.body == nil {
+			if err := d.open(); err != nil {
+				return err
+			}
+		}
+		n, err = d.body.Read(p)
+		if err != nil && err != io.EOF {
+			d.Close()
+			n = 0
+		}
+		return err
+	})
+	d.offset, d.crc = d.offset+int64(n), crc32.Update(d.crc, crc32.IEEETable, p[:n])
+	return n, err
+}
+
+// Close implements io.Closer.
+func (d *retryingDownload) Close() error {
+	body := d.body
+	if body == nil {
+		return nil
+	}
+	d.body = nil
+	return body.Close()
+}
