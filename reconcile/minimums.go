@@ -124,7 +124,7 @@ func (d *planner) raiseForReplay(a *state.Assignment, view state.NodeView, curre
 func (d *planner) backupStarted(source state.RestoreSource) time.Time {
 	var started time.Time
 	for _, b := range d.rec.Catalogs[source.Repository].Backups {
-		if b.ID == source.Backup || source.Backup == state.BackupLatest && b.Started.After(started) {
+		if b.ID == source.Backup || source.Backup == state.BackupLatest && b.Useful() && b.Started.After(started) {
 			started = b.Started
 		}
 	}

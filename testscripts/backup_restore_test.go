@@ -104,6 +104,12 @@ func backUpAndRestore(t *testing.T, dir, url string) (was history) {
 				t.Errorf("backup %s is left behind: %t", b.ID, b.OnAbandonedTimeline)
 			}
 		}
+		if latest := backupOf(c, "latest").ID; latest != was.backup {
+			t.Errorf("the latest backup is %s, want %s", latest, was.backup)
+		}
+		if s, _ := c.Status(); s.Backups.Last.ID != was.backup {
+			t.Errorf("the last backup in the status is %s, want %s", s.Backups.Last.ID, was.backup)
+		}
 		if kept := c.Beside(home); len(kept) != 1 || !strings.HasPrefix(kept[0], ".ram-removed-") {
 			t.Errorf("beside the data directory there is %q, want the one of before", kept)
 		}

@@ -146,7 +146,7 @@ func dueVerify(rec *state.Record, obs state.Observed, b spec.Backup) *state.Begi
 
 func newestOf(backups []state.CatalogBackup, name string) (state.CatalogBackup, bool) {
 	for _, b := range slices.Backward(backups) {
-		if b.Name == name && !b.Unauthenticated {
+		if b.Name == name && !b.Unauthenticated && !b.OnAbandonedTimeline {
 			return b, true
 		}
 	}

@@ -178,6 +178,7 @@ func TestAVerificationTakesTheNewestBackupToANodeWithRoom(t *testing.T) {
 	c.report(
 		state.JobDone, state.CatalogBackup{ID: "old", Name: "nightly"}, state.CatalogBackup{ID: "new", Name: "nightly", Size: pg.GB},
 		state.CatalogBackup{ID: "by-hand", Name: "before-upgrade"},
+		state.CatalogBackup{ID: "abandoned", Name: "nightly", OnAbandonedTimeline: true},
 	)
 	c.want("the backup's end", c.at("2026-11-22 02:10:00"), "ended: done")
 	v := c.obs.Nodes["b"]

@@ -80,6 +80,9 @@ func TestTheOtherNodesAreCopiedAfterARestore(t *testing.T) {
 	v.Report.Data.Generation, v.Report.Server.SwitchPoint = after.MinGeneration, 0x300
 	after.Restoring.Source.Target.Time = reconciletest.ParseTime(t, "2026-11-22 12:00:00")
 	after.RestorePoints = []state.RestorePoint{{Name: "early", LSN: 0x200}, {Name: "late", LSN: 0x400}}
+	after.Catalogs = map[string]state.Catalog{"main": {Backups: []state.CatalogBackup{
+		{ID: "early", StopLSN: 0x200}, {ID: "late", StopLSN: 0x400},
+	}}}
 	serial := after.Assignments["a"].Serial
 	v.Report.WrittenSerial, v.Report.LoadedSerial, v.Report.AppliedSerial, v.Report.Serial = serial, serial, serial, serial
 	obs.Nodes["a"] = v
@@ -97,6 +100,9 @@ func TestTheOtherNodesAreCopiedAfterARestore(t *testing.T) {
 	}
 	if _, late := done.FindRestorePoint("late"); late {
 		t.Error("a restore point on the abandoned timeline is remembered")
+	}
+	if b := done.Catalogs["main"].Backups; b[0].OnAbandonedTimeline || !b[1].OnAbandonedTimeline {
+		t.Errorf("only the late backup is abandoned, but the catalog has %+v", b)
 	}
 	for at, timeline := range map[string]pg.Timeline{"2026-11-22 11:59:00": 1, "2026-11-22 13:00:00": 1, "2026-11-22 15:01:00": 0} {
 		if got := done.TimelineAt(reconciletest.ParseTime(t, at)); got != timeline {

@@ -159,12 +159,29 @@ func (r *Record) endRestore(at time.Time, switchPoint pg.LSN) {
 	r.RestorePoints = slices.DeleteFunc(slices.Clone(r.RestorePoints), func(p RestorePoint) bool {
 		return p.LSN > switchPoint || !target.IsZero() && p.At.After(target)
 	})
+	r.markAbandonedBackups(switchPoint)
 	r.Restoring = nil
 	r.addEvent(at, Event{
 		Kind: EventRestore, Severity: Info, Node: node,
 		Message: fmt.Sprintf("node %s has been restored and accepts writes; the other nodes are copied from it", node),
 		Reason:  "the previous data directory is kept beside the new one",
 	})
+}
+
+// markAbandonedBackups updates the catalogs at the end of a restore, because no job may read the repository for days:
+// backups that end after the switch point are abandoned, and the restored one is not.
+func (r *Record) markAbandonedBackups(switchPoint pg.LSN) {
+	if switchPoint <= 1 {
+		return // the restored node did not report it
+	}
+	for name, c := range r.Catalogs {
+		c.Backups = slices.Clone(c.Backups)
+		for i, b := range c.Backups {
+			restored := b.ID == r.Restoring.Source.Backup
+			c.Backups[i].OnAbandonedTimeline = !restored && (b.OnAbandonedTimeline || b.StopLSN > switchPoint)
+		}
+		r.Catalogs = withEntry(r.Catalogs, name, c)
+	}
 }
 
 // BootstrapSource returns the backup from which the spec creates the cluster; nil for initdb.

@@ -11,7 +11,6 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/wal"
-	"github.com/ramhq/ram/reconcile/state"
 )
 
 // Backups implements api.Backend. Without a name it reads every repository of the spec.
@@ -101,18 +100,15 @@ func (b *Backend) findBackup(ctx context.Context, name string, repository *backu
 	if err != nil {
 		return backup.Entry{}, err
 	}
-	if id == "" || id == state.BackupLatest {
-		for _, e := range slices.Backward(entries) {
-			if !e.Unauthenticated {
-				return e, nil
-			}
+	history := repositories.HistoryOf(ctx, repository)
+	if !repositories.IsBackupID(id) {
+		e, err := repositories.LatestBackup(entries, history)
+		if err != nil {
+			return e, api.Errorf(http.StatusNotFound, "%s", err)
 		}
-		if len(entries) > 0 {
-			return backup.Entry{}, api.Errorf(http.StatusNotFound, "no backup is authentic: check that the key file has the right key, and see ramctrl backup list")
-		}
-		return backup.Entry{}, api.Errorf(http.StatusNotFound, "there is no backup yet: ramctrl backup create makes one")
+		return e, nil
 	}
-	if e, ok := repositories.FindBackup(entries, id); ok {
+	if e, ok := repositories.FindBackup(entries, id, history); ok {
 		return e, nil
 	}
 	return backup.Entry{}, errNoBackup(id)

@@ -50,7 +50,7 @@ func CatalogEntry(e backup.Entry, history wal.ClusterHistory) state.CatalogBacku
 	c := state.CatalogBackup{
 		ID: e.ID, Name: e.Name, Node: e.Node, Started: e.Started, Finished: e.Finished, Timeline: e.Timeline,
 		StartLSN: e.StartLSN, StopLSN: e.StopLSN, Size: pg.Bytes(e.Size), Stored: pg.Bytes(e.Stored), Invalid: e.Damaged,
-		OnAbandonedTimeline: e.Damaged == "" && !history.ReachableFrom(e.Timeline, e.StopLSN), Unauthenticated: e.Unauthenticated,
+		OnAbandonedTimeline: isAbandoned(e, history), Unauthenticated: e.Unauthenticated,
 	}
 	switch {
 	case e.Verification == nil:

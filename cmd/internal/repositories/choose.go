@@ -1,6 +1,7 @@
 package repositories
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -10,15 +11,44 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// FindBackup returns the backup with an ID, or the newest one with a name; false if there is none. The entries are in order of
-// time. A backup that is not authentic is found by its ID only: whoever can write to the repository could make one of any name.
-func FindBackup(entries []backup.Entry, idOrName string) (backup.Entry, bool) {
+// FindBackup returns the backup with an ID, or the latest one with a name; false if there is none. The entries are in
+// order of time. A name stands for a backup on an abandoned timeline only if it has no other. A backup that is not
+// authentic is found by its ID only: whoever can write to the repository could make one of any name.
+func FindBackup(entries []backup.Entry, idOrName string, history wal.ClusterHistory) (found backup.Entry, ok bool) {
 	for _, e := range slices.Backward(entries) {
-		if e.ID == idOrName || e.Name == idOrName && !e.Unauthenticated {
+		named := e.Name == idOrName && !e.Unauthenticated
+		if e.ID == idOrName || named && !isAbandoned(e, history) {
 			return e, true
 		}
+		if named && !ok {
+			found, ok = e, true
+		}
 	}
-	return backup.Entry{}, false
+	return found, ok
+}
+
+// LatestBackup returns the newest authentic backup that is not on an abandoned timeline. Unlike ChooseBackup, it does
+// not skip a damaged one, so that it can be examined. The entries are in order of time.
+func LatestBackup(entries []backup.Entry, history wal.ClusterHistory) (backup.Entry, error) {
+	for _, e := range slices.Backward(entries) {
+		if !e.Unauthenticated && !isAbandoned(e, history) {
+			return e, nil
+		}
+	}
+	switch {
+	case len(entries) == 0:
+		return backup.Entry{}, errors.New("there is no backup yet: ramctrl backup create makes one")
+	case slices.ContainsFunc(entries, func(e backup.Entry) bool { return !e.Unauthenticated }):
+		return backup.Entry{}, errors.New("every backup is on an abandoned timeline: " +
+			"take a new one with ramctrl backup create, or name one from ramctrl backup list")
+	}
+	return backup.Entry{}, errors.New("no backup is authentic: " +
+		"check that the key file has the right key, and see ramctrl backup list")
+}
+
+// isAbandoned reports whether a backup is known to end outside of a timeline history.
+func isAbandoned(e backup.Entry, history wal.ClusterHistory) bool {
+	return e.Damaged == "" && !history.ReachableFrom(e.Timeline, e.StopLSN)
 }
 
 // ChooseBackup returns the backup that a restore begins with: the one that id names, or otherwise the
@@ -26,7 +56,7 @@ func FindBackup(entries []backup.Entry, idOrName string) (backup.Entry, bool) {
 // the cluster.
 func ChooseBackup(entries []backup.Entry, id string, target state.RecoveryTarget, history wal.ClusterHistory) (backup.Entry, error) {
 	if IsBackupID(id) {
-		named, ok := FindBackup(entries, id)
+		named, ok := FindBackup(entries, id, history)
 		if !ok {
 			return backup.Entry{}, fmt.Errorf("there is no backup %q: see ramctrl backup list", id)
 		}
@@ -41,7 +71,7 @@ func ChooseBackup(entries []backup.Entry, id string, target state.RecoveryTarget
 		if reason == "" && e.Unauthenticated {
 			reason = "is not authentic, so it is only used if you name it"
 		}
-		if reason == "" && !history.ReachableFrom(e.Timeline, e.StopLSN) {
+		if reason == "" && isAbandoned(e, history) {
 			reason = "is on a timeline that the cluster has abandoned with a restore"
 		}
 		if reason == "" {

@@ -61,6 +61,29 @@ func TestChoose(t *testing.T) {
 	}
 }
 
+func TestLatestIsNotOnAnAbandonedTimeline(t *testing.T) {
+	history, _, err := wal.ParseClusterHistory(2, "1\t0/300\tno recovery target specified\n")
+	if err != nil {
+		t.Fatal(err)
+	}
+	entries := []backup.Entry{
+		{ID: "old", Name: "nightly", Timeline: 1, StopLSN: 0x100},
+		{ID: "abandoned", Name: "nightly", Timeline: 1, StopLSN: 0x500},
+		{ID: "only of its name", Name: "manual", Timeline: 1, StopLSN: 0x600},
+	}
+	if got, err := LatestBackup(entries, history); got.ID != "old" {
+		t.Errorf("latest is %q, %v", got.ID, err)
+	}
+	if _, err := LatestBackup(entries[1:], history); err == nil || !strings.Contains(err.Error(), "abandoned timeline") {
+		t.Errorf("with only abandoned backups: %v", err)
+	}
+	for asked, want := range map[string]string{"nightly": "old", "abandoned": "abandoned", "manual": "only of its name"} {
+		if got, _ := FindBackup(entries, asked, history); got.ID != want {
+			t.Errorf("%q is %q, want %q", asked, got.ID, want)
+		}
+	}
+}
+
 func TestBackupsBeforeTheFirstWriteAndAfterAnUnmount(t *testing.T) {
 	place := spec.NewRepository("main")
 	dir := filepath.Join(t.TempDir(), "repository")

@@ -59,7 +59,8 @@ func (a app) verifyCommand() *cobra.Command {
 start PostgreSQL there without network. Recover to the end of the backup, then check
 the checksum of every page and, if the extension amcheck is installed, every index.
 Afterwards remove the copy. The result is kept with the backup. The data of the
-cluster is not touched.
+cluster is not touched. The default, latest, is the newest backup that is not on a
+timeline that a restore has abandoned.
 
 --quick restores nothing: it reads the stored data and compares checksums. This finds
 damage in the repository, but does not show whether the backup can be restored.
