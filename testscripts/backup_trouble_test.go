@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
+
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
@@ -61,6 +63,7 @@ func TestRepositoryInTrouble(t *testing.T) {
 			if job := listed.Jobs[len(listed.Jobs)-1].Job; job.Kind != state.JobBackup || job.State != state.JobFailed {
 				t.Errorf("the latest job is %+v", job)
 			}
+			pointWarns(t, c, "not-archived", "WAL archiving fails")
 			c.CtlFails([]string{dir, "is its file system mounted?"}, "backup", "list")
 			c.CtlFails([]string{dir, "is its file system mounted?"}, "backup", "restore", "--auto-approve")
 			if _, err := os.Stat(dir); err == nil {
@@ -149,6 +152,9 @@ func TestRepositoryInTrouble(t *testing.T) {
 		restore(t, c)
 		holds(t, c, want)
 	})
+	c.Part("truncated WAL is replaced if possible, and stops a restore in time otherwise", func(t *testing.T) {
+		truncatedWAL(t, c, dir)
+	})
 	c.Part("a forged backup is shown and refused, and hides none", forgedBackupsAreRefused(c, url, key))
 	c.Part("the key is changed, and the old one is given up", func(t *testing.T) {
 		old, err := os.ReadFile(key)
@@ -172,6 +178,63 @@ func TestRepositoryInTrouble(t *testing.T) {
 		restore(t, c)
 		holds(t, c, want)
 	})
+}
+
+// pointWarns creates a restore point, which must succeed with a warning.
+func pointWarns(t *testing.T, c *cluster.Cluster, name, warning string) {
+	t.Helper()
+	if r := c.Ctl("backup", "point", name); r.Code != 0 || !lineWith(r.Stderr, []string{"cannot be restored", warning}) {
+		t.Errorf("ramctrl backup point should warn of %q: %s", warning, r)
+	}
+}
+
+// truncatedWAL truncates a segment in the encrypted repository of a cluster with the single node a.
+func truncatedWAL(t *testing.T, c *cluster.Cluster, dir string) {
+	t.Helper()
+	backUp(c)
+	want, target := betweenMarks(t, c)
+	c.Query("a", "SELECT pg_switch_wal()::text")
+	mark(t, c, "a", "in the truncated segment")
+	segment := c.Query("a", "SELECT pg_walfile_name(pg_switch_wal())")[0]
+	statusFile := filepath.Join(c.DataDir("a"), "pg_wal", "archive_status", segment)
+	truncate := func() {
+		c.Until(segment+" is archived", cluster.Patience, func() bool {
+			_, err := os.Stat(statusFile + ".done")
+			// While ramd's marker file exists, archive_command succeeds without calling ramd.
+			_, markerErr := os.Stat(filepath.Join(c.StateDir("a"), "run", "wal-ahead", segment))
+			return err == nil && markerErr != nil
+		})
+		object := filepath.Join(dir, "wal", segment[:8], segment[:16], segment+".zst.age")
+		info, err := os.Stat(object)
+		if err == nil {
+			err = os.Truncate(object, info.Size()-10)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	// PostgreSQL requests the segment again, as after an upload that was interrupted.
+	truncate()
+	if err := os.Rename(statusFile+".done", statusFile+".ready"); err != nil {
+		t.Fatal(err)
+	}
+	if r := c.Ctl("backup", "point", "repaired"); r.Code != 0 || strings.Contains(r.Stderr, "Warning") {
+		t.Errorf("ramctrl backup point after the segment was archived again: %s", r)
+	}
+
+	truncate()
+	pointWarns(t, c, "unreachable", segment)
+	started := c.StartedAt("a")
+	for _, flags := range [][]string{nil, {"--to-point", "repaired"}, {"--to-time", time.Now().UTC().Format(time.RFC3339Nano)}} {
+		c.CtlFails([]string{"cannot be reached", segment, "damaged"}, append([]string{"backup", "restore", "--auto-approve"}, flags...)...)
+	}
+	if diff := cmp.Diff(started, c.StartedAt("a")); diff != "" {
+		t.Errorf("PostgreSQL was restarted (-before +after):\n%s", diff)
+	}
+	// A target in the segment before it can be reached, although PostgreSQL reads ahead.
+	restore(t, c, "--to-time", target)
+	holds(t, c, want)
 }
 
 // flip changes one bit in the middle of a file.

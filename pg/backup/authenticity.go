@@ -141,8 +141,8 @@ func (i authenticIdentity) check(stanzas []*age.Stanza, code []byte) error {
 // asidePrefix is where SetAside puts copies.
 const asidePrefix = "refused/"
 
-// SetAside keeps a copy of an object that is not authentic, before the caller replaces it. ram does not read the
-// copy again.
+// SetAside keeps a copy of an object that is damaged or not authentic, before the caller replaces it. ram does not
+// read the copy again.
 func (r *Repository) SetAside(ctx context.Context, name string) error {
 	object, err := r.Stat(ctx, name)
 	if err != nil {

@@ -79,6 +79,8 @@ type JobResult struct {
 	Segments int      `json:"segments,omitempty"`
 	// Text describes the result.
 	Text string `json:"text,omitempty"`
+	// Warning is a problem that a successful job has found, such as a restore point that no restore can reach.
+	Warning string `json:"warning,omitempty"`
 	// Catalog lists what the repository held afterwards; nil if nobody looked.
 	Catalog *Catalog `json:"catalog,omitempty"`
 }
@@ -306,6 +308,9 @@ func (j Job) endEvent() Event {
 		e.Severity, e.Message = Info, fmt.Sprintf("job %d done: %s", j.ID, j.Title())
 		if j.Result.Text != "" {
 			e.Message += ": " + j.Result.Text
+		}
+		if j.Result.Warning != "" {
+			e.Severity, e.Reason = Warning, j.Result.Warning
 		}
 	case JobCancelled:
 		e.Severity, e.Message, e.Reason = Warning, fmt.Sprintf("job %d cancelled: %s", j.ID, j.Title()), "by "+j.Cancelled

@@ -175,4 +175,6 @@ type RestoreAnswer struct {
 	Steps []string `json:"steps"`
 	// Loses says what is lost.
 	Loses string `json:"loses,omitempty"`
+	// Warnings are problems with the archived WAL that are not known to prevent the restore.
+	Warnings []string `json:"warnings,omitempty"`
 }

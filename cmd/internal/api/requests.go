@@ -344,8 +344,10 @@ func (c *Client) CancelJob(ctx context.Context, r CancelJobRequest) (JobAnswer, 
 }
 
 // Restore begins a restore of the whole cluster, aborts it, or returns what it would do.
-func (c *Client) Restore(ctx context.Context, r RestoreRequest) (RestoreAnswer, error) {
-	return post[RestoreAnswer](ctx, c, "/backup/restore", r)
+func (c *Client) Restore(ctx context.Context, r RestoreRequest) (out RestoreAnswer, err error) {
+	// The leader reads the archived WAL before it responds.
+	err = c.do(ctx, call{method: http.MethodPost, path: "/backup/restore", in: r, wait: time.Minute}, &out)
+	return out, err
 }
 
 // TakeOver makes a repository belong to this cluster.

@@ -211,7 +211,7 @@ func (s *recoverySource) explain(err error) error {
 
 // newRecoverySource starts a recoverySource. The caller closes it. needed says whether the recovery must have a segment
 // from the archive. Any other one counts as missing if it is damaged or not authentic: the backup has a copy of it, or
-// it lies behind the end of the archive.
+// it lies behind the target or the end of the archive.
 func (m *Manager) newRecoverySource(ctx context.Context, repository string, needed func(pg.WALFile) bool) (*recoverySource, error) {
 	socket := filepath.Join(m.runDir(), recoverySocket)
 	fetcher, err := wal.NewFetcher(wal.FetcherConfig{

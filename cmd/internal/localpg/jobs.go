@@ -242,13 +242,3 @@ func (r JobRunner) prune(ctx context.Context, job state.Job, progress jobProgres
 	result.Catalog, err = repositories.CatalogOf(ctx, repository)
 	return result, err
 }
-
-// createRestorePoint writes a named restore point into the WAL of the primary.
-func (r JobRunner) createRestorePoint(ctx context.Context, job state.Job) (state.JobResult, error) {
-	inst, err := r.manager.instance(ctx, state.Server{})
-	if err != nil {
-		return state.JobResult{}, err
-	}
-	lsn, err := inst.RestorePoint(ctx, job.Name)
-	return state.JobResult{LSN: lsn, Text: "LSN " + lsn.String()}, err
-}

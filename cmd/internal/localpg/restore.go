@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/gomaxprocs"
@@ -54,10 +55,7 @@ func (m *Manager) restore(ctx context.Context, inst *instance.Instance, a state.
 		m.log.Info().Msg("did not repeat the restore: it cannot reach its target, because the repository has no more WAL than at the last try")
 		return m.lastFailedRestore.err
 	}
-	source, err := m.newRecoverySource(ctx, a.Restore.Repository, func(segment pg.WALFile) bool {
-		end := segment.StartLSN(entry.SegmentSize) + pg.LSN(entry.SegmentSize)
-		return end > entry.StopLSN && end <= window.To
-	})
+	source, err := m.newRecoverySource(ctx, a.Restore.Repository, neededSegments(ctx, repository, entry, window, target))
 	if err != nil {
 		return err
 	}
@@ -84,6 +82,26 @@ func (m *Manager) restore(ctx context.Context, inst *instance.Instance, a state.
 	m.log.Info().Str("backup", entry.ID).Stringer("lsn", recovered.LSN).Uint32("timeline", uint32(recovered.Timeline)).
 		Time("last_commit", recovered.Time).Msg("restored PostgreSQL from a backup")
 	return nil
+}
+
+// neededSegments returns a function that reports whether a recovery must get a segment from the archive. PostgreSQL
+// reads ahead, so it also requests segments after its target. The function is only called for damaged segments; the
+// first call reads the WAL to find the target.
+func neededSegments(ctx context.Context, r *backup.Repository, e backup.Entry, window wal.RecoveryWindow,
+	target recovery.Target,
+) func(pg.WALFile) bool {
+	neededUpTo := sync.OnceValue(func() pg.LSN {
+		if goal := (wal.Target{LSN: target.LSN, Time: target.Time}); goal != (wal.Target{}) {
+			if chain, err := wal.VerifyChain(ctx, r, e, window, goal, 0); err == nil && chain.Reached {
+				return chain.To
+			}
+		}
+		return window.To
+	})
+	return func(segment pg.WALFile) bool {
+		end := segment.StartLSN(e.SegmentSize) + pg.LSN(e.SegmentSize)
+		return end > e.StopLSN && end <= window.To && end <= neededUpTo()
+	}
 }
 
 // chooseBackup returns the backup that the assignment names, or the newest one from which the

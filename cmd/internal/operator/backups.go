@@ -1,6 +1,7 @@
 package operator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -86,10 +87,13 @@ func (b *Backend) Backup(ctx context.Context, name, id string) (api.BackupDetail
 		detail.Objects = append(detail.Objects, api.BackupObject{Name: p.Object, Stored: pg.Bytes(p.Size), Plain: pg.Bytes(p.Plain), SHA256: p.SHA256})
 	}
 	if entry.Damaged == "" {
-		detail.Range = recoveryWindow(ctx, repository, entry, 0)
 		rec := b.Store.Record()
-		detail.Range.UntilNow = detail.Range.Gap == "" && entry.SystemID == rec.SystemID &&
-			history.ReachableFrom(entry.Timeline, entry.StopLSN) && b.archivesRest(rec, name)
+		archive, archives := b.archiveOf(rec, name)
+		window, err := wal.FindRecoveryWindow(ctx, repository, entry)
+		detail.Range = recoveryRange(entry, window)
+		detail.Range.UntilNow = err == nil && detail.Range.Gap == "" && entry.SystemID == rec.SystemID &&
+			history.ReachableFrom(entry.Timeline, entry.StopLSN) &&
+			archives && archiveProblem(archive, window, entry.SegmentSize) == ""
 	}
 	return detail, nil
 }
@@ -118,15 +122,10 @@ func errNoBackup(id string) error {
 	return api.Errorf(http.StatusNotFound, "there is no backup %q: see ramctrl backup list", id)
 }
 
-// recoveryWindow returns the range of WAL positions to which a backup can be recovered along a
-// timeline; zero means the newest. Without WAL in the repository it is only the backup's end.
-func recoveryWindow(ctx context.Context, repository *backup.Repository, e backup.Entry, timeline pg.Timeline) *api.RecoveryRange {
+// recoveryRange describes the recovery window of a backup. For the zero window it is only the backup's end.
+func recoveryRange(e backup.Entry, found wal.RecoveryWindow) *api.RecoveryRange {
 	window := &api.RecoveryRange{From: e.StopLSN, To: e.StopLSN, Timeline: e.Timeline, Since: e.Finished, Until: e.Finished}
-	found, err := wal.FindRecoveryWindowOn(ctx, repository, e, timeline)
-	if err != nil {
-		return window
-	}
-	window.Timeline = found.Timeline
+	window.Timeline = cmp.Or(found.Timeline, e.Timeline)
 	if found.To > window.To {
 		window.To, window.Until = found.To, found.Until
 	}

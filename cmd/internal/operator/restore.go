@@ -5,9 +5,11 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/gomaxprocs"
 	"github.com/ramhq/ram/cmd/internal/repositories"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
@@ -66,10 +68,12 @@ func (b *Backend) prepareRestore(ctx context.Context, rec *state.Record, r api.R
 		return nil, answer, err
 	}
 	defer repository.Close()
-	entry, window, err := b.chooseBackup(ctx, rec, repository, r)
+	chosen, err := b.chooseBackup(ctx, rec, repository, r)
 	if err != nil {
 		return nil, answer, err
 	}
+	rec = b.Store.Record() // reading the WAL may have taken a while
+	entry := chosen.entry
 	found, err := b.Repositories.Find(r.Repository)
 	if err != nil {
 		return nil, answer, err
@@ -89,8 +93,9 @@ func (b *Backend) prepareRestore(ctx context.Context, rec *state.Record, r api.R
 		}
 	}
 	return cmd, api.RestoreAnswer{
-		Backup: backupInfo(found.Name, entry, wal.ClusterHistory{}), Target: r.Target, Range: window, Node: cmd.Begin.Node,
-		Steps: restoreSteps(rec, cmd.Begin), Loses: fmt.Sprintf("everything that was written after %s", r.Target),
+		Backup: backupInfo(found.Name, entry, wal.ClusterHistory{}), Target: r.Target, Range: chosen.window, Node: cmd.Begin.Node,
+		Warnings: chosen.warnings,
+		Steps:    restoreSteps(rec, cmd.Begin), Loses: fmt.Sprintf("everything that was written after %s", r.Target),
 	}, nil
 }
 
@@ -106,15 +111,24 @@ func (b *Backend) checkRestore(ctx context.Context, a state.Assignment) error {
 	return nil
 }
 
-// chooseBackup returns the backup from which the target of a restore can be reached, and the
-// range to which it can be recovered.
-func (b *Backend) chooseBackup(ctx context.Context, rec *state.Record, repository *backup.Repository, r api.RestoreRequest) (entry backup.Entry, window *api.RecoveryRange, err error) {
-	refuse := func(format string, args ...any) (backup.Entry, *api.RecoveryRange, error) {
-		return backup.Entry{}, nil, api.Errorf(http.StatusConflict, format, args...)
+// chosenBackup is a backup from which the target of a restore can be reached.
+type chosenBackup struct {
+	entry    backup.Entry
+	window   *api.RecoveryRange
+	warnings []string
+}
+
+// walReadLimit is how long a restore request reads archived WAL to verify it.
+const walReadLimit = 15 * time.Second
+
+// chooseBackup returns the backup for a restore, after it has checked that the WAL leads from there to the target.
+func (b *Backend) chooseBackup(ctx context.Context, rec *state.Record, repository *backup.Repository, r api.RestoreRequest) (chosenBackup, error) {
+	refuse := func(format string, args ...any) (chosenBackup, error) {
+		return chosenBackup{}, api.Errorf(http.StatusConflict, format, args...)
 	}
 	entries, err := b.Repositories.Backups(ctx, r.Repository, repository)
 	if err != nil {
-		return entry, nil, err
+		return chosenBackup{}, err
 	}
 	target := r.Target
 	if target.RestorePoint != "" {
@@ -127,9 +141,10 @@ func (b *Backend) chooseBackup(ctx context.Context, rec *state.Record, repositor
 	timeline := rec.TimelineAt(r.Target.Time)
 	history, err := wal.ReadClusterHistory(ctx, repository, timeline)
 	if err != nil && !repositories.IsBackupID(r.Backup) && len(entries) > 0 {
-		return entry, nil, err
+		return chosenBackup{}, err
 	}
-	if entry, err = repositories.ChooseBackup(entries, r.Backup, target, history); err != nil {
+	entry, err := repositories.ChooseBackup(entries, r.Backup, target, history)
+	if err != nil {
 		return refuse("%s", err)
 	}
 	if entry.SystemID != rec.SystemID {
@@ -139,15 +154,40 @@ func (b *Backend) chooseBackup(ctx context.Context, rec *state.Record, repositor
 	if timeline != 0 && !reachable {
 		return refuse("backup %s cannot be recovered to %s: the cluster was on another timeline then; name another backup, or none to have one chosen", entry.ID, r.Target)
 	}
-	window = recoveryWindow(ctx, repository, entry, timeline)
+	archive, archives := b.archiveOf(rec, r.Repository) // before the listing, which must have all that it reports
+	found, err := wal.FindRecoveryWindowOn(ctx, repository, entry, timeline)
+	if err != nil && !target.Immediate {
+		return refuse("%s", err)
+	}
+	window := recoveryRange(entry, found)
 	if written := b.writtenLSN(ctx, r.Target.LSN); r.Target.LSN > max(written, window.To) {
 		return refuse("%s cannot be reached: the primary has written WAL to LSN %s so far", r.Target, written)
 	}
-	window.UntilNow = timeline == 0 && reachable && window.Gap == "" && b.archivesRest(rec, r.Repository)
-	if reason := unreachable(target, window, time.Now()); reason != "" {
-		return refuse("%s", reason)
+	chosen := chosenBackup{entry: entry, window: window}
+	problem := archiveProblem(archive, found, entry.SegmentSize)
+	if problem != "" {
+		chosen.warnings = append(chosen.warnings, problem)
 	}
-	return entry, window, nil
+	window.UntilNow = timeline == 0 && reachable && window.Gap == "" && archives && problem == ""
+	reason := unreachable(target, window, time.Now())
+	if reason == "" && !target.Immediate {
+		defer gomaxprocs.BeginWork()()
+		goal := wal.Target{LSN: target.LSN, Time: target.Time}
+		chain, err := wal.VerifyChain(ctx, repository, entry, found, goal, walReadLimit)
+		if err != nil {
+			return chosenBackup{}, api.Errorf(http.StatusServiceUnavailable, "%s", err)
+		}
+		reason = whyChainFails(r.Target, chain, window.UntilNow)
+		if chain.Unread > 0 {
+			chosen.warnings = append(chosen.warnings, fmt.Sprintf(
+				"the WAL was verified only up to LSN %s; there was no time to read %s after that",
+				chain.To, state.Count(chain.Unread, "segment")))
+		}
+	}
+	if reason != "" {
+		return refuse("%s", strings.Join(append([]string{reason}, chosen.warnings...), "; "))
+	}
+	return chosen, nil
 }
 
 // writtenLSN returns the position up to which the primary has written WAL. Reports are a little
@@ -166,12 +206,54 @@ func (b *Backend) writtenLSN(ctx context.Context, least pg.LSN) pg.LSN {
 	return b.Leader.Observed().Nodes[b.Store.Record().Primary].Report.Server.LSN
 }
 
-// archivesRest reports whether the primary archives its WAL in a repository. When it is stopped for
-// a restore it archives the rest, so that everything up to that moment can be restored.
-func (b *Backend) archivesRest(rec *state.Record, repository string) bool {
+// archiveOf reports whether the primary runs and archives its WAL in a repository, and returns its report about that,
+// which may be nil. When it is stopped for a restore it commits a transaction and archives the rest, so that everything
+// up to that moment can be restored, unless there is an archiveProblem.
+func (b *Backend) archiveOf(rec *state.Record, repository string) (report *state.ArchiveReport, archives bool) {
 	found, err := b.Repositories.Find(repository)
-	return err == nil && rec.Spec != nil && rec.Spec.Archive != nil && rec.Spec.Archive.Repository == found.Name &&
-		rec.Restoring == nil && b.Leader.Observed().Nodes[rec.Primary].Reachable
+	primary := b.Leader.Observed().Nodes[rec.Primary]
+	if err != nil || rec.Spec == nil || rec.Spec.Archive == nil || rec.Spec.Archive.Repository != found.Name ||
+		rec.Restoring != nil || !primary.Running() {
+		return nil, false
+	}
+	return primary.Report.Archive, true
+}
+
+// archiveProblem returns why the primary cannot extend a recovery window to the present, or an empty string. The report
+// must be older than the window.
+func archiveProblem(a *state.ArchiveReport, window wal.RecoveryWindow, segmentSize int64) string {
+	if a == nil {
+		return ""
+	}
+	if a.Backlog > 0 && a.Failure != "" {
+		return fmt.Sprintf("WAL archiving fails, so a restore cannot use the primary's latest WAL (%s waiting): %s",
+			state.Count(a.Backlog, "file"), a.Failure)
+	}
+	last, err := pg.ParseWALFile(a.Last)
+	if err == nil && last.Kind == pg.WALSegment && last.Timeline == window.Timeline && len(window.Gaps) == 0 &&
+		last.StartLSN(segmentSize)+pg.LSN(segmentSize) > window.To {
+		return fmt.Sprintf("WAL segment %s was archived, but the repository no longer has a usable copy", a.Last)
+	}
+	return ""
+}
+
+// whyChainFails returns the reason why the WAL that was read does not lead to a target, or an empty string. untilNow
+// means that the primary will add the rest of its WAL.
+func whyChainFails(t state.RecoveryTarget, chain wal.Chain, untilNow bool) string {
+	instead := "no transaction ends before that: restore to the end of the backup (--to-backup-end)"
+	if last := chain.LastTransaction; last.LSN != 0 {
+		instead = fmt.Sprintf("the last transaction before that ends at LSN %s, at %s: choose that LSN, or an earlier time",
+			last.LSN, last.Time.Format(time.RFC3339Nano))
+	}
+	switch {
+	case chain.Damage != nil:
+		return fmt.Sprintf("%s cannot be reached, so nothing was changed: the WAL after LSN %s is unusable (%s); %s",
+			t, chain.To, chain.Damage, instead)
+	case !t.Time.IsZero() && !chain.Reached && chain.Unread == 0 && !untilNow:
+		return fmt.Sprintf("%s cannot be reached, so nothing was changed: recovery needs a commit after that time, "+
+			"and the archive has none up to its end at LSN %s; %s", t, chain.To, instead)
+	}
+	return ""
 }
 
 // unreachable returns the reason why a target cannot be reached, or an empty string.

@@ -1,11 +1,13 @@
 package operator
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -32,6 +34,56 @@ func TestARestoreAcceptsWhatItSays(t *testing.T) {
 			got := unreachable(rule.target, &rule.window, now)
 			if (got == "") != (rule.want == "") || !strings.Contains(got, rule.want) {
 				t.Errorf("%q", got)
+			}
+		})
+	}
+}
+
+func TestRestoreIsRefusedUnlessTheWALLeadsToItsTarget(t *testing.T) {
+	noon := time.Date(2026, 11, 22, 12, 0, 0, 0, time.UTC)
+	byTime := state.RecoveryTarget{Time: noon}
+	damaged := wal.Chain{Damage: errors.New("cut off"), To: 0x300}
+	intact := wal.Chain{To: 0x300, LastTransaction: wal.TransactionEnd{LSN: 0x280, Time: noon.Add(-time.Minute)}}
+	for _, c := range []struct {
+		rule     string
+		target   state.RecoveryTarget
+		chain    wal.Chain
+		untilNow bool
+		want     string // part of the reason; empty if it is accepted
+	}{
+		{"a commit after the time", byTime, wal.Chain{Reached: true}, false, ""},
+		{"no commit after the time", byTime, intact, false, "ends at LSN 0/280, at 2026-11-22T11:59:00Z"},
+		{"a commit that the primary will add", byTime, intact, true, ""},
+		{"a commit that may be in unread segments", byTime, wal.Chain{Unread: 1}, false, ""},
+		{"the end of an intact archive", state.RecoveryTarget{}, intact, false, ""},
+		{"the end of a damaged archive", state.RecoveryTarget{}, damaged, true, "after LSN 0/300 is unusable (cut off)"},
+		{"an LSN after damage", state.RecoveryTarget{LSN: 0x400}, damaged, true, "--to-backup-end"},
+	} {
+		t.Run(c.rule, func(t *testing.T) {
+			got := whyChainFails(c.target, c.chain, c.untilNow)
+			if (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
+				t.Errorf("got %q, want %q", got, c.want)
+			}
+		})
+	}
+}
+
+func TestArchiveProblem(t *testing.T) {
+	window := wal.RecoveryWindow{Timeline: 2, To: 5 << 24}
+	for _, c := range []struct {
+		rule   string
+		report state.ArchiveReport
+		want   string
+	}{
+		{"a backlog is none", state.ArchiveReport{Backlog: 3, Last: "000000020000000000000004"}, ""},
+		{"a failure", state.ArchiveReport{Backlog: 3, Failure: "disk full"}, "(3 files waiting): disk full"},
+		{"a segment that has disappeared", state.ArchiveReport{Last: "000000020000000000000005"}, "no longer has"},
+		{"a segment of another timeline is none", state.ArchiveReport{Last: "000000010000000000000009"}, ""},
+	} {
+		t.Run(c.rule, func(t *testing.T) {
+			got := archiveProblem(&c.report, window, 1<<24)
+			if (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
+				t.Errorf("got %q, want %q", got, c.want)
 			}
 		})
 	}

@@ -176,6 +176,7 @@ func TestRestoreShowsWhatIsLost(t *testing.T) {
 		Backup: daily(func(*api.BackupInfo) {}), Target: state.RecoveryTarget{Time: noon.Add(time.Hour)}, Node: "a",
 		Range: &api.RecoveryRange{From: 0x5000100, To: 0x7000000, Timeline: 2, Since: noon, Until: noon.Add(100 * time.Minute)},
 		Steps: []string{"stop PostgreSQL on a", "restore it"}, Loses: "everything that was written after 13:00",
+		Warnings: []string{"WAL archiving fails"},
 	}
 	want := `Restore the whole cluster demo
   to          2026-11-22 13:00:00 UTC (2026-11-22 14:00:00 CET on this machine)
@@ -188,6 +189,8 @@ func TestRestoreShowsWhatIsLost(t *testing.T) {
 Steps:
   1. stop PostgreSQL on a
   2. restore it
+
+Warning: WAL archiving fails
 
 THIS DATA IS LOST:
   ! everything that was written after 13:00

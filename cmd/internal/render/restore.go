@@ -25,6 +25,9 @@ func Restore(w io.Writer, cluster string, r api.RestoreAnswer, style Style) erro
 	for i, step := range r.Steps {
 		fmt.Fprintf(&out, "  %d. %s\n", i+1, oneLine(step))
 	}
+	for _, warning := range r.Warnings {
+		fmt.Fprintf(&out, "\n%s %s\n", style.Notice("Warning:"), oneLine(warning))
+	}
 	if r.Loses != "" {
 		fmt.Fprintf(&out, "\n%s\n  ! %s\n", style.Bad("THIS DATA IS LOST:"), oneLine(r.Loses))
 	}

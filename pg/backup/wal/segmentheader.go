@@ -26,6 +26,7 @@ type segmentHeader struct {
 	start       pg.LSN
 	systemID    pg.SystemID
 	segmentSize int64
+	pageSize    int64
 }
 
 // errNoHeader is returned for a file that does not begin with a segment header.
@@ -44,6 +45,7 @@ func parseHeader(page []byte) (segmentHeader, error) {
 	return segmentHeader{
 		timeline: pg.Timeline(order.Uint32(page[4:])), start: pg.LSN(order.Uint64(page[8:])),
 		systemID: pg.SystemID(order.Uint64(page[24:])), segmentSize: int64(order.Uint32(page[32:])),
+		pageSize: int64(order.Uint32(page[36:])),
 	}, nil
 }
 

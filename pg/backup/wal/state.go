@@ -1,6 +1,7 @@
 package wal
 
 import (
+	"context"
 	"errors"
 	"io/fs"
 	"path/filepath"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
@@ -55,6 +57,32 @@ func (a *Archiver) State() State {
 		s.Oldest = max(0, time.Since(info.ModTime()))
 	}
 	return s
+}
+
+// AwaitBacklog waits until PostgreSQL has archived the files that are waiting now. It returns an error as soon as
+// archiving fails, and the cause of ctx when that ends.
+func (a *Archiver) AwaitBacklog(ctx context.Context) error {
+	dir := a.cfg.Dir()
+	ready, err := readyFiles(a.cfg.User, dir)
+	if err != nil {
+		return err
+	}
+	for len(ready) > 0 {
+		if _, err := a.cfg.User.Lstat(filepath.Join(statusDir(dir), ready[0]+readySuffix)); errors.Is(err, fs.ErrNotExist) {
+			ready = ready[1:]
+			continue
+		}
+		a.mu.Lock()
+		failure := a.status.err
+		a.mu.Unlock()
+		if failure != "" {
+			return errors.New("WAL archiving fails: " + failure)
+		}
+		if !clock.Sleep(ctx, rolePollInterval) {
+			return context.Cause(ctx)
+		}
+	}
+	return nil
 }
 
 // backlogBytes returns the size of the segments in the backlog. They all have the same size.

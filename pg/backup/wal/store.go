@@ -39,24 +39,11 @@ func (a *Archiver) store(ctx context.Context, file string, workers int) error {
 		}
 		err := create(ctx, r, object, f, backup.CreateOptions{IfAbsent: true, Workers: workers})
 		if errors.Is(err, backup.ErrExists) {
-			authentic, readErr := r.IsAuthentic(ctx, object)
-			if readErr != nil {
-				return readErr
-			}
-			if !authentic {
-				return replace(ctx, r, object, f, workers)
-			}
-		}
-		switch {
-		case errors.Is(err, backup.ErrExists) && name.Kind == pg.PartialWALSegment:
-			// Two servers can leave a timeline at different points of the same segment. Each has a
-			// partial segment then. Its content is also in the first segment of the timeline that
-			// the server began, so one of them is enough.
-			err = nil
-		case errors.Is(err, backup.ErrExists):
-			err = compare(ctx, r, object, f)
-			if errors.Is(err, ErrDifferent) {
-				err = acceptAbandoned(ctx, r, file, f, err)
+			err = checkExisting(ctx, r, name, file, object, f)
+			if errors.Is(err, errNotAuthentic) || errors.Is(err, backup.ErrDamaged) {
+				a.cfg.Logger.Warn().Str("file", file).Err(err).
+					Msg("replacing an unusable WAL file in the repository; a copy of it is kept in refused/")
+				err = replace(ctx, r, object, f, workers)
 			}
 		}
 		if err != nil {
@@ -64,6 +51,33 @@ func (a *Archiver) store(ctx context.Context, file string, workers int) error {
 		}
 		return r.checkOwner(ctx)
 	})
+}
+
+// errNotAuthentic means that an earlier version of ram has stored an object, or somebody without the key.
+var errNotAuthentic = errors.New("the stored object is not authentic")
+
+// checkExisting returns nil if the object that the repository already has for a file makes an upload unnecessary. It
+// returns errNotAuthentic or backup.ErrDamaged if the object is unusable, and ErrDifferent if it has other content,
+// even if it is also damaged further on.
+func checkExisting(ctx context.Context, r *cachedRepository, name pg.WALFile, file, object string, f *os.File) error {
+	authentic, err := r.IsAuthentic(ctx, object)
+	if err != nil {
+		return err
+	}
+	if !authentic {
+		return errNotAuthentic
+	}
+	err = compare(ctx, r, object, f)
+	switch {
+	case !errors.Is(err, ErrDifferent):
+		return err
+	case name.Kind == pg.PartialWALSegment:
+		// Two servers can leave a timeline at different points of the same segment. Each has a
+		// partial segment then. Its content is also in the first segment of the timeline that
+		// the server began, so one of them is enough.
+		return nil
+	}
+	return acceptAbandoned(ctx, r, file, f, err)
 }
 
 // acceptAbandoned returns nil instead of ErrDifferent for the segment in which the cluster has left its
@@ -116,16 +130,13 @@ func checkHistory(f io.ReaderAt, size int64, t pg.Timeline) error {
 	return err
 }
 
-// replace stores a file in the place of an object that is not authentic: an earlier version of ram has stored it,
-// or somebody who wants to stop the archiving. A copy of what was there is kept.
+// replace stores a file in the place of an object that is damaged or not authentic, and would otherwise stop the
+// archiving for good. A copy of that object is kept.
 func replace(ctx context.Context, r *cachedRepository, object string, f io.ReaderAt, workers int) error {
 	if err := r.SetAside(ctx, object); err != nil {
 		return err
 	}
-	if err := create(ctx, r, object, f, backup.CreateOptions{Workers: workers}); err != nil {
-		return err
-	}
-	return r.checkOwner(ctx)
+	return create(ctx, r, object, f, backup.CreateOptions{Workers: workers})
 }
 
 // create stores a file. With IfAbsent it returns backup.ErrExists if the object exists.
@@ -182,4 +193,6 @@ func equal(a, b io.Reader) (bool, error) {
 	}
 }
 
-func isEOF(err error) bool { return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) }
+// isEOF reports whether io.ReadFull has met the end of its input. It does not unwrap: the errors for a truncated
+// encrypted object and for a broken connection wrap io.ErrUnexpectedEOF too.
+func isEOF(err error) bool { return err == io.EOF || err == io.ErrUnexpectedEOF }

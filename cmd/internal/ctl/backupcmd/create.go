@@ -96,7 +96,8 @@ func (a app) pointCommand() *cobra.Command {
 		Short: "Create a named restore point",
 		Long: `Write a named restore point into the WAL, for example before a migration or a large
 delete. The cluster can be restored to exactly this moment as soon as that WAL is in
-the repository.`,
+the repository. The command waits for that, and warns if the WAL is not archived, if
+there is no backup, or if WAL since the backup is missing or damaged.`,
 		Example: `  ramctrl backup point before-migration
   ramctrl backup restore --to-point before-migration`,
 		Args:              cobra.ExactArgs(1),

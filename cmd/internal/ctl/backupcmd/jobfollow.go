@@ -80,7 +80,9 @@ func (a app) tellJob(answer api.JobAnswer, end follow.End) error {
 	switch end.Outcome {
 	case follow.Done:
 		a.Say("Done: %s, took %s.", jobSummary(j), render.Elapsed(answer.Elapsed))
-		if j.Kind == state.JobRestorePoint {
+		if j.Result.Warning != "" {
+			a.Warn("Warning: %s.", strings.TrimSuffix(j.Result.Warning, "."))
+		} else if j.Kind == state.JobRestorePoint {
 			a.Say("Restore the cluster to it with: ramctrl backup restore --to-point %s", j.Name)
 		}
 		return nil
