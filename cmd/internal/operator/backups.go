@@ -12,7 +12,6 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/wal"
-	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -89,10 +88,13 @@ func (b *Backend) Backup(ctx context.Context, name, id string) (api.BackupDetail
 		detail.Objects = append(detail.Objects, api.BackupObject{Name: p.Object, Stored: pg.Bytes(p.Size), Plain: pg.Bytes(p.Plain), SHA256: p.SHA256})
 	}
 	if entry.Damaged == "" {
-		detail.Range = recoveryWindow(ctx, repository, entry, 0)
 		rec := b.Store.Record()
-		detail.Range.UntilNow = detail.Range.Gap == "" && entry.SystemID == rec.SystemID &&
-			history.ReachableFrom(entry.Timeline, entry.StopLSN) && b.archivesRest(rec, name)
+		archive, archives := b.archiveOf(rec, name)
+		window, err := wal.FindRecoveryWindow(ctx, repository, entry)
+		detail.Range = recoveryRange(entry, window)
+		detail.Range.UntilNow = err == nil && detail.Range.Gap == "" && entry.SystemID == rec.SystemID &&
+			history.ReachableFrom(entry.Timeline, entry.StopLSN) &&
+			archives && archiveProblem(archive, window, entry.SegmentSize) == ""
 	}
 	return detail, nil
 }
@@ -103,18 +105,15 @@ func (b *Backend) findBackup(ctx context.Context, name string, repository *backu
 	if err != nil {
 		return backup.Entry{}, err
 	}
-	if id == "" || id == state.BackupLatest {
-		for _, e := range slices.Backward(entries) {
-			if !e.Unauthenticated {
-				return e, nil
-			}
+	history := repositories.HistoryOf(ctx, repository)
+	if !repositories.IsBackupID(id) {
+		e, err := repositories.LatestBackup(entries, history)
+		if err != nil {
+			return e, api.Errorf(http.StatusNotFound, "%s", err)
 		}
-		if len(entries) > 0 {
-			return backup.Entry{}, api.Errorf(http.StatusNotFound, "no backup is authentic: check that the key file has the right key, and see ramctrl backup list")
-		}
-		return backup.Entry{}, api.Errorf(http.StatusNotFound, "there is no backup yet: ramctrl backup create makes one")
+		return e, nil
 	}
-	if e, ok := repositories.FindBackup(entries, id); ok {
+	if e, ok := repositories.FindBackup(entries, id, history); ok {
 		return e, nil
 	}
 	return backup.Entry{}, errNoBackup(id)
@@ -124,15 +123,10 @@ func errNoBackup(id string) error {
 	return api.Errorf(http.StatusNotFound, "there is no backup %q: see ramctrl backup list", id)
 }
 
-// recoveryWindow returns the range of WAL positions to which a backup can be recovered along a
-// timeline; zero means the newest. Without WAL in the repository it is only the backup's end.
-func recoveryWindow(ctx context.Context, repository *backup.Repository, e backup.Entry, timeline pg.Timeline) *api.RecoveryRange {
+// recoveryRange describes the recovery window of a backup. For the zero window it is only the backup's end.
+func recoveryRange(e backup.Entry, found wal.RecoveryWindow) *api.RecoveryRange {
 	window := &api.RecoveryRange{From: e.StopLSN, To: e.StopLSN, Timeline: e.Timeline, Since: e.Finished, Until: e.Finished}
-	found, err := wal.FindRecoveryWindowOn(ctx, repository, e, timeline)
-	if err != nil {
-		return window
-	}
-	window.Timeline = found.Timeline
+	window.Timeline = cmp.Or(found.Timeline, e.Timeline)
 	if found.To > window.To {
 		window.To, window.Until = found.To, found.Until
 	}

@@ -59,7 +59,8 @@ func (a app) verifyCommand() *cobra.Command {
 start PostgreSQL there without network. Recover to the end of the backup, then check
 the checksum of every page and, if the extension amcheck is installed, every index.
 Afterwards remove the copy. The result is kept with the backup. The data of the
-cluster is not touched.
+cluster is not touched. The default, latest, is the newest backup that is not on a
+timeline that a restore has abandoned.
 
 --quick restores nothing: it reads the stored data and compares checksums. This finds
 damage in the repository, but does not show whether the backup can be restored.
@@ -95,7 +96,8 @@ func (a app) pointCommand() *cobra.Command {
 		Short: "Create a named restore point",
 		Long: `Write a named restore point into the WAL, for example before a migration or a large
 delete. The cluster can be restored to exactly this moment as soon as that WAL is in
-the repository.`,
+the repository. The command waits for that, and warns if the WAL is not archived, if
+there is no backup, or if WAL since the backup is missing or damaged.`,
 		Example: `  ramctrl backup point before-migration
   ramctrl backup restore --to-point before-migration`,
 		Args:              cobra.ExactArgs(1),
