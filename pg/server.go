@@ -9,6 +9,7 @@ import (
 type DirState string
 
 const (
+	DirUnknown DirState = ""        // not inspected yet, or it cannot be read
 	DirAbsent  DirState = "absent"  // nothing, or an empty directory
 	DirForeign DirState = "foreign" // files that are not a data directory
 	DirCluster DirState = "cluster" // a complete data directory
@@ -33,7 +34,8 @@ type DataDirectory struct {
 	// StandbyMinimum are the smallest values with which a standby can start on this directory.
 	StandbyMinimum StandbyMinimum `json:"least,omitzero"`
 	// Generation is the number that the leader gave to this copy of the data when it was made. Each new copy of a
-	// node has a higher one. Zero means that the directory has none.
+	// node has a higher one. Zero means that the directory has none. It is the only field that can be set while State
+	// is DirUnknown: the directory is then damaged, but its marker shows that it is this node's copy.
 	Generation uint64 `json:"generation,omitempty"`
 	// Rewinding is set if pg_rewind was interrupted. The directory is then useless and must be replaced by a new copy.
 	Rewinding bool `json:"rewinding,omitempty"`
@@ -114,6 +116,7 @@ const (
 	ServerRunning      ServerState = "running"  // a session has answered
 	ServerStopping     ServerState = "stopping" // it is shutting down
 	ServerUnresponsive ServerState = "hung"     // a postmaster that should accept connections and does not answer
+	ServerUnknown      ServerState = "unknown"  // the latest probe failed or is overdue; the server may be in any state
 )
 
 // Server is the observed state of a local server. The fields after PID are known only while State is

@@ -74,8 +74,10 @@ func (d *planner) cloneReason(n spec.Node, view state.NodeView, current state.As
 		return "it has no data yet"
 	case current.Server.DataDir != n.DataDir:
 		return "its data directory moves to " + dataDirName(n)
-	case !view.Reported, data.State == "":
+	case !view.Reported:
 		return ""
+	case data.State == pg.DirUnknown && data.Generation == 0:
+		return "" // the agent does not replace a directory that it cannot identify
 	case data.State == pg.DirAbsent:
 		return "it has no data directory"
 	case data.Generation < current.Generation && !copyReplaced(d.rec.Requests[n.Name], current):
@@ -84,6 +86,8 @@ func (d *planner) cloneReason(n spec.Node, view state.NodeView, current state.As
 		return state.DataPredateRestore
 	case d.rec.Requests[n.Name].Reinit:
 		return "an operator requested a new copy"
+	case data.State == pg.DirUnknown:
+		return "" // the error may be transient
 	case data.Rewinding:
 		return "pg_rewind was interrupted, which leaves its data unusable"
 	case view.Reachable && view.Report.Problem != nil && view.Report.Problem.Impossible:
@@ -168,7 +172,7 @@ func (d *planner) planClone(n spec.Node, view state.NodeView, current state.Assi
 	case len(s.After) > 0:
 	case !view.Reachable:
 		s.WaitingFor = fmt.Sprintf("ramd on %s to answer", n.Name)
-	case data.State == "" && view.Report.Problem == nil:
+	case data.State == pg.DirUnknown && data.Generation == 0 && view.Report.Problem == nil:
 		// An agent inspects the data directory before its first report, unless its node was
 		// a witness when ramd was started.
 		s.WaitingFor = fmt.Sprintf("ramd on %s to be restarted with this spec", n.Name)
@@ -199,7 +203,9 @@ func (d *planner) planClone(n spec.Node, view state.NodeView, current state.Assi
 			After:   []string{s.ID},
 		})
 	}
-	if p := view.Report.Problem; view.Reachable && p != nil {
+	// The new copy is the remedy for a damaged directory, so that problem does not block the plan.
+	damaged := data.State == pg.DirUnknown && data.Generation != 0
+	if p := view.Report.Problem; view.Reachable && p != nil && !(damaged && p.Step == "") {
 		d.block(n.Name, "node %s: %s", n.Name, p.Text)
 	}
 }

@@ -71,6 +71,7 @@ func TestAPlanIsStaleWhenAnyFieldOfAReportChanges(t *testing.T) {
 	reconciletest.CheckFieldList(t, counts, map[string]string{
 		"SinceReport":                      concluded,
 		"NotSentWALFor":                    concluded,
+		"Report.UnknownFor":                unread,
 		"Report.WatchesSpec":               unread,
 		"Report.Node":                      unread,
 		"Report.Pooler.Clients":            unread,

@@ -105,7 +105,8 @@ func (d *planner) nextSyncSet(full state.SyncSet) (next state.SyncSet, ready boo
 		view := d.obs.Nodes[name]
 		member := slices.Contains(members, name)
 		unreported = unreported || d.isMember(name) && !view.Reported && view.SinceReport < state.FirstReportLimit
-		streams := d.streamsOnTimeline(name) && d.isNamed(name)
+		// A standby whose data directory is unreadable cannot promise, so as a member it would block a failover.
+		streams := d.streamsOnTimeline(name) && d.isNamed(name) && view.Report.Data.State == pg.DirCluster
 		if member && streams {
 			confirming++
 		}

@@ -27,6 +27,14 @@ func TestADegradedSyncSetGrowsWithEachStandbyThatReturns(t *testing.T) {
 	}
 }
 
+func TestAStandbyWithUnreadableDataLeavesTheSyncSet(t *testing.T) {
+	w := reconciletest.SettledWorld(t, "a b c")
+	want := &state.SyncSet{K: 1, Members: []string{"b"}}
+	if diff := cmp.Diff(want, newSyncSet(w.Record, reconciletest.Observe(t, w, "c unreadable"))); diff != "" {
+		t.Error(diff)
+	}
+}
+
 // newSyncSet returns the sync set that the next steps bring into force, or nil if they change none.
 func newSyncSet(rec *state.Record, obs state.Observed) (set *state.SyncSet) {
 	for _, s := range reconcile.ReadySteps(reconcile.Diff(rec.Spec, rec, obs)) {

@@ -13,6 +13,9 @@ import (
 // Inspect describes the data directory; see datadir.Dir.Inspect.
 func (i *Instance) Inspect(ctx context.Context) (pg.DataDirectory, error) { return i.dir.Inspect(ctx) }
 
+// OwnGeneration returns the generation in the data directory's marker; see datadir.Dir.OwnGeneration.
+func (i *Instance) OwnGeneration() uint64 { return i.dir.OwnGeneration() }
+
 // ReadConfig reads the configuration files of the data directory.
 func (i *Instance) ReadConfig() (pg.ConfigFiles, error) { return i.dir.ReadConfig() }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"syscall"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -231,11 +232,11 @@ func (i *Instance) Close() error {
 	return client.Close()
 }
 
-// hasLockFile reports whether postmaster.pid exists: a postmaster runs, or did not shut down
-// cleanly.
+// hasLockFile reports whether postmaster.pid may exist: a postmaster runs, or did not shut down
+// cleanly. An unreadable directory does not prove that the file is absent.
 func (i *Instance) hasLockFile() bool {
 	_, err := i.dir.User.Lstat(filepath.Join(i.cfg.DataDir, "postmaster.pid"))
-	return err == nil
+	return !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR)
 }
 
 // Renew extends the lease of the server: it may run for ttl from this call on, as the primary

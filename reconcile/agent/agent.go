@@ -17,7 +17,8 @@ import (
 // Host is the local PostgreSQL: its data directory and its server.
 type Host interface {
 	// Observe returns the state of the data directory and of the server. It is called by
-	// one goroutine at a time, and never while Execute runs.
+	// one goroutine at a time, and never while Execute runs. With an error, the state has
+	// what was found before the failure; see nodeplan.HostState.Partial.
 	Observe(ctx context.Context, a state.Assignment) (nodeplan.HostState, error)
 	// Execute carries out one action. When ctx ends it stops soon, and leaves a state
 	// that Observe recognises.
@@ -28,12 +29,16 @@ type Host interface {
 	// which is compared on the monotonic clock. It may be called at any time.
 	RenewLease(ctx context.Context, term uint64, until time.Time) error
 	// Probe opens a new session and writes through it. An error means that the server
-	// did not answer. It may be called at any time.
+	// did not answer; it is ErrNoConnection if the connection failed before ctx ended. It
+	// may be called at any time.
 	Probe(ctx context.Context) error
 }
 
 // ErrImpossible marks an error of Host.Execute that another attempt cannot solve.
 var ErrImpossible = errors.New("trying again does not help")
+
+// ErrNoConnection marks an error of Host.Probe that shows neither a working server nor one that hangs.
+var ErrNoConnection = errors.New("no connection to the local PostgreSQL")
 
 // LeaderClient sends reports to the Raft leader.
 type LeaderClient interface {
@@ -111,6 +116,12 @@ type Agent struct {
 	failure         *failure
 	specFileProblem string // Report.SpecFileProblem
 	lastReport      time.Time
+	// observingSince is when the running call of Host.Observe began; zero if none runs.
+	observingSince time.Time
+	// lastAnswer is when Host.Probe last got an answer, and lastQuery when Host.Observe last could query the server.
+	lastAnswer, lastQuery time.Time
+	// lastKnown is when the state of the server was last known, in active time.
+	lastKnown time.Duration
 	// lastStreaming is when the local server was last seen to be anything else than a
 	// standby that runs without receiving WAL.
 	lastStreaming time.Time

@@ -28,6 +28,7 @@ func TestEveryFieldOfTheHostIsReportedAtOnce(t *testing.T) {
 		"ReleasePrepared":       notSent,
 		"Unarchived":            notSent,
 		"Refusal":               "is reported as a problem",
+		"Failure":               "is reported as a problem",
 		"NoSpace":               "is reported as a problem",
 		"Drift":                 byNumber,
 		"PromotedByHand":        "counts when there is something or nothing any more",

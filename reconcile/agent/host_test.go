@@ -27,6 +27,9 @@ type host struct {
 	executed []nodeplan.ActionKind
 	// observeErr is what Observe returns.
 	observeErr error
+	// observeHangs makes Observe block until its context ends. probeErr is what Probe returns.
+	observeHangs bool
+	probeErr     error
 	// errs are the errors that actions return. Actions in blocking run until their
 	// context ends, those in durations take longer than the usual 100 ms.
 	errs      map[nodeplan.ActionKind]error
@@ -48,10 +51,14 @@ func newHost() *host {
 
 func (h *host) Exited() <-chan struct{} { return h.exited }
 
-func (h *host) Observe(context.Context, state.Assignment) (nodeplan.HostState, error) {
+func (h *host) Observe(ctx context.Context, _ state.Assignment) (nodeplan.HostState, error) {
 	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.state, h.observeErr
+	observed, hangs, err := h.state, h.observeHangs, h.observeErr
+	h.mu.Unlock()
+	if hangs {
+		<-ctx.Done()
+	}
+	return observed, err
 }
 
 func (h *host) Execute(ctx context.Context, a state.Assignment, action nodeplan.Action, progress func(done, total pg.Bytes)) error {
@@ -118,7 +125,11 @@ func (h *host) RenewLease(_ context.Context, _ uint64, until time.Time) error {
 	return nil
 }
 
-func (h *host) Probe(context.Context) error { return nil }
+func (h *host) Probe(context.Context) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.probeErr
+}
 
 // voters are three. The first always grants the lease, the others unless noLease is set.
 type voters struct{ *host }

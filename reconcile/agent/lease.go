@@ -127,7 +127,9 @@ func (a *Agent) needsLease() bool {
 	if r := a.action; r != nil && (r.step == state.StepStart || r.step == state.StepTakeOver || r.step == state.StepRelease || r.step == state.StepFailover) {
 		return true
 	}
-	return a.hostState.Server.PID != 0 && !a.hostState.Server.Recovery
+	// A server in an unknown state may be the only working primary. The leader decides whether to replace it.
+	s := a.hostState.Server
+	return s.State == pg.ServerUnknown || s.PID != 0 && !s.Recovery
 }
 
 var errNoLease = errors.New("no lease: neither the leader nor a majority of the voters confirms that this node is the primary; check that ramd runs on the other nodes and can be reached")

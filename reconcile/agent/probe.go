@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -18,10 +19,14 @@ func (a *Agent) probeLoop(ctx context.Context) error {
 			probeCtx, cancel := context.WithTimeout(ctx, max(a.cfg.Timeouts().Lease, time.Second))
 			err := a.cfg.Host.Probe(probeCtx)
 			cancel()
-			if err != nil && ctx.Err() == nil {
+			hangs := err != nil && !errors.Is(err, ErrNoConnection)
+			if err == nil {
+				a.recordAnswer()
+			}
+			if hangs && ctx.Err() == nil {
 				a.cfg.Logger.Warn().Err(err).Msg("the local PostgreSQL does not answer a new session, or cannot write; if this lasts, another node takes over")
 			}
-			a.recordProbe(err == nil)
+			a.recordProbe(!hangs)
 		} else {
 			a.recordProbe(true)
 		}
@@ -41,6 +46,13 @@ func (a *Agent) hasRunningPrimary() bool {
 	defer a.mu.Unlock()
 	s := a.hostState.Server
 	return a.confirmed && a.assignment.Role == state.RolePrimary && !s.Recovery && (s.State == pg.ServerRunning || s.State == pg.ServerUnresponsive)
+}
+
+// recordAnswer stores that the server has answered the write probe.
+func (a *Agent) recordAnswer() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.lastAnswer, a.lastKnown = time.Now(), a.activeTime()
 }
 
 // recordProbe stores the result of a probe. A failure is reported to the leader at once.

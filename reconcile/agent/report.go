@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -70,6 +71,11 @@ func (a *Agent) CurrentReport() state.Report {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	l := a.hostState
+	overdue := a.observationOverdue()
+	if overdue {
+		l = nodeplan.HostState{UsedStartPermit: l.UsedStartPermit}.Partial(errOverdue)
+		l.ReleasedTo = a.hostState.ReleasedTo
+	}
 	r := state.Report{
 		Node: a.cfg.Name, Incarnation: a.cfg.Incarnation, Ramd: a.cfg.Version, RecordFormat: state.RecordFormat,
 		Serial: a.assignment.Serial, AppliedSerial: l.AppliedSerial,
@@ -85,11 +91,34 @@ func (a *Agent) CurrentReport() state.Report {
 		}
 	}
 	r.Problem = a.failure.problem(time.Now())
+	if overdue {
+		r.Problem = &state.Problem{Text: l.Failure, Attempts: 1}
+	}
+	if l.Server.State == pg.ServerUnknown {
+		r.UnknownFor = a.activeTime() - a.lastKnown
+	}
 	r.Job = a.jobReport(time.Now())
 	if a.cfg.AddToReport != nil {
 		a.cfg.AddToReport(&r)
 	}
 	return r
+}
+
+var errOverdue = errors.New("the inspection of PostgreSQL and its data directory hangs: check the disks of the host")
+
+// maxObservationAge is how long an observation is reported while no newer one can be made. It is several times what
+// an observation takes on an overloaded host, and more than the interval of the write probe.
+func (a *Agent) maxObservationAge() time.Duration {
+	return max(2*a.cfg.Timeouts().Lease, 10*time.Second)
+}
+
+// observationOverdue reports whether Host.Observe has run for so long that its previous result is no longer valid. On
+// a primary it may wait for a checkpoint, so an answer to the write probe keeps that result valid. The caller holds mu.
+func (a *Agent) observationOverdue() bool {
+	if a.observingSince.IsZero() {
+		return false
+	}
+	return min(time.Since(a.observingSince), time.Since(a.lastAnswer)) > a.maxObservationAge()
 }
 
 // isSignificant reports whether two observations differ in more than WAL positions.

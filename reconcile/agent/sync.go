@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -33,6 +34,10 @@ func (a *Agent) syncLoop(ctx context.Context) error {
 func (a *Agent) syncOnce(ctx context.Context) bool {
 	a.mu.Lock()
 	assignment, confirmed := a.assignment, a.confirmed
+	a.observingSince = time.Now()
+	if a.hostState.Server.State != pg.ServerUnknown {
+		a.lastKnown = a.activeTime() // the time of an action since the last observation does not count
+	}
 	a.mu.Unlock()
 
 	host, err := a.cfg.Host.Observe(ctx, assignment)
@@ -41,18 +46,27 @@ func (a *Agent) syncOnce(ctx context.Context) bool {
 	}
 	defer a.firstObservationOnce.Do(func() { close(a.firstObservation) })
 	if err != nil {
-		a.recordObserveFailure(err)
+		host = host.Partial(err)
+	}
+	mayAct := confirmed && !a.isPaused(host)
+	var action nodeplan.Action
+	if mayAct {
+		action = nodeplan.NextAction(assignment, host)
+	}
+	if err != nil && (!mayAct || action.Kind == nodeplan.ActFail) {
+		a.recordObserveFailure(errors.New(cmp.Or(action.Reason, host.Failure)))
+		a.recordHostState(host)
+		a.confirmStopped(assignment, host)
 		return false
 	}
 	a.clearObserveFailure()
 	a.recordHostState(host)
-	if !confirmed || a.isPaused(host) {
+	if !mayAct {
 		if host.Refusal != "" {
 			a.recordFailure(nodeplan.Action{Kind: nodeplan.ActFail}, errors.New(host.Refusal))
 		}
 		return false
 	}
-	action := nodeplan.NextAction(assignment, host)
 	switch {
 	case action.Kind == nodeplan.ActNone:
 		a.clearFailure()
@@ -162,9 +176,18 @@ func isTransient(a state.Assignment, l nodeplan.HostState) bool {
 func (a *Agent) recordHostState(host nodeplan.HostState) {
 	a.mu.Lock()
 	before := a.hostState
-	if host.Refusal != "" {
+	switch {
+	case host.Refusal == "":
+		a.lastQuery = time.Now()
+	case time.Since(a.lastQuery) > a.maxObservationAge():
+		host = withLastAnswer(host, nodeplan.HostState{})
+	default:
 		host = withLastAnswer(host, before)
 	}
+	if host.Failure != "" {
+		host.ReleasedTo = before.ReleasedTo // a released server must never look like ram's again
+	}
+	a.observingSince = time.Time{}
 	due := !a.hasObserved || time.Since(a.lastReport) > a.cfg.Interval*3/4
 	a.hostState, a.hasObserved, a.promoted = host, true, false
 	if a.action != nil && a.action.ended {
@@ -180,11 +203,15 @@ func (a *Agent) recordHostState(host nodeplan.HostState) {
 }
 
 // withLastAnswer returns the state of a host whose server refuses ramd's queries, with what the same
-// server told last. If it has told nothing yet, the control file says whether it is a primary.
+// server returned last. If last has nothing of that server, the control file shows whether it is a primary.
 func withLastAnswer(host, last nodeplan.HostState) nodeplan.HostState {
 	if last.Server.State == pg.ServerRunning && last.Server.PID == host.Server.PID {
 		host.Server, host.SyncEffectiveLSN = last.Server, last.SyncEffectiveLSN
 		host.LoadedSerial, host.AppliedSerial = last.LoadedSerial, last.AppliedSerial
+		return host
+	}
+	if host.Failure != "" {
+		host.Server = pg.Server{State: pg.ServerUnknown} // neither the server nor the control file shows its role
 		return host
 	}
 	host.Server.Recovery = !host.Data.WasPrimary()

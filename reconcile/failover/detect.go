@@ -18,9 +18,11 @@ const maxStartAttempts = 3
 //
 //	evidence                                                         threshold          default
 //	the agent reports that the data directory is gone                none
+//	PostgreSQL has stopped, and the data directory is unreadable     none
 //	the agent reports that PostgreSQL has stopped                    none
 //	PostgreSQL cannot be started or promoted                         maxStartAttempts   3
 //	new sessions get no answer                                       failover.lease     5s
+//	the agent cannot determine the state of PostgreSQL               failover.lease     5s
 //	PostgreSQL is still starting (only with a sync quorum in force)  failover.lease     5s
 //	no heartbeat, and no other node can reach the primary            failover.detect    1s
 //	no heartbeat since the primary was chosen, and no promotion      failover.lease     5s
@@ -36,9 +38,14 @@ func detectFailure(rec *state.Record, obs state.Observed) (reason string, dead b
 	stopped := r.Server.State == pg.ServerStopped
 	startFailed := r.Problem != nil && r.Problem.Attempts >= maxStartAttempts
 	starting := upToDate && r.Activity != nil && r.Activity.Step == state.StepStart
+	unreadable := upToDate && r.Data.State == pg.DirUnknown
 	switch {
 	case idle && stopped && r.Data.State == pg.DirAbsent:
 		return fmt.Sprintf("the data directory of %s is gone", name), true
+	case idle && stopped && unreadable:
+		return fmt.Sprintf("PostgreSQL on %s has stopped, and its data directory cannot be read", name), true
+	case upToDate && r.UnknownFor >= limits.Lease.Std():
+		return fmt.Sprintf("the state of PostgreSQL on %s has been unknown for %s", name, limits.Lease), false
 	case idle && (stopped || r.Server.KillingOrphans) && !assigned.MayStart(r.UsedStartPermit):
 		return fmt.Sprintf("PostgreSQL on %s has stopped", name), true
 	case upToDate && r.UnresponsiveFor >= limits.Lease.Std():
@@ -47,7 +54,7 @@ func detectFailure(rec *state.Record, obs state.Observed) (reason string, dead b
 		return fmt.Sprintf("PostgreSQL on %s has been starting for more than %s", name, limits.Lease), false
 	case idle && stopped && startFailed:
 		return fmt.Sprintf("PostgreSQL on %s cannot be started: %s", name, r.Problem.Text), true
-	case promotionNotStarted(rec, obs, name) && startFailed:
+	case (promotionNotStarted(rec, obs, name) || unreadable && r.Server.Recovery) && startFailed:
 		return fmt.Sprintf("PostgreSQL on %s cannot be promoted: %s", name, r.Problem.Text), false
 	case obs.Primary.SinceContact > limits.Detect.Std() && obs.Primary.ProbesFailed:
 		return fmt.Sprintf("no heartbeat from %s for more than %s, and no other node can reach its PostgreSQL", name, limits.Detect), false

@@ -17,6 +17,8 @@ type HostState struct {
 	// a setting makes each query fail. Only State, PID and Guarded of Server are known then, and
 	// neither LoadedSerial nor AppliedSerial. It is empty otherwise.
 	Refusal string
+	// Failure is why the observation is incomplete; see Partial. It is empty if it is complete.
+	Failure string
 	Files   pg.ConfigFiles
 	// Drift has the differences between Files and what ramd wrote (pgconf.FindDrift).
 	Drift []state.Drift
@@ -108,6 +110,9 @@ type Action struct {
 // instruction (S9). The assignment must be one that a live leader has confirmed since the
 // agent's process started (S4).
 func NextAction(a state.Assignment, host HostState) Action {
+	if host.Failure != "" {
+		return actOnPartial(a, host)
+	}
 	switch a.Role {
 	case state.RoleRetired:
 		return retire(a, host)

@@ -206,11 +206,14 @@ func applyPhrase(v *state.NodeView, phrase string) error {
 // knows no such phrase.
 func applyStatePhrase(r *state.Report, phrase string) (known bool) {
 	switch phrase {
-	case "stopped", "starting", "hung", "stopping":
+	case "stopped", "starting", "hung", "stopping", "unknown":
 		r.Server, r.LoadedSerial, r.StartedSerial = pg.Server{State: pg.ServerState(phrase)}, 0, 0
 	case "absent":
 		r.Server, r.Data = pg.Server{State: pg.ServerStopped}, pg.DataDirectory{State: pg.DirAbsent}
 		r.LoadedSerial, r.StartedSerial, r.WrittenSerial = 0, 0, 0
+	case "unreadable": // its control file is damaged, and its marker is intact
+		r.Data, r.WrittenSerial, r.AppliedSerial = pg.DataDirectory{Generation: r.Data.Generation}, 0, 0
+		r.Problem = &state.Problem{Text: "pg_control is damaged", Attempts: 1}
 	case "witnessing": // its ramd was started as a witness
 		r.Server, r.Data = pg.Server{}, pg.DataDirectory{}
 		r.LoadedSerial, r.StartedSerial, r.WrittenSerial = 0, 0, 0

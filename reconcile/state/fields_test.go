@@ -50,6 +50,7 @@ func TestEveryFieldOfAReportWakesTheLeader(t *testing.T) {
 		"ReadPooler.Version":       shown,
 		"SlowBalancers":            shown,
 		"FileSystems":              "counts only when a disk gets full or has room again",
+		"UnknownFor":               moves,
 		"SinceArchiveFetch":        moves,
 		"Remains":                  together,
 		"Kept":                     shown,

@@ -56,6 +56,9 @@ type Report struct {
 	SinceArchiveFetch time.Duration `json:"fetched_ns,omitempty"`
 	// UnresponsiveFor is how long new sessions have had no answer; zero if they have one.
 	UnresponsiveFor time.Duration `json:"hung_ns,omitempty"`
+	// UnknownFor is how long the state of the server has been unknown, if Server.State is pg.ServerUnknown. It counts only
+	// time in which the ramd of a primary was running.
+	UnknownFor time.Duration `json:"unknown_ns,omitempty"`
 	// WrittenSerial is the serial in the configuration on disk, LoadedSerial the one that the running
 	// server shows, and StartedSerial the one that it was started for.
 	WrittenSerial uint64 `json:"written"`

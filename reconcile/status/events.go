@@ -268,6 +268,8 @@ func findings(name string, v state.NodeView) []finding {
 	case "": // a witness, or nobody has looked yet
 	case pg.ServerRunning:
 		add(topicServer, state.EventNode, state.Info, serverPrefix+name+" is running", "")
+	case pg.ServerUnknown:
+		add(topicServer, state.EventNode, state.Warning, serverPrefix+name+" is in an unknown state", "")
 	default:
 		add(topicServer, state.EventNode, state.Warning, fmt.Sprintf("%s%s is %s", serverPrefix, name, r.Server.State), "")
 	}

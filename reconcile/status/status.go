@@ -72,6 +72,8 @@ const (
 	// NodeDemoted is a former primary that is stopped until there is a new primary.
 	NodeDemoted     NodeState = "fenced"
 	NodeUnreachable NodeState = "unreachable"
+	// NodeUnknown is a node whose ramd answers, but cannot determine the state of PostgreSQL.
+	NodeUnknown NodeState = "unknown"
 )
 
 // NodeStatus describes one node.
@@ -238,6 +240,7 @@ func nodeStatus(n spec.Node, rec *state.Record, view, primary state.NodeView, ra
 	case state.RoleStandby:
 		s.Healthy = assigned.Role == state.RoleStandby && view.StreamingFrom(assigned.Upstream)
 	}
+	s.Healthy = s.Healthy && r.Data.State != pg.DirUnknown
 	if !s.Healthy && s.Reason == "" {
 		s.Reason = whyLacksWAL(n.Name, rec, view, primary)
 	}
@@ -338,6 +341,12 @@ func nodeState(view state.NodeView, assigned state.Assignment) NodeState {
 		return NodeRunning
 	case pg.ServerStarting, pg.ServerUnresponsive:
 		return NodeStarting
+	case pg.ServerUnknown:
+		return NodeUnknown
+	case pg.ServerStopped, pg.ServerStopping:
+		if view.Report.Data.State == pg.DirUnknown {
+			return NodeStopped
+		}
 	}
 	if view.Report.Data.State != pg.DirCluster {
 		return NodeAbsent

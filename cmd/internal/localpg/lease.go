@@ -8,8 +8,11 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/reconcile/agent"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -119,10 +122,13 @@ func (m *Manager) Probe(ctx context.Context) error {
 		return nil
 	}
 	err := inst.WriteProbe(ctx)
-	if ctx.Err() == nil {
+	switch {
+	case ctx.Err() != nil:
+		return err
+	case err == nil, errors.As(err, new(*pgconn.PgError)):
 		return nil
 	}
-	return err
+	return fmt.Errorf("%w: %w", agent.ErrNoConnection, err)
 }
 
 const (

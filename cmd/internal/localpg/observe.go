@@ -19,6 +19,21 @@ import (
 // action of its own: it moves the slots of a standby forward, creates logical slots on the
 // primary, and tells the archive in which state the server is.
 func (m *Manager) Observe(ctx context.Context, a state.Assignment) (nodeplan.HostState, error) {
+	observed, err := m.observe(ctx, a)
+	if err != nil {
+		observed = observed.Partial(err)
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.lastObserved = observed
+	if m.inst != nil {
+		m.watchExit()
+	}
+	return observed, err
+}
+
+// observe does the work of Observe. With an error it returns what it has found so far.
+func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.HostState, error) {
 	var observed nodeplan.HostState
 	inst, err := m.instance(ctx, a.Server)
 	if err != nil {
@@ -35,21 +50,15 @@ func (m *Manager) Observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 		// A server whose guard and socket were deleted, for example by rm -r, cannot tell more.
 		// The agent has to know of it.
 	default:
-		return observed, err
+		return nodeplan.HostState{}, err
 	}
 	if a.Release != nil {
 		err := m.observeReleased(ctx, inst, a, &observed)
 		return observed, err
 	}
 	promotedPID, err := m.observeFiles(ctx, inst, a, &observed)
-	if err != nil {
+	if err != nil || observed.Refusal != "" {
 		return observed, err
-	}
-	if observed.Refusal != "" {
-		m.mu.Lock()
-		m.lastObserved = observed
-		m.mu.Unlock()
-		return observed, nil
 	}
 	observed.SyncEffectiveLSN = m.syncEffectiveLSN(ctx, inst, observed.Server)
 	// The PID alone proves nothing: after a reboot another server may have the same one.
@@ -59,7 +68,6 @@ func (m *Manager) Observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	observed.HasReplacedCopy = inst.HasReplacedData() || m.hasFormerData(a)
 	m.mu.Lock()
 	observed.AppliedSerial = m.appliedSerial
-	m.watchExit()
 	if i := slices.IndexFunc(m.disks, func(f state.FileSystem) bool { return f.ForPostgres() && f.HasNoSpace() }); i >= 0 {
 		observed.NoSpace = m.disks[i].Name()
 	}
@@ -72,9 +80,6 @@ func (m *Manager) Observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	observed.Drift = append(observed.Drift, m.needsDrift(ctx, inst, rec.Secrets, a, observed)...)
 	m.updateWALService(a, observed)
 	m.learnStartSettings(a, observed)
-	m.mu.Lock()
-	m.lastObserved = observed
-	m.mu.Unlock()
 	return observed, nil
 }
 
@@ -111,7 +116,13 @@ func (m *Manager) Statistics(ctx context.Context) []instance.Statistic {
 // observeFiles adds what the files on this host tell, and what can be said about the configuration.
 // promotedPID is the postmaster that was last started or promoted as a primary.
 func (m *Manager) observeFiles(ctx context.Context, inst *instance.Instance, a state.Assignment, observed *nodeplan.HostState) (promotedPID int, err error) {
+	observed.LoadedSerial = serialIn(observed.Server, pgconf.SerialSetting)
+	observed.StartedSerial = serialIn(observed.Server, pgconf.StartedSetting)
+	if observed.UsedStartPermit, promotedPID, err = inst.LastStart(); err != nil {
+		return 0, err
+	}
 	if observed.Data, err = inst.Inspect(ctx); err != nil {
+		observed.Data = pg.DataDirectory{Generation: inst.OwnGeneration()}
 		return 0, err
 	}
 	if observed.Data.State == pg.DirCluster {
@@ -119,12 +130,7 @@ func (m *Manager) observeFiles(ctx context.Context, inst *instance.Instance, a s
 			return 0, err
 		}
 	}
-	if observed.UsedStartPermit, promotedPID, err = inst.LastStart(); err != nil {
-		return 0, err
-	}
 	observed.WrittenSerial = pgconf.WrittenSerial(observed.Files)
-	observed.LoadedSerial = serialIn(observed.Server, pgconf.SerialSetting)
-	observed.StartedSerial = serialIn(observed.Server, pgconf.StartedSetting)
 	if observed.Refusal != "" {
 		observed.StartedSerial = startedSerialOnDisk(inst)
 	}

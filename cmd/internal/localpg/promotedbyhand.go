@@ -70,11 +70,14 @@ func (m *Manager) promotedByHand(ctx context.Context, inst *instance.Instance, a
 func (m *Manager) whyRetain(a state.Assignment) (why string, diverged *pg.DivergedWAL) {
 	m.mu.Lock()
 	diverged = m.lastObserved.PromotedByHand
+	unreadable := m.lastObserved.Failure != ""   // it may have writes that no other node has
 	halfRewound := m.lastObserved.Data.Rewinding // with the primary's ram.json, so that it looks like a copy that somebody has made
 	m.mu.Unlock()
 	switch {
 	case diverged != nil:
 		why = "it was promoted by hand, and then replaced by a new copy"
+	case unreadable:
+		why = "it could not be read, and was replaced by a new copy"
 	case a.ReplacesCopy && !halfRewound:
 		why = "somebody had put it there, and it was replaced by a new copy"
 	case a.KeepOldCopy:

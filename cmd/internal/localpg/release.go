@@ -81,9 +81,6 @@ func (m *Manager) observeReleased(ctx context.Context, inst *instance.Instance, 
 		m.updateWALService(a, *observed) // it archives until it is restarted without ram
 		// That may take days if its release has failed.
 		if observed.Server.Guarded {
-			m.mu.Lock()
-			m.watchExit()
-			m.mu.Unlock()
 			m.advanceSlots(ctx, inst, a, *observed)
 			m.updateCertificate(inst, m.repositories.Record(), a, *observed)
 		}
@@ -92,9 +89,6 @@ func (m *Manager) observeReleased(ctx context.Context, inst *instance.Instance, 
 	if r.Run >= a.Release.Run {
 		observed.ReleaseFailed = r.Failed
 	}
-	m.mu.Lock()
-	m.lastObserved = *observed
-	m.mu.Unlock()
 	return err
 }
 

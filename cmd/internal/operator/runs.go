@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/state"
@@ -180,6 +181,9 @@ func (b *Backend) restartDuringRelease(ctx context.Context, rec *state.Record, a
 // checkNewCopy returns an error if a node cannot get a new copy of the data now: from a backup, or from the primary if
 // source is nil. The node's server would be stopped for nothing.
 func (b *Backend) checkNewCopy(ctx context.Context, rec *state.Record, node string, source *state.RestoreSource) error {
+	if r := b.Leader.Observed().Nodes[node].Report; r.Problem != nil && r.Data == (pg.DataDirectory{}) {
+		return api.Errorf(http.StatusConflict, "ramd on node %s cannot identify its data directory, so it does not replace it: %s", node, r.Problem.Text)
+	}
 	if source == nil {
 		if whyNot := reconcile.NoRoomToClone(rec, b.Leader.Observed(), node); whyNot != "" {
 			return api.Errorf(http.StatusConflict, "%s", whyNot)

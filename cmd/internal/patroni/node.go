@@ -143,7 +143,7 @@ func serverState(r state.Report) string {
 		return stateStarting
 	case pg.ServerStopping:
 		return stateStopping
-	case pg.ServerUnresponsive:
+	case pg.ServerUnresponsive, pg.ServerUnknown:
 		return stateUnknown
 	}
 	return stateStopped

@@ -128,7 +128,7 @@ func printStatus(out io.Writer, info api.Info) error {
 	line("reason", "%s", info.Reason)
 	line("raft", "%s, %s", info.RaftState, describeLeader(info.Leader))
 	line("data directory", "%s", info.DataDir)
-	if r := info.Report; r != nil && r.Data.State != "" {
+	if r := info.Report; r != nil && r.Server.State != "" {
 		role := ""
 		if r.Server.State == pg.ServerRunning {
 			role = "primary, "

@@ -218,6 +218,16 @@ func WrongSystem(what string, have, want pg.SystemID) error {
 	return fmt.Errorf("%s %w: its system identifier is %s and not %s", what, ErrWrongSystem, have, want)
 }
 
+// IsReplaceableDamage reports whether a copy of the given generation may replace the data directory although Describe
+// failed with err: a file is missing, or the marker identifies the directory as an earlier copy of this node.
+func (d *Dir) IsReplaceableDamage(err error, generation uint64) bool {
+	if err == nil {
+		return false
+	}
+	own := d.OwnGeneration()
+	return errors.Is(err, fs.ErrNotExist) || own != 0 && own < generation
+}
+
 // CheckReplaceable reports whether the data directory already is the copy of this generation.
 // It returns an error if the directory must not be replaced: it is no data directory, or it
 // belongs to another cluster than system.
@@ -230,7 +240,7 @@ func (d *Dir) CheckReplaceable(ctx context.Context, generation uint64, system pg
 		return false, fmt.Errorf("%s %w; move it away or change data_dir", d.Path, ErrForeign)
 	}
 	current, err := d.Describe(ctx, d.Path)
-	if errors.Is(err, fs.ErrNotExist) {
+	if d.IsReplaceableDamage(err, generation) {
 		return false, nil // too damaged to identify; it is kept under another name
 	}
 	if err != nil {

@@ -41,6 +41,16 @@ type Marker struct {
 // made reports whether ramd has made the data directory with this marker for this node.
 func (d *Dir) made(m Marker) bool { return m.Cluster == d.Cluster && m.Node == d.Node }
 
+// OwnGeneration returns the generation in the marker of the data directory, or zero if the marker is unreadable or
+// belongs to another node. It identifies a directory whose control file is damaged.
+func (d *Dir) OwnGeneration() uint64 {
+	m, _, err := ReadMarker(d.User, d.Path)
+	if err != nil || !d.made(m) {
+		return 0
+	}
+	return m.Generation
+}
+
 // ReadMarker reads the marker of a directory. It returns false if there is none or if it is
 // damaged. The generation is then unknown, so the directory does not count as up to date.
 func ReadMarker(as sysuser.User, dir string) (Marker, bool, error) {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"path/filepath"
 	"regexp"
 	"sync"
@@ -115,7 +114,7 @@ func (r *Recoverer) checkRestorable(ctx context.Context, o RestoreOptions) (foun
 	}
 	if state == pg.DirCluster {
 		current, err := r.dir.Describe(ctx, r.dir.Path)
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err != nil && !r.dir.IsReplaceableDamage(err, o.Generation) {
 			return found, false, err
 		}
 		found.system = current.SystemID

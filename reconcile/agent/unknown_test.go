@@ -1,0 +1,72 @@
+package agent_test
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/agent"
+	"github.com/ramhq/ram/reconcile/nodeplan"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+func TestTheLastGoodObservationIsNotReportedForEver(t *testing.T) {
+	errIO := errors.New("input/output error")
+	for _, rule := range []struct {
+		name  string
+		fault func(*host)
+		want  pg.ServerState
+	}{
+		{"the probe fails", func(h *host) { h.state, h.observeErr = nodeplan.HostState{}, errIO }, pg.ServerUnknown},
+		{"the server has stopped and its files are unreadable", func(h *host) {
+			h.state.Server, h.observeErr = pg.Server{State: pg.ServerStopped}, errIO
+		}, pg.ServerStopped},
+		{"the server refuses queries and its files are unreadable", func(h *host) { h.state.Refusal, h.observeErr = "no", errIO }, pg.ServerUnknown},
+		{"the observation hangs and the server is gone", func(h *host) { h.observeHangs, h.probeErr = true, agent.ErrNoConnection }, pg.ServerUnknown},
+		{"the observation waits for a server that accepts writes", func(h *host) { h.observeHangs = true }, pg.ServerRunning},
+	} {
+		t.Run(rule.name, func(t *testing.T) {
+			primary := state.Assignment{Serial: 1, Node: "b", Role: state.RolePrimary, Term: 1, Generation: 1, StartPermit: 1}
+			h, l := newHost(), &leader{reply: agent.Instructions{Assignment: primary}}
+			run(t, h, l, func(*agent.Agent) {
+				wait(5 * time.Second)
+				h.mu.Lock()
+				h.state.Server.PID = 1
+				h.mu.Unlock()
+				wait(5 * time.Second)
+				h.mu.Lock()
+				rule.fault(h)
+				h.mu.Unlock()
+				wait(30 * time.Second)
+				r := l.lastReport()
+				if healthy := rule.want == pg.ServerRunning; r.Server.State != rule.want || (r.Problem == nil) != healthy || (r.Data.State == pg.DirCluster) != healthy {
+					t.Errorf("server %q, data %q, problem %+v; want server %q", r.Server.State, r.Data.State, r.Problem, rule.want)
+				}
+				if (r.UnknownFor >= timeouts().Lease) != (rule.want == pg.ServerUnknown) {
+					t.Errorf("UnknownFor is %s", r.UnknownFor)
+				}
+				h.mu.Lock()
+				defer h.mu.Unlock()
+				if rule.want != pg.ServerStopped && h.leaseEnd.Before(time.Now()) {
+					t.Error("the lease has expired, although the server may be the only primary")
+				}
+			})
+		})
+	}
+}
+
+func TestAStandbyThatRefusesQueriesIsNotReportedAsStreamingForEver(t *testing.T) {
+	h, l := newHost(), &leader{reply: agent.Instructions{Assignment: standby(1)}}
+	run(t, h, l, func(*agent.Agent) {
+		wait(5 * time.Second)
+		h.mu.Lock()
+		h.state.Refusal, h.state.Server = "no such role", pg.Server{State: pg.ServerRunning, Guarded: true}
+		h.errs[nodeplan.ActReload] = errors.New("no such role")
+		h.mu.Unlock()
+		wait(time.Minute)
+		if s := l.lastReport().Server; s.State != pg.ServerRunning || !s.Recovery || s.Receiver.Streaming() {
+			t.Errorf("it reports %+v", s)
+		}
+	})
+}

@@ -1,0 +1,44 @@
+package nodeplan
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// Partial returns the state of a host whose observation failed with err, given what was found before the failure.
+// Only facts that do not depend on the data directory remain, and the generation from its marker. Data.State is
+// pg.DirUnknown, and Server.State is pg.ServerUnknown unless the probe of the server succeeded.
+func (h HostState) Partial(err error) HostState {
+	partial := HostState{
+		Failure: err.Error(), Server: h.Server, Refusal: h.Refusal, UsedStartPermit: h.UsedStartPermit,
+		LoadedSerial: h.LoadedSerial, StartedSerial: h.StartedSerial,
+	}
+	partial.Server.State = cmp.Or(h.Server.State, pg.ServerUnknown)
+	if h.Data.State == pg.DirUnknown {
+		partial.Data.Generation = h.Data.Generation
+	}
+	return partial
+}
+
+// actOnPartial returns the next action on a host whose data directory cannot be read. The error may be transient and
+// the system identifier is unknown (S6), so only two things are done: a former primary is stopped, and a copy that its
+// marker identifies as this node's is replaced once the leader has assigned a newer generation.
+func actOnPartial(a state.Assignment, host HostState) Action {
+	server := host.Server
+	if a.Role != state.RoleStandby || a.Release != nil {
+		return Action{Kind: ActFail, Reason: host.Failure}
+	}
+	if server.State == pg.ServerRunning && server.Guarded && host.Refusal == "" && !server.Recovery {
+		return adjustServer(a, host)
+	}
+	if host.Data.Generation == 0 {
+		return Action{Kind: ActFail, Reason: host.Failure}
+	}
+	if host.Data.Generation < a.Generation && !a.Detached() {
+		return provideData(a, host)
+	}
+	return Action{Kind: ActFail, Reason: fmt.Sprintf("%s; or run ramctrl reinit %s", host.Failure, a.Node)}
+}
