@@ -120,7 +120,7 @@ const (
 )
 
 // Server is the observed state of a local server. The fields after PID are known only while State is
-// ServerRunning, except Guarded, KillingOrphans and AwaitedWAL.
+// ServerRunning, except Guarded, KillingOrphans, AwaitedWAL, Crashes and CrashRecoveryFor.
 type Server struct {
 	State ServerState `json:"state"`
 	PID   int         `json:"pid,omitempty"`
@@ -155,6 +155,11 @@ type Server struct {
 	// AwaitedWAL is set while State is ServerStarting and the server waits for WAL, without which it does not become
 	// consistent. It is the beginning of the segment that the server needs next.
 	AwaitedWAL LSN `json:"awaited_wal,omitempty"`
+	// Crashes counts how often a process of this postmaster has crashed, which makes PostgreSQL end all sessions and run
+	// crash recovery. It returns to zero ten minutes after the last crash, and when ramd or the postmaster is restarted.
+	Crashes int `json:"crashes,omitempty"`
+	// CrashRecoveryFor is how long the server has been recovering from such a crash; zero if it is not.
+	CrashRecoveryFor time.Duration `json:"crash_recovery_ns,omitempty"`
 	// Settings are the current values of the requested settings, as SHOW prints them.
 	Settings map[string]string `json:"settings,omitempty"`
 	// Defaults are the values of these settings if the configuration does not set them.

@@ -71,6 +71,8 @@ func TestAPlanIsStaleWhenAnyFieldOfAReportChanges(t *testing.T) {
 	reconciletest.CheckFieldList(t, counts, map[string]string{
 		"SinceReport":                      concluded,
 		"NotSentWALFor":                    concluded,
+		"Report.Server.Crashes":            unread,
+		"Report.Server.CrashRecoveryFor":   unread,
 		"Report.UnknownFor":                unread,
 		"Report.WatchesSpec":               unread,
 		"Report.Node":                      unread,

@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -23,11 +24,14 @@ import (
 type monitor struct {
 	// busy holds one value while a probe is running.
 	busy chan struct{}
+	// sessionPID is the result of Instance.SessionPID. Any goroutine may read it.
+	sessionPID atomic.Uint32
 
 	conn    *pgx.Conn
 	slow    cachedFacts
 	size    databaseSize
 	walWait walWait
+	crashes crashDetector
 	// programs compares those of the running server with the installed ones.
 	programs program.Comparison
 	// warmedUp is the session in which warmUp has run.
@@ -160,18 +164,24 @@ func (i *Instance) probeOnce(ctx context.Context, names []string) (pg.Server, er
 		server.State = pg.ServerStopping // a new session would delay the shutdown
 		return server, nil
 	}
-	answer, err := i.queryServer(ctx, names)
+	answer, err := i.queryServer(ctx, server.PID, names)
+	i.monitor.sessionPID.Store(0)
+	if conn := i.monitor.conn; conn != nil {
+		i.monitor.sessionPID.Store(conn.PgConn().PID())
+	}
 	if err != nil {
 		server.State, err = i.classifyFailure(ctx, err)
 		if server.State == pg.ServerStarting {
 			server.AwaitedWAL = i.awaitedWAL(ctx)
 		}
+		i.monitor.crashes.describe(&server, time.Now())
 		return server, err
 	}
 	answer.State, answer.PID, answer.Guarded = pg.ServerRunning, server.PID, server.Guarded
 	if client := i.runningGuard(); client != nil && client.Last().State != guard.Running {
 		answer.State = pg.ServerStopping
 	}
+	i.monitor.crashes.describe(&answer, time.Now())
 	return answer, nil
 }
 
@@ -199,7 +209,7 @@ func (i *Instance) probeStopped(ctx context.Context) (pg.Server, error) {
 
 // queryServer runs query in the cached session. If the session has ended it tries once more in
 // a new one.
-func (i *Instance) queryServer(ctx context.Context, names []string) (pg.Server, error) {
+func (i *Instance) queryServer(ctx context.Context, postmaster int, names []string) (pg.Server, error) {
 	m := &i.monitor
 	if m.conn != nil && !i.entrance.IsLasting(m.conn) {
 		m.drop()
@@ -214,7 +224,9 @@ func (i *Instance) queryServer(ctx context.Context, names []string) (pg.Server, 
 			return pg.Server{}, err
 		}
 	}
+	lock := i.readPostmasterPID()
 	conn, err := i.login().Connect(ctx)
+	m.crashes.add(postmaster, lock, err, time.Now())
 	if err != nil {
 		return pg.Server{}, err
 	}

@@ -23,7 +23,7 @@ type Host interface {
 	// Execute carries out one action. When ctx ends it stops soon, and leaves a state
 	// that Observe recognises.
 	Execute(ctx context.Context, a state.Assignment, action nodeplan.Action, progress func(done, total pg.Bytes)) error
-	// Exited receives a value when the server has ended by itself.
+	// Exited receives a value when the server has ended by itself, or one of its processes may have crashed.
 	Exited() <-chan struct{}
 	// RenewLease allows the server to run as the primary of a term until the given time,
 	// which is compared on the monotonic clock. It may be called at any time.

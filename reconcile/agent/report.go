@@ -124,6 +124,7 @@ func (a *Agent) observationOverdue() bool {
 // isSignificant reports whether two observations differ in more than WAL positions.
 func isSignificant(a, b nodeplan.HostState) bool {
 	return a.Data != b.Data || a.Server.State != b.Server.State || a.Server.KillingOrphans != b.Server.KillingOrphans || a.Server.Recovery != b.Server.Recovery ||
+		a.Server.Crashes != b.Server.Crashes || (a.Server.CrashRecoveryFor > 0) != (b.Server.CrashRecoveryFor > 0) ||
 		a.Server.Receiver.Streaming() != b.Server.Receiver.Streaming() ||
 		a.Server.AllWALRead != b.Server.AllWALRead || (a.Server.Receiver == nil) != (b.Server.Receiver == nil) ||
 		a.UsedStartPermit != b.UsedStartPermit || a.SyncEffectiveLSN != b.SyncEffectiveLSN || hasFollowerBehind(a) != hasFollowerBehind(b) ||

@@ -21,6 +21,7 @@ const maxStartAttempts = 3
 //	PostgreSQL has stopped, and the data directory is unreadable     none
 //	the agent reports that PostgreSQL has stopped                    none
 //	PostgreSQL cannot be started or promoted                         maxStartAttempts   3
+//	PostgreSQL recovers from the crash of one of its processes       see crashFailure
 //	new sessions get no answer                                       failover.lease     5s
 //	the agent cannot determine the state of PostgreSQL               failover.lease     5s
 //	PostgreSQL is still starting (only with a sync quorum in force)  failover.lease     5s
@@ -39,6 +40,7 @@ func detectFailure(rec *state.Record, obs state.Observed) (reason string, dead b
 	startFailed := r.Problem != nil && r.Problem.Attempts >= maxStartAttempts
 	starting := upToDate && r.Activity != nil && r.Activity.Step == state.StepStart
 	unreadable := upToDate && r.Data.State == pg.DirUnknown
+	crash := crashFailure(rec, obs)
 	switch {
 	case idle && stopped && r.Data.State == pg.DirAbsent:
 		return fmt.Sprintf("the data directory of %s is gone", name), true
@@ -48,6 +50,8 @@ func detectFailure(rec *state.Record, obs state.Observed) (reason string, dead b
 		return fmt.Sprintf("the state of PostgreSQL on %s has been unknown for %s", name, limits.Lease), false
 	case idle && (stopped || r.Server.KillingOrphans) && !assigned.MayStart(r.UsedStartPermit):
 		return fmt.Sprintf("PostgreSQL on %s has stopped", name), true
+	case upToDate && crash != "":
+		return crash, false
 	case upToDate && r.UnresponsiveFor >= limits.Lease.Std():
 		return fmt.Sprintf("PostgreSQL on %s has not answered for %s", name, limits.Lease), false
 	case starting && r.Activity.For >= limits.Lease.Std() && syncQuorumInForce(rec.Sync.All()) && !restartedInTerm(rec, rec.Term):

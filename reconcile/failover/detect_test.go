@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
@@ -45,6 +46,38 @@ func TestAPrimaryThatCannotBeObserved(t *testing.T) {
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			got := firstDecision(t, rule.spec, rule.seen, func(r *state.Report) { r.UnknownFor = rule.unknownFor })
+			if got != rule.want {
+				t.Errorf("got %q, want %q", got, rule.want)
+			}
+		})
+	}
+}
+
+func TestAPrimaryInCrashRecovery(t *testing.T) {
+	const farAhead = pg.LSN(pg.GB) // of the standbys' replay
+	for _, rule := range []struct {
+		name, spec string
+		crashes    int
+		elapsed    time.Duration
+		checkpoint pg.LSN
+		want       string
+	}{
+		{"is replaced at once in quorum mode", "a b c", 1, 1, 0, "begin: a process of PostgreSQL on a has crashed"},
+		{"recovers if the standbys have more to replay", "a b c", 1, time.Second, farAhead, ""},
+		{"but only for a lease", "a b c", 1, 5 * time.Second, farAhead, "begin: PostgreSQL on a has been in crash recovery for more than 5s"},
+		{"recovers in async mode", "a b; async", 2, 30 * time.Second, 0, ""},
+		{"but only for a minute", "a b; async", 1, time.Minute, 0, "begin: PostgreSQL on a has been in crash recovery for more than 1m0s"},
+		{"is replaced in a crash loop", "a b; async", 3, 1, 0, "begin: PostgreSQL on a has crashed 3 times in a row"},
+		{"is not interrupted without a successor", "a", 3, time.Hour, 0, "wait: PostgreSQL on a has crashed 3 times in a row; no standby can take over"},
+		{"stays once it has recovered", "a b c", 3, 0, 0, ""},
+	} {
+		t.Run(rule.name, func(t *testing.T) {
+			got := firstDecision(t, rule.spec, "", func(r *state.Report) {
+				if rule.elapsed > 0 {
+					r.Server = pg.Server{State: pg.ServerStarting, CrashRecoveryFor: rule.elapsed}
+				}
+				r.Server.Crashes, r.Data.Checkpoint = rule.crashes, rule.checkpoint
+			})
 			if got != rule.want {
 				t.Errorf("got %q, want %q", got, rule.want)
 			}

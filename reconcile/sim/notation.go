@@ -163,6 +163,10 @@ func applyPhrase(v *state.NodeView, phrase string) error {
 		for _, name := range strings.Fields(rest) {
 			r.Server.LogicalSlots = append(r.Server.LogicalSlots, pg.Slot{Name: name})
 		}
+	case "crashes":
+		n, err := strconv.Atoi(rest)
+		r.Server.Crashes = n
+		return err
 	case "prepared":
 		n, err := strconv.Atoi(rest)
 		r.Server.Transactions.Prepared = n

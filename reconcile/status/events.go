@@ -155,6 +155,7 @@ const (
 	topicArchive  topic = "archive"
 	topicDrift    topic = "drift"
 	topicDisk     topic = "disk"
+	topicCrash    topic = "crash"
 	topicByHand   topic = "promoted by hand"
 )
 
@@ -180,6 +181,9 @@ const (
 	// A standby was promoted by hand and has writes since, or an operator has made his choice.
 	byHandSuffix    = " was promoted by hand"
 	notByHandSuffix = " has no writes of its own any more"
+	// A process of a running postmaster has crashed, or none has for some time.
+	crashSuffix   = " had a crash of a PostgreSQL process"
+	noCrashSuffix = " has had no further crash"
 )
 
 // latestByTopic returns the latest event about each topic.
@@ -213,6 +217,8 @@ func topicOfEvent(e state.Event) topic {
 			return topicSettings
 		case strings.HasSuffix(e.Message, byHandSuffix), strings.HasSuffix(e.Message, notByHandSuffix):
 			return topicByHand
+		case strings.HasSuffix(e.Message, crashSuffix), strings.HasSuffix(e.Message, noCrashSuffix):
+			return topicCrash
 		case strings.HasSuffix(e.Message, writesSuffix), strings.Contains(e.Message, keptInfix):
 			return ""
 		}
@@ -233,7 +239,7 @@ func isNews(last, now state.Event) bool {
 
 // hasReasons reports whether another reason for the same kind of trouble is news.
 func (t topic) hasReasons() bool {
-	return t == topicProblem || t == topicSettings || t == topicSpecFile || t == topicDrift
+	return t == topicProblem || t == topicSettings || t == topicSpecFile || t == topicDrift || t == topicCrash
 }
 
 // isFirstNews reports whether a finding is worth an event although no event about its topic is left.
@@ -272,6 +278,12 @@ func findings(name string, v state.NodeView) []finding {
 		add(topicServer, state.EventNode, state.Warning, serverPrefix+name+" is in an unknown state", "")
 	default:
 		add(topicServer, state.EventNode, state.Warning, fmt.Sprintf("%s%s is %s", serverPrefix, name, r.Server.State), "")
+	}
+	if n := r.Server.Crashes; n > 0 {
+		add(topicCrash, state.EventNode, state.Warning, "node "+name+crashSuffix,
+			fmt.Sprintf("PostgreSQL ended all sessions and began crash recovery (crash %d in a row); its log has the cause", n))
+	} else if r.Server.State == pg.ServerRunning {
+		add(topicCrash, state.EventNode, state.Info, "node "+name+noCrashSuffix, "")
 	}
 	if r.Problem != nil && r.Problem.Text != "" {
 		add(topicProblem, state.EventNode, state.Failure, "node "+name+stuckSuffix, r.Problem.Text)

@@ -231,6 +231,9 @@ func nodeStatus(n spec.Node, rec *state.Record, view, primary state.NodeView, ra
 	if r.PromotedByHand != nil && view.Reachable {
 		s.Reason = "it was promoted by hand, and has writes that the primary lacks" // what to do is in Status.Blocked
 	}
+	if r.Server.CrashRecoveryFor > 0 && s.Reason == "" {
+		s.Reason = "PostgreSQL is recovering from the crash of one of its processes"
+	}
 	if s.State == NodeDemoted && s.Reason == "" {
 		s.Reason = "former primary, stopped; it rejoins as a standby when there is a new primary"
 	}

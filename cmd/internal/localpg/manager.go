@@ -3,6 +3,7 @@ package localpg
 import (
 	"context"
 	"errors"
+	"math"
 	"path/filepath"
 	"sync"
 	"time"
@@ -62,6 +63,8 @@ type Manager struct {
 	certificate certificate
 	// watchedExit is the exit channel that a goroutine of watchExit waits for.
 	watchedExit <-chan struct{}
+	// watchedSession is the backend that a goroutine of watchCrash waits for.
+	watchedSession int
 
 	// assignment is the one that the agent acted on last. lastObserved is what was observed
 	// then: the next action was decided from it.
@@ -288,15 +291,36 @@ func (m *Manager) watchExit() {
 		for _, event := range []<-chan struct{}{postmasterExited, allExited} {
 			select {
 			case <-event:
-				select {
-				case m.exited <- struct{}{}:
-				default:
-				}
+				m.signalExited()
 			case <-m.closed:
 				return
 			}
 		}
 	}()
+}
+
+// watchCrash signals Exited when the backend of the probe's session ends, which is the first effect of a crash of any
+// process of the server. Without it the agent would notice the crash only at its next interval. The caller holds mu.
+func (m *Manager) watchCrash() {
+	pid := m.inst.SessionPID()
+	if pid == 0 || pid == m.watchedSession {
+		return
+	}
+	m.watchedSession = pid
+	go func() {
+		ctx, cancel := m.untilClosed(math.MaxInt64)
+		defer cancel()
+		if guard.AwaitExit(ctx, pid) == nil {
+			m.signalExited()
+		}
+	}()
+}
+
+func (m *Manager) signalExited() {
+	select {
+	case m.exited <- struct{}{}:
+	default:
+	}
 }
 
 // installTimeout is how long the files of the extension may take.

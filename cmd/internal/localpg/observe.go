@@ -29,6 +29,9 @@ func (m *Manager) Observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	if m.inst != nil {
 		m.watchExit()
 	}
+	if s := observed.Server; s.State == pg.ServerRunning && !s.Recovery {
+		m.watchCrash()
+	}
 	return observed, err
 }
 

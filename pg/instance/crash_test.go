@@ -1,0 +1,40 @@
+package instance_test
+
+import (
+	"syscall"
+	"testing"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/guard"
+	"github.com/ramhq/ram/pg/pgtest"
+)
+
+func TestProbeCountsCrashes(t *testing.T) {
+	a := pgtest.StartPrimary(t)
+	before := pgtest.Probe(t, a)
+	if before.Crashes != 0 || before.CrashRecoveryFor != 0 {
+		t.Fatalf("after a normal start: %+v", before)
+	}
+	crash := func() {
+		t.Helper()
+		session := a.SessionPID()
+		pgtest.Kill(t, session, syscall.SIGKILL)
+		if err := guard.AwaitExit(t.Context(), session); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for want := 1; want <= 2; want++ {
+		crash()
+		pgtest.WaitFor(t, "the end of crash recovery", func() bool {
+			s, err := a.Probe(t.Context(), nil)
+			if s.Crashes > want {
+				t.Fatalf("%d crashes are counted, want %d", s.Crashes, want)
+			}
+			return err == nil && s.State == pg.ServerRunning && s.Crashes == want && s.CrashRecoveryFor == 0
+		})
+	}
+	a.MustStop(t)
+	if s := pgtest.Probe(t, a.MustStart(t)); s.Crashes != 0 {
+		t.Errorf("a new postmaster has %d crashes", s.Crashes)
+	}
+}

@@ -1,0 +1,59 @@
+package failover
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+const (
+	// crashLoop is the number of recent crashes (pg.Server.Crashes) from which on recovery in place is not awaited.
+	crashLoop = 3
+	// lossyRecoveryTimeout is how long crash recovery may take if a failover could lose acknowledged writes.
+	lossyRecoveryTimeout = time.Minute
+	// replayMargin is how far a standby's reported replay position may be behind without counting as replay lag. Its
+	// report can be a second older than the primary's latest checkpoint.
+	replayMargin = 16 * pg.MB
+)
+
+// crashFailure returns the reason to replace a primary whose postmaster is recovering from the crash of a child
+// process, or an empty string if it is not recovering or should be given more time.
+//
+// With a sync quorum in force a failover loses nothing, and is faster unless the standbys have more WAL to replay than
+// the primary. Without one, only the recovery is sure to keep every acknowledged write.
+func crashFailure(rec *state.Record, obs state.Observed) string {
+	name := rec.Primary
+	server := obs.Nodes[name].Report.Server
+	if server.CrashRecoveryFor == 0 {
+		return ""
+	}
+	if server.Crashes >= crashLoop {
+		return fmt.Sprintf("PostgreSQL on %s has crashed %d times in a row", name, server.Crashes)
+	}
+	timeout := lossyRecoveryTimeout
+	if syncQuorumInForce(rec.Sync.All()) {
+		if !recoveryIsFaster(rec, obs) {
+			return fmt.Sprintf("a process of PostgreSQL on %s has crashed", name)
+		}
+		timeout = rec.Spec.Failover.Lease.Std()
+	}
+	if server.CrashRecoveryFor < timeout {
+		return ""
+	}
+	return fmt.Sprintf("PostgreSQL on %s has been in crash recovery for more than %s", name, timeout)
+}
+
+// recoveryIsFaster reports whether the primary has less WAL to replay than every standby that could take over. Crash
+// recovery begins at about the latest checkpoint, and a promotion at the standby's replay position.
+func recoveryIsFaster(rec *state.Record, obs state.Observed) bool {
+	checkpoint := obs.Nodes[rec.Primary].Report.Data.Checkpoint
+	for _, n := range rec.Spec.Nodes {
+		view := obs.Nodes[n.Name]
+		if n.Name != rec.Primary && n.Promotable() && view.Running() && view.Report.Server.ReplayLSN.Behind(checkpoint) <= replayMargin {
+			return false
+		}
+	}
+	return true
+}
