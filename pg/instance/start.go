@@ -65,6 +65,7 @@ func (i *Instance) Start(ctx context.Context, o StartOptions) error {
 	if err := i.undoPromotion(ctx); err != nil {
 		return fmt.Errorf("turn the server into a standby again after an interrupted promotion: %w", err)
 	}
+	i.dir.RestoreLog()
 	logged := serverlog.Size(i.LogFile())
 	if o.Lease > 0 {
 		o.Lease = max(1, o.Lease-time.Since(begin))

@@ -117,7 +117,7 @@ func (d *Dir) install(m Marker, files pg.ConfigFiles) error {
 	if err := d.WriteMarker(d.buildData(), m); err != nil {
 		return err
 	}
-	if err := d.swapIn(m); err != nil {
+	if err := d.KeepingLog(files, func() error { return d.swapIn(m) }); err != nil {
 		return err
 	}
 	return errors.Join(d.finishWAL(), d.forgetCertificate())

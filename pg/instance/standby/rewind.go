@@ -74,10 +74,12 @@ func (d dir) rewind(ctx context.Context, o RewindOptions) error {
 	if err := d.SaveCertificate(files); err != nil {
 		return err
 	}
-	if err := d.rewindTo(ctx, o, source, files); err != nil {
-		return fmt.Errorf("rewind to %s: %w", o.Source.Redacted(), err)
-	}
-	return d.EndRewind(ctx, o.Generation, o.Term, files, before.Tablespaces)
+	return d.KeepingLog(files, func() error {
+		if err := d.rewindTo(ctx, o, source, files); err != nil {
+			return fmt.Errorf("rewind to %s: %w", o.Source.Redacted(), err)
+		}
+		return d.EndRewind(ctx, o.Generation, o.Term, files, before.Tablespaces)
+	})
 }
 
 // checkRewindable reports whether the directory was rewound for this term already.

@@ -1,0 +1,68 @@
+package datadir
+
+import (
+	"cmp"
+	"errors"
+	"io/fs"
+	"path/filepath"
+	"strings"
+
+	"github.com/ramhq/ram/pg"
+)
+
+// With logging_collector the server's log is in the data directory by default (log_directory). pg_rewind and
+// pg_basebackup treat it as data and replace it with the primary's log, just when an operator needs it to find the cause
+// of a failure. So the log directory is moved beside the data directory in the meantime.
+
+func (d *Dir) savedLog() string { return d.Path + ".ram-log" }
+
+// logDir returns the log directory of a configuration. It returns false if that is outside the data directory, or is
+// one that may also hold data.
+func (d *Dir) logDir(files pg.ConfigFiles) (path string, inside bool) {
+	entries, err := pg.ParseConf(files.Managed + "\n" + files.Auto)
+	if err != nil {
+		return "", false
+	}
+	path = cmp.Or(pg.EffectiveConf(entries)["log_directory"], "log")
+	if !filepath.IsAbs(path) {
+		path = filepath.Join(d.Path, path)
+	}
+	relative, inside := d.relative(filepath.Clean(path))
+	top, _, _ := strings.Cut(relative, "/")
+	holdsData := top == "." || top == "base" || top == "global" || strings.HasPrefix(top, "pg_") && !isLogName(top)
+	return filepath.Join(d.Path, relative), inside && !holdsData
+}
+
+// isLogName reports whether a name that begins with pg_ is a customary one for logs. pg_logical is PostgreSQL's own.
+func isLogName(name string) bool { return name == "pg_log" || name == "pg_logs" }
+
+// KeepingLog calls replace, which may overwrite or replace the data directory of the stopped server, and preserves the
+// log directory. Failing to preserve it is logged and does not keep the node from rejoining. If the process is killed in
+// between, the next call or RestoreLog moves the log back. Call KeepingLog within Change.
+func (d *Dir) KeepingLog(files pg.ConfigFiles, replace func() error) error {
+	path, inside := d.logDir(files)
+	if _, err := d.User.Lstat(d.savedLog()); inside && errors.Is(err, fs.ErrNotExist) {
+		if err := d.User.Rename(path, d.savedLog()); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			d.Logger.Warn().Err(err).Msg("could not preserve the server's log directory; it will be overwritten")
+		}
+	}
+	defer d.RestoreLog()
+	return replace()
+}
+
+// RestoreLog moves back a log directory that KeepingLog has set aside, in place of the copy of the primary's. It does
+// nothing if there is none. The server must be stopped.
+func (d *Dir) RestoreLog() {
+	if _, err := d.User.Lstat(d.savedLog()); err != nil {
+		return
+	}
+	files, err := d.ReadConfig()
+	if path, inside := d.logDir(files); err == nil && inside {
+		if err = d.User.RemoveAll(path); err == nil {
+			err = d.User.Rename(d.savedLog(), path)
+		}
+	}
+	if err != nil {
+		d.Logger.Warn().Err(err).Str("path", d.savedLog()).Msg("could not move the server's log directory back")
+	}
+}
