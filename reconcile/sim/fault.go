@@ -16,6 +16,8 @@ const (
 	RamdEnds      Fault = "ramd ends in an orderly way"
 	RamdWiped     Fault = "ramd is wiped"
 	ServerDies    Fault = "server dies"
+	BackendDies   Fault = "backend dies"
+	ProbesFail    Fault = "probes fail"
 	HostDies      Fault = "host dies"
 	HostStarts    Fault = "host starts"
 	LeaderMoves   Fault = "leader moves"
@@ -99,7 +101,7 @@ func (w *World) injectFault() {
 
 // InjectFault makes a fault happen on a host. One that is not possible there does nothing.
 func (w *World) InjectFault(f Fault, name string) {
-	kinds := slices.Concat(faults(), changesByHand())
+	kinds := slices.Concat(faults(), partialFaults(), changesByHand())
 	i := slices.IndexFunc(kinds, func(k faultKind) bool { return k.fault == f })
 	if i < 0 {
 		panic(fmt.Sprintf("sim: there is no fault %q", f))
@@ -287,6 +289,7 @@ func (w *World) endFaults() {
 	w.lossPercent = 0
 	for _, h := range w.hosts {
 		h.up, h.stopped, h.slow, h.diskFull = true, false, false, false
+		w.repairProbes(h)
 		if h.guard != nil {
 			h.guard.stopped = false
 		}

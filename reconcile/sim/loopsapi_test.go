@@ -204,8 +204,11 @@ func (l localHost) Observe(ctx context.Context, a state.Assignment) (nodeplan.Ho
 	}
 	l.ramd.assignment = a
 	s := l.h.observe()
-	if l.h.server != nil {
+	if l.h.server != nil && s.Server.State != pg.ServerUnknown {
 		s.Server.PID = 1
+	}
+	if s.Failure != "" {
+		return s, errProbe
 	}
 	return s, nil
 }

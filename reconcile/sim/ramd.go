@@ -93,7 +93,7 @@ func (h *host) observe() nodeplan.HostState {
 		l.LoadedSerial = parseNumber(h.server.settings[pgconf.SerialSetting])
 		l.StartedSerial = parseNumber(h.server.settings[pgconf.StartedSetting])
 	}
-	return l
+	return h.withProbeFault(l)
 }
 
 // parseFiles parses the configuration files again if they or the assignment have changed.

@@ -63,6 +63,9 @@ func TestTheRealLoopsBreakNoRule(t *testing.T) {
 				if seed%8 >= 4 {
 					w.AllowChanges()
 				}
+				if seed%5 < 2 {
+					w.AllowPartialFaults()
+				}
 				for range 2 {
 					if err := w.Run(6000, 5); err != nil {
 						t.Fatal(err)

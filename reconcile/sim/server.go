@@ -26,6 +26,8 @@ type server struct {
 	nextTimeline pg.Timeline   // for the promotion
 	stoppedAt    time.Duration // when its last process ends; zero while nothing stops it
 	shuttingDown bool
+	crashes      int // of its backends
+	crashedAt    time.Duration
 
 	settings       map[string]string
 	hba            string
@@ -286,12 +288,12 @@ func (h *host) probeServer() pg.Server {
 	case s.hung:
 		return pg.Server{State: pg.ServerUnresponsive, Guarded: h.guard != nil}
 	case !s.running:
-		return pg.Server{State: pg.ServerStarting, Guarded: h.guard != nil}
+		return pg.Server{State: pg.ServerStarting, Guarded: h.guard != nil, Crashes: s.crashes, CrashRecoveryFor: s.crashRecoveryFor(h.w.now)}
 	}
 	out := pg.Server{
 		State: pg.ServerRunning, Guarded: h.guard != nil, Recovery: s.recovery, Timeline: d.timeline(), LSN: lsn(d.flushed),
 		AllWALRead: s.recovery && s.walComplete, OldestWAL: lsn(d.oldest), Slots: d.reportedSlots(),
-		PendingRestart: slices.Clone(s.pendingRestart), Settings: map[string]string{}, Size: 1 << 20,
+		PendingRestart: slices.Clone(s.pendingRestart), Settings: map[string]string{}, Size: 1 << 20, Crashes: s.crashes,
 	}
 	if len(d.history) > 1 && !s.recovery {
 		out.SwitchPoint = lsn(d.history[len(d.history)-1].at)
