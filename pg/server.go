@@ -9,6 +9,7 @@ import (
 type DirState string
 
 const (
+	DirUnknown DirState = ""        // not inspected yet, or it cannot be read
 	DirAbsent  DirState = "absent"  // nothing, or an empty directory
 	DirForeign DirState = "foreign" // files that are not a data directory
 	DirCluster DirState = "cluster" // a complete data directory
@@ -33,7 +34,8 @@ type DataDirectory struct {
 	// StandbyMinimum are the smallest values with which a standby can start on this directory.
 	StandbyMinimum StandbyMinimum `json:"least,omitzero"`
 	// Generation is the number that the leader gave to this copy of the data when it was made. Each new copy of a
-	// node has a higher one. Zero means that the directory has none.
+	// node has a higher one. Zero means that the directory has none. It is the only field that can be set while State
+	// is DirUnknown: the directory is then damaged, but its marker shows that it is this node's copy.
 	Generation uint64 `json:"generation,omitempty"`
 	// Rewinding is set if pg_rewind was interrupted. The directory is then useless and must be replaced by a new copy.
 	Rewinding bool `json:"rewinding,omitempty"`
@@ -114,10 +116,11 @@ const (
 	ServerRunning      ServerState = "running"  // a session has answered
 	ServerStopping     ServerState = "stopping" // it is shutting down
 	ServerUnresponsive ServerState = "hung"     // a postmaster that should accept connections and does not answer
+	ServerUnknown      ServerState = "unknown"  // the latest probe failed or is overdue; the server may be in any state
 )
 
 // Server is the observed state of a local server. The fields after PID are known only while State is
-// ServerRunning, except Guarded, KillingOrphans and AwaitedWAL.
+// ServerRunning, except Guarded, KillingOrphans, AwaitedWAL, Crashes and CrashRecoveryFor.
 type Server struct {
 	State ServerState `json:"state"`
 	PID   int         `json:"pid,omitempty"`
@@ -152,6 +155,11 @@ type Server struct {
 	// AwaitedWAL is set while State is ServerStarting and the server waits for WAL, without which it does not become
 	// consistent. It is the beginning of the segment that the server needs next.
 	AwaitedWAL LSN `json:"awaited_wal,omitempty"`
+	// Crashes counts how often a process of this postmaster has crashed, which makes PostgreSQL end all sessions and run
+	// crash recovery. It returns to zero ten minutes after the last crash, and when ramd or the postmaster is restarted.
+	Crashes int `json:"crashes,omitempty"`
+	// CrashRecoveryFor is how long the server has been recovering from such a crash; zero if it is not.
+	CrashRecoveryFor time.Duration `json:"crash_recovery_ns,omitempty"`
 	// Settings are the current values of the requested settings, as SHOW prints them.
 	Settings map[string]string `json:"settings,omitempty"`
 	// Defaults are the values of these settings if the configuration does not set them.

@@ -72,6 +72,8 @@ const (
 	// NodeDemoted is a former primary that is stopped until there is a new primary.
 	NodeDemoted     NodeState = "fenced"
 	NodeUnreachable NodeState = "unreachable"
+	// NodeUnknown is a node whose ramd answers, but cannot determine the state of PostgreSQL.
+	NodeUnknown NodeState = "unknown"
 )
 
 // NodeStatus describes one node.
@@ -229,6 +231,9 @@ func nodeStatus(n spec.Node, rec *state.Record, view, primary state.NodeView, ra
 	if r.PromotedByHand != nil && view.Reachable {
 		s.Reason = "it was promoted by hand, and has writes that the primary lacks" // what to do is in Status.Blocked
 	}
+	if r.Server.CrashRecoveryFor > 0 && s.Reason == "" {
+		s.Reason = "PostgreSQL is recovering from the crash of one of its processes"
+	}
 	if s.State == NodeDemoted && s.Reason == "" {
 		s.Reason = "former primary, stopped; it rejoins as a standby when there is a new primary"
 	}
@@ -238,6 +243,7 @@ func nodeStatus(n spec.Node, rec *state.Record, view, primary state.NodeView, ra
 	case state.RoleStandby:
 		s.Healthy = assigned.Role == state.RoleStandby && view.StreamingFrom(assigned.Upstream)
 	}
+	s.Healthy = s.Healthy && r.Data.State != pg.DirUnknown
 	if !s.Healthy && s.Reason == "" {
 		s.Reason = whyLacksWAL(n.Name, rec, view, primary)
 	}
@@ -338,6 +344,12 @@ func nodeState(view state.NodeView, assigned state.Assignment) NodeState {
 		return NodeRunning
 	case pg.ServerStarting, pg.ServerUnresponsive:
 		return NodeStarting
+	case pg.ServerUnknown:
+		return NodeUnknown
+	case pg.ServerStopped, pg.ServerStopping:
+		if view.Report.Data.State == pg.DirUnknown {
+			return NodeStopped
+		}
 	}
 	if view.Report.Data.State != pg.DirCluster {
 		return NodeAbsent
