@@ -139,6 +139,12 @@ type Server struct {
 	SwitchPoint  LSN  `json:"timeline_began,omitempty"`
 	ReplayLSN    LSN  `json:"replay_lsn,omitempty"`
 	ReplayPaused bool `json:"replay_paused,omitempty"`
+	// ReplayPending is set if a standby does not stream and has complete WAL records left to replay. ReplayLSN < LSN
+	// does not imply that, because the received WAL may end within a record.
+	ReplayPending bool `json:"replay_pending,omitempty"`
+	// DamagedUpTo is set if a standby does not stream and cannot replay beyond ReplayLSN, although its WAL continues at
+	// least up to this position. It is zero if no damage is known.
+	DamagedUpTo LSN `json:"damaged_up_to,omitempty"`
 	// ReplayedAt is when the last transaction that a standby has replayed was committed; zero if it has replayed none.
 	ReplayedAt time.Time    `json:"replayed_at,omitzero"`
 	Receiver   *WALReceiver `json:"receiver,omitempty"`
@@ -170,6 +176,17 @@ type Server struct {
 	// Transactions are the longest open transactions. They are updated from time to time.
 	Transactions Transactions `json:"transactions,omitzero"`
 }
+
+// Replaying reports whether a running standby does not stream and has yet to reach the end of its local WAL, or is
+// paused. Until then PostgreSQL does not connect to an upstream.
+func (s Server) Replaying() bool {
+	return s.State == ServerRunning && s.Recovery && !s.Receiver.Streaming() &&
+		(s.ReplayPending || s.ReplayPaused || !s.AllWALRead)
+}
+
+// StuckAtDamage reports whether a standby has found damage in WAL that it received since it was started. PostgreSQL then
+// rereads the damaged file forever. Only after a restart does it receive that WAL again.
+func (s Server) StuckAtDamage() bool { return s.DamagedUpTo != 0 && s.LSN > s.ReplayLSN }
 
 // Transactions are the oldest open transaction, which ends when the server is stopped, and the prepared transactions,
 // which continue on the next primary. The zero Transactions means that there are none.

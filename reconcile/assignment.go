@@ -44,7 +44,7 @@ func (d *planner) fullAssignment(n spec.Node) state.Assignment {
 	}
 	if n.Name == d.primary.Name {
 		a.Role, a.StartPermit, a.Timeline, a.PromoteDiverged = state.RolePrimary, current.StartPermit, current.Timeline, current.PromoteDiverged
-		a.Restore, a.KeepOldCopy = current.Restore, current.KeepOldCopy
+		a.Restore, a.KeepOldCopy, a.PromoteLSN = current.Restore, current.KeepOldCopy, current.PromoteLSN
 		pgconf.SetSyncSet(a.Settings, d.desired, d.rec.Sync.Target())
 		if a.TakeOver != nil && a.TakeOver.SyncStandbys > 0 {
 			pgconf.KeepSynchronous(a.Settings, a.TakeOver.SyncStandbys)
@@ -61,7 +61,8 @@ func (d *planner) fullAssignment(n spec.Node) state.Assignment {
 	}
 	_, a.StopReceiver = d.rec.StoppedReplication[n.Name]
 	a.Rewind = current.Rewind && current.Term == a.Term || d.diverged(n.Name)
-	a.CatchingUp = current.CatchingUp && !d.caughtUp(n.Name)
+	a.CatchingUp = current.CatchingUp && !d.caughtUp(n.Name) || hasDamagedWAL(d.obs.Nodes[n.Name], current)
+	a.FinishReplay = d.mustFinishReplay(n.Name)
 	return a
 }
 

@@ -88,6 +88,8 @@ func (d *planner) cloneReason(n spec.Node, view state.NodeView, current state.As
 		return "pg_rewind was interrupted, which leaves its data unusable"
 	case view.Reachable && view.Report.Problem != nil && view.Report.Problem.Impossible:
 		return "its data cannot be used: " + view.Report.Problem.Text
+	case damagedAgain(view, current):
+		return fmt.Sprintf("its WAL is damaged after %s, also after it was received again", view.Report.Server.ReplayLSN)
 	case !current.StopReceiver && MissingWAL(n.Name, view, d.obs.Nodes[d.primary.Name]) && !d.canCatchUpFromArchive(view):
 		return fmt.Sprintf("it can no longer replicate from %s: the WAL that it needs was removed, or its history has diverged", d.primary.Name)
 	}
@@ -214,7 +216,8 @@ func (d *planner) setCopySource(n spec.Node, view state.NodeView, current state.
 	case request.Reinit:
 		a.Restore = request.Restore
 	}
-	a.CatchingUp = a.Restore != nil
+	// Until the new copy is in place, a failover uses the old one, which may have lost WAL.
+	a.CatchingUp = a.CatchingUp && !view.Report.Data.Copied || a.Restore != nil
 	if a.Restore != nil {
 		d.raiseForReplay(a, view, current)
 		s.From = "repository " + a.Restore.Repository

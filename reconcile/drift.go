@@ -38,6 +38,12 @@ func (d *planner) describeChanges(from, to state.Assignment) string {
 	if from.FollowsAsBefore() && !to.FollowsAsBefore() {
 		parts = append(parts, "replication role and slot of ram")
 	}
+	if to.CatchingUp && !from.CatchingUp {
+		parts = append(parts, "its WAL is damaged and must be received again")
+	}
+	if to.FinishReplay && !from.FinishReplay {
+		parts = append(parts, "commits wait for it, so WAL replay is resumed")
+	}
 	if to.Restart < from.Restart {
 		parts = append(parts, "the restart is cancelled, because PostgreSQL would not start again")
 	}

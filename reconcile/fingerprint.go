@@ -56,6 +56,9 @@ type planInputs struct {
 	StreamLost     bool               `json:"Apart"`
 	Diverged       bool               `json:"Ahead"`
 	CaughtUp       bool               // after its data was restored from a backup
+	FinishReplay   bool               `json:",omitempty"`
+	DamagedWAL     bool               `json:",omitempty"`
+	DamagedAgain   bool               `json:",omitempty"`
 	Expired        []string           // on the primary only: backups to delete
 	Restored       bool               `json:"Placed"` // it has the data of the restore of the whole cluster
 	SyncSetInForce bool               `json:"Synced"` // on the primary only: the next sync set may count alone
@@ -128,6 +131,8 @@ func planInputsOf(name string, d *planner, slots []state.Drift) planInputs {
 		in.Diverged, in.Gone = d.diverged(name), d.isGone(name)
 		in.OtherTimeline = in.Streaming && !d.streamsOnTimeline(name)
 		in.InCascade = d.catchesUpInCascade(name)
+		in.FinishReplay = d.mustFinishReplay(name)
+		in.DamagedWAL, in.DamagedAgain = hasDamagedWAL(v, current), damagedAgain(v, current)
 		in.CaughtUp = current.CatchingUp && d.caughtUp(name)
 	}
 	in.Released, in.NotTakenOver = r.ReleasedTo != "", current.Role != "" && d.notTakenOver(name)

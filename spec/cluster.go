@@ -280,8 +280,8 @@ type Backup struct {
 	//
 	// Allowed: a name of the IANA database, such as "Europe/Stockholm"
 	Timezone string `json:"timezone"`
-	// From is the node that the backup is copied from. "standby" means the standby with the most
-	// WAL, or the primary while no standby is available.
+	// From is the node that the backup is copied from. "standby" means the standby with the least
+	// replay lag, or the primary while no standby is available.
 	//
 	// Allowed: "standby", "primary", the name of a node
 	From string `json:"from"`

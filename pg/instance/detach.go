@@ -203,7 +203,7 @@ func (f *detacher) awaitNoReceiver(ctx context.Context) error {
 				return err
 			}
 		}
-		proven = proven || r.status == "streaming" || r.event == "RecoveryRetrieveRetryInterval"
+		proven = proven || r.status == "streaming" || r.event == retryWaitEvent
 		if r.slotSync != 0 {
 			// A promotion waits for this process, and it waits for an answer of the old primary.
 			guard.Signal(f.cfg.DataDir, r.slotSync, syscall.SIGTERM)

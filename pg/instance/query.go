@@ -102,10 +102,11 @@ func (i *Instance) query(ctx context.Context, names []string) (pg.Server, error)
 	m := &i.monitor
 	var server pg.Server
 	var loadedAt time.Time
+	var received pg.LSN
 	batch := &pgx.Batch{}
 	batch.Queue(serverQuery).QueryRow(func(row pgx.Row) error {
 		var err error
-		server, loadedAt, err = scanServer(row)
+		server, received, loadedAt, err = scanServer(row)
 		return err
 	})
 	// The first batch of a session prepares the statements. After that a batch is one round
@@ -125,6 +126,11 @@ func (i *Instance) query(ctx context.Context, names []string) (pg.Server, error)
 	}
 	server.Senders, server.Slots, server.LogicalSlots = senders, slots, logicalSlots
 	urgent := server.Recovery && !server.Receiver.Streaming()
+	if urgent {
+		if err := i.inspectReplay(ctx, &server, received); err != nil {
+			return pg.Server{}, err
+		}
+	}
 	err := m.refreshSettings(ctx, names, loadedAt, urgent)
 	if err != nil {
 		return pg.Server{}, err
@@ -151,7 +157,7 @@ func (i *Instance) query(ctx context.Context, names []string) (pg.Server, error)
 	return server, err
 }
 
-func scanServer(row pgx.Row) (server pg.Server, loadedAt time.Time, err error) {
+func scanServer(row pgx.Row) (server pg.Server, receivedLSN pg.LSN, loadedAt time.Time, err error) {
 	var flushed, received, replayed string
 	var timeline, receivedTimeline int32
 	var receiver pg.WALReceiver
@@ -161,7 +167,7 @@ func scanServer(row pgx.Row) (server pg.Server, loadedAt time.Time, err error) {
 		&receiver.Status, &receiver.Host, &receiver.Port, &receiver.Slot, &receivedTimeline, &server.AllWALRead,
 		&server.Version, &replayedAt)
 	if err != nil {
-		return pg.Server{}, time.Time{}, err
+		return pg.Server{}, 0, time.Time{}, err
 	}
 	if replayedAt != nil {
 		server.ReplayedAt = *replayedAt
@@ -169,7 +175,7 @@ func scanServer(row pgx.Row) (server pg.Server, loadedAt time.Time, err error) {
 	var positions [3]pg.LSN
 	for n, text := range []string{flushed, received, replayed} {
 		if positions[n], err = pg.ParseLSN(text); err != nil {
-			return pg.Server{}, time.Time{}, err
+			return pg.Server{}, 0, time.Time{}, err
 		}
 	}
 	server.Timeline = pg.Timeline(timeline)
@@ -178,7 +184,7 @@ func scanServer(row pgx.Row) (server pg.Server, loadedAt time.Time, err error) {
 		receiver.Timeline = pg.Timeline(receivedTimeline)
 		server.Receiver = &receiver
 	}
-	return server, loadedAt, nil
+	return server, positions[1], loadedAt, nil
 }
 
 func scanSender(row pgx.CollectableRow) (sender pg.WALSender, err error) {

@@ -96,6 +96,7 @@ func (a *Agent) CurrentReport() state.Report {
 func isSignificant(a, b nodeplan.HostState) bool {
 	return a.Data != b.Data || a.Server.State != b.Server.State || a.Server.KillingOrphans != b.Server.KillingOrphans || a.Server.Recovery != b.Server.Recovery ||
 		a.Server.Receiver.Streaming() != b.Server.Receiver.Streaming() ||
+		a.Server.ReplayPending != b.Server.ReplayPending || a.Server.DamagedUpTo != b.Server.DamagedUpTo ||
 		a.Server.AllWALRead != b.Server.AllWALRead || (a.Server.Receiver == nil) != (b.Server.Receiver == nil) ||
 		a.UsedStartPermit != b.UsedStartPermit || a.SyncEffectiveLSN != b.SyncEffectiveLSN || hasFollowerBehind(a) != hasFollowerBehind(b) ||
 		a.WrittenSerial != b.WrittenSerial || a.LoadedSerial != b.LoadedSerial || a.StartedSerial != b.StartedSerial || a.AppliedSerial != b.AppliedSerial ||

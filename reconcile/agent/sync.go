@@ -152,7 +152,7 @@ func isTransient(a state.Assignment, l nodeplan.HostState) bool {
 	case l.Server.Recovery && a.Upstream != nil:
 		return !l.Server.Receiver.Streaming()
 	case l.Server.Recovery:
-		return !l.Server.AllWALRead
+		return l.Server.Replaying()
 	}
 	return l.SyncEffectiveLSN == 0 || hasFollowerBehind(l)
 }
@@ -206,7 +206,7 @@ func (a *Agent) execute(ctx context.Context, assignment state.Assignment, action
 	a.action = &runningAction{step: action.Step, started: time.Now()}
 	a.mu.Unlock()
 	log := a.cfg.Logger.With().Str("act", string(action.Kind)).Uint64("serial", assignment.Serial).Logger()
-	if action.Kind != nodeplan.ActFinish && action.Kind != nodeplan.ActWrite {
+	if action.Kind != nodeplan.ActFinish && action.Kind != nodeplan.ActWrite && action.Kind != nodeplan.ActReplay {
 		log.Info().Str("reason", action.Reason).Msg("changing the local PostgreSQL")
 		defer time.AfterFunc(longAction, func() { signal(a.reportSignal) }).Stop()
 	}

@@ -192,7 +192,7 @@ func freshestStandby(rec *state.Record, obs state.Observed) string {
 		if n.Witness || n.Name == rec.Primary || !v.StreamingFrom(rec.Assignments[n.Name].Upstream) {
 			continue
 		}
-		if l := state.Lag(n.Name, v.Report.Server, primary); best == "" || l < behind {
+		if l := state.ReplayLag(n.Name, v.Report.Server, primary); best == "" || l < behind {
 			best, behind = n.Name, l
 		}
 	}

@@ -14,21 +14,31 @@ import (
 // Only standbys that have promised are considered. They are preferred in this order:
 //
 //  1. a node that can be chosen: its priority is above 0, and it need not be rewound first
-//  2. the higher timeline
-//  3. the higher LSN
-//  4. the node that the operator asked for
-//  5. a node other than the old primary, which was chosen last time but was not promoted
-//  6. a node whose certificate the others accept, so that they can replicate from it
-//  7. a node whose disks have room
-//  8. the higher priority
-//  9. a node in the zone of the old primary
-//  10. the name that comes first in the alphabet
+//  2. a node whose WAL is not damaged; if writes may be lost anyway, this comes after the LSN
+//  3. the higher timeline
+//  4. the higher LSN
+//  5. the node that the operator asked for
+//  6. a node other than the old primary, which was chosen last time but was not promoted
+//  7. a node whose certificate the others accept, so that they can replicate from it
+//  8. a node whose disks have room
+//  9. the node that has replayed most
+//  10. the higher priority
+//  11. a node in the zone of the old primary
+//  12. the name that comes first in the alphabet
 //
 // An operator can also go on with a server that was promoted by hand: see continuePromotedByHand.
 //
 // Whether the first of them may be chosen at all depends on synchronous replication: see
-// chooseByPromises and chooseByLease.
+// chooseByPromises and chooseByLease. A standby is chosen only after it has replayed its WAL.
 func ChoosePrimary(in state.FailoverInput) state.Decision {
+	c := chooseIfIntact(in)
+	c.awaitReplay()
+	c.explain()
+	return c.decision
+}
+
+// chooseIfIntact chooses on the assumption that all WAL that is not replayed yet is intact.
+func chooseIfIntact(in state.FailoverInput) *chooser {
 	c := newChooser(in)
 	c.decision = state.Decision{Format: state.FailoverFormat, Term: in.Term}
 	awaited := c.whyAwaitRoom()
@@ -42,8 +52,7 @@ func ChoosePrimary(in state.FailoverInput) state.Decision {
 	default:
 		c.chooseByLease()
 	}
-	c.explain()
-	return c.decision
+	return c
 }
 
 // chooser holds the state of one call of ChoosePrimary.
@@ -64,14 +73,19 @@ func newChooser(in state.FailoverInput) *chooser {
 func (c *chooser) compare(a, b state.Candidate) int {
 	old := c.in.OldPrimary
 	inOldZone := func(n state.Candidate) bool { return n.Zone != "" && n.Zone == old.Zone }
+	// The intact WAL of a damaged node may end on an earlier timeline than the one that it reports.
+	unfit := func(n state.Candidate) bool { return n.Damaged() && !c.in.AcceptLoss && c.syncQuorumInForce() }
 	return cmp.Or(
 		trueFirst(a.CanBeChosen(), b.CanBeChosen()),
+		trueFirst(!unfit(a), !unfit(b)),
 		highestFirst(a.Timeline, b.Timeline),
 		highestFirst(a.LSN, b.LSN),
+		trueFirst(!a.Damaged(), !b.Damaged()),
 		trueFirst(a.Node == c.in.Target, b.Node == c.in.Target),
 		trueFirst(a.Node != old.Node, b.Node != old.Node),
 		trueFirst(!a.CertificateRefused, !b.CertificateRefused),
 		trueFirst(!a.ShortOfSpace, !b.ShortOfSpace),
+		cmp.Compare(c.backlog(a), c.backlog(b)),
 		highestFirst(a.Priority, b.Priority),
 		trueFirst(inOldZone(a), inOldZone(b)),
 		strings.Compare(a.Node, b.Node),
@@ -127,7 +141,7 @@ func (c *chooser) oldPrimaryIsFenced() bool {
 // was never promoted, and n has at least as much WAL.
 func (c *chooser) hasAllOfUnpromoted(n state.Candidate) bool {
 	i := slices.IndexFunc(c.promised, func(p state.Candidate) bool { return p.Node == c.in.OldPrimary.Node })
-	return i >= 0 && n.CanBeChosen() && !c.promised[i].IsAheadOf(n)
+	return i >= 0 && covers(n, c.promised[i])
 }
 
 func (c *chooser) choose(node, reason string) { c.decision.Choose, c.decision.Reason = node, reason }

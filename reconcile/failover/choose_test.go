@@ -33,7 +33,8 @@ var update = flag.Bool("update", false, "rewrite the expected decisions in testd
 //	old NODE WORD...                    the old primary: dead, intact, clean (shut down cleanly on timeline 1),
 //	                                    lease-expired, lsn=L, timeline=N or N:L (switch point L), zone=Z
 //	NODE [T:LSN] WORD...                promised at LSN of timeline T, or reachable; needs-rewind,
-//	                                    former-primary=T (on timeline T), by-hand, removed, catching-up, short-of-space, priority=N, zone=Z
+//	                                    former-primary=T (on timeline T), by-hand, removed, catching-up, short-of-space, priority=N, zone=Z,
+//	                                    unreplayed=SIZE, damaged-up-to=L
 func TestChoosePrimary(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
@@ -244,6 +245,10 @@ func parseCandidate(name, text string) (n state.Candidate, err error) {
 			var number int
 			number, err = strconv.Atoi(value)
 			n.Promised, n.NeedsRewind, n.IntactFormerPrimary, n.Timeline = true, true, true, pg.Timeline(number)
+		case key == "unreplayed":
+			n.Unreplayed, err = pg.ParseBytes(value)
+		case key == "damaged-up-to":
+			n.DamagedUpTo, err = pg.ParseLSN(value)
 		case key == "short-of-space":
 			n.ShortOfSpace = true
 		case key == "certificate-refused":

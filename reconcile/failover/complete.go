@@ -1,6 +1,7 @@
 package failover
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 
@@ -26,10 +27,12 @@ func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, dec
 	primary.Generation = present
 	primary.Role, primary.Term, primary.Upstream = state.RolePrimary, rec.Term, nil
 	primary.ShutDownCleanly, primary.CatchUpTo, primary.Rewind, primary.StopReceiver = false, 0, false, false
+	primary.FinishReplay = false
+	primary.PromoteLSN = cmp.Or(obs.Nodes[node].Report.Server.ReplayLSN, primary.PromoteLSN) // a stopped server reports none
 	primary.Settings = maps.Clone(primary.Settings)
 	if node != in.OldPrimary.Node {
 		cmd.Timeline = nextTimeline(rec, obs)
-		if chosen := candidateNamed(in, node); primary.PromoteDiverged || chosen.Timeline+1 != cmd.Timeline {
+		if chosen := candidateNamed(in, node); primary.PromoteDiverged || chosen.Damaged() || chosen.Timeline+1 != cmd.Timeline {
 			// The new timeline does not continue the one with the number before it. The planner
 			// suspects every standby that is more than one timeline behind of having diverged,
 			// so skipping a number makes it look at all of them.
@@ -47,7 +50,8 @@ func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, dec
 		}
 		a := rec.Assignments[n.Node]
 		a.Serial++
-		a.CatchUpTo = 0
+		a.CatchUpTo, a.PromoteLSN = 0, 0
+		a.FinishReplay = a.FinishReplay && (n.Unreplayed > 0 || obs.Nodes[n.Node].Report.Server.ReplayPaused)
 		a.Upstream = &state.Upstream{Node: node, Host: primary.Server.Host, Port: primary.Server.Port, Slot: pg.SlotName(n.Node)}
 		cmd.Assignments = append(cmd.Assignments, state.NodeAssignment{Node: n.Node, Assignment: a})
 	}
@@ -74,8 +78,15 @@ func nextTimeline(rec *state.Record, obs state.Observed) pg.Timeline {
 // Nobody is ahead of the old primary, because it has everything that it sent. And if the chosen node
 // has the last WAL record of a clean shutdown, nobody can get ahead of it either, so that n follows
 // even if it has not promised.
+//
+// A node with damaged WAL is left to the planner, which repairs it. If the chosen node has damaged WAL,
+// nobody follows before its promotion, because it would send that WAL.
 func canFollow(n state.Candidate, in state.FailoverInput, node string) bool {
 	old := in.OldPrimary
+	isDamagedChoice := func(c state.Candidate) bool { return c.Node == node && c.Damaged() }
+	if n.Damaged() || slices.ContainsFunc(in.Nodes, isDamagedChoice) {
+		return false
+	}
 	if node == old.Node {
 		return n.Promised
 	}

@@ -48,6 +48,8 @@ func Decide(rec *state.Record, obs state.Observed) NextAction {
 	switch {
 	case former != "" && !rec.Assignments[former].PromoteDiverged:
 		return NextAction{Begin: promoteDiverged(rec, decision)}
+	case decision.AwaitReplay != "" && !rec.Assignments[decision.AwaitReplay].FinishReplay:
+		return NextAction{Begin: requestReplay(rec, decision.AwaitReplay)}
 	case decision.Choose == "":
 		return NextAction{WaitingFor: decision.Reason, RevokeLeases: !in.OldPrimary.Dead && !in.OldPrimary.ShutDownCleanly}
 	}
@@ -116,7 +118,7 @@ func evictRemovedPrimary(rec *state.Record, obs state.Observed) *state.BeginFail
 	canTakeOver := func(n spec.Node) bool {
 		view := obs.Nodes[n.Name]
 		return n.Promotable() && view.StreamingFrom(rec.Assignments[n.Name].Upstream) &&
-			state.Lag(n.Name, view.Report.Server, primary.Report.Server) <= maxSwitchoverLag
+			state.ReplayLag(n.Name, view.Report.Server, primary.Report.Server) <= maxSwitchoverLag
 	}
 	if !slices.ContainsFunc(rec.Spec.Nodes, canTakeOver) {
 		return nil
@@ -130,6 +132,9 @@ func evictRemovedPrimary(rec *state.Record, obs state.Observed) *state.BeginFail
 // A failed primary may recover, which is better than none. Every standby that answers is expected
 // to promise.
 func whyNoSuccessor(rec *state.Record, obs state.Observed) string {
+	if cannotBePromoted(rec, obs) {
+		return "" // it will never work, and its own promise may be needed
+	}
 	in := state.FailoverInput{
 		SyncSets: rec.Sync.OfThisTerm(), EarlierSyncSets: rec.Sync.Earlier, MaxLag: pg.Bytes(rec.Spec.Replication.MaxLag),
 		OldPrimary: lastKnown(rec, obs, rec.Primary),
@@ -144,6 +149,7 @@ func whyNoSuccessor(rec *state.Record, obs state.Observed) string {
 			NeedsRewind: needsRewind(rec, view), CatchingUp: rec.Assignments[n.Name].CatchingUp,
 			PromotedByHand: view.Report.PromotedByHand != nil,
 		}
+		setReplay(&candidate, rec, server)
 		usableStandby := view.Running() && server.Recovery && data.SystemID == rec.SystemID && !rec.PredatesRestore(data)
 		candidate.Promised = candidate.NeedsRewind || usableStandby
 		if n.Name == rec.Primary && !neverPromoted || !candidate.Promised {

@@ -20,6 +20,7 @@ const maxStartAttempts = 3
 //	the agent reports that the data directory is gone                none
 //	the agent reports that PostgreSQL has stopped                    none
 //	PostgreSQL cannot be started or promoted                         maxStartAttempts   3
+//	the chosen standby cannot replay up to Assignment.PromoteLSN     none
 //	new sessions get no answer                                       failover.lease     5s
 //	PostgreSQL is still starting (only with a sync quorum in force)  failover.lease     5s
 //	no heartbeat, and no other node can reach the primary            failover.detect    1s
@@ -49,6 +50,8 @@ func detectFailure(rec *state.Record, obs state.Observed) (reason string, dead b
 		return fmt.Sprintf("PostgreSQL on %s cannot be started: %s", name, r.Problem.Text), true
 	case promotionNotStarted(rec, obs, name) && startFailed:
 		return fmt.Sprintf("PostgreSQL on %s cannot be promoted: %s", name, r.Problem.Text), false
+	case cannotBePromoted(rec, obs):
+		return fmt.Sprintf("PostgreSQL on %s cannot replay the WAL for which it was chosen", name), false
 	case obs.Primary.SinceContact > limits.Detect.Std() && obs.Primary.ProbesFailed:
 		return fmt.Sprintf("no heartbeat from %s for more than %s, and no other node can reach its PostgreSQL", name, limits.Detect), false
 	case obs.Primary.SinceContact > limits.Lease.Std() && !view.Reachable && promotionUnseen(rec, obs):

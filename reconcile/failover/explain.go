@@ -28,7 +28,7 @@ func (c *chooser) explainNode(node, reason string) {
 
 func (c *chooser) whyCandidate(n state.Candidate) string {
 	switch {
-	case n.Node == c.decision.PromoteDiverged:
+	case n.Node == c.decision.PromoteDiverged, n.Node == c.decision.AwaitReplay:
 		return c.decision.Reason
 	case n.PromotedByHand:
 		return "it was promoted by hand, and goes on with its writes only when an operator names it and accepts data loss"
@@ -40,8 +40,10 @@ func (c *chooser) whyCandidate(n state.Candidate) string {
 		return n.WhyNotPromised
 	case !n.Promised:
 		return "it has not disconnected from the old primary"
+	case n.Damaged():
+		return fmt.Sprintf("its WAL is damaged: it can replay up to %s, but had received up to %s", n.LSN, n.DamagedUpTo)
 	case c.decision.Choose == "" && n.CatchingUp:
-		return "it was restored from a backup and has not caught up, so it may lack acknowledged writes"
+		return "its data was restored or repaired and has not caught up, so it may lack acknowledged writes"
 	case c.decision.Choose == "":
 		return fmt.Sprintf("it has disconnected from the old primary, at %s on timeline %d", n.LSN, n.Timeline)
 	}
@@ -82,6 +84,8 @@ func (c *chooser) whyNotChosen(n state.Candidate) string {
 		return "other nodes do not accept its certificate"
 	case n.ShortOfSpace && !chosen.ShortOfSpace:
 		return "a disk of it is almost full"
+	case c.backlog(n) > c.backlog(chosen):
+		return fmt.Sprintf("it has as much WAL as %s, but has yet to replay %s of it", chosen.Node, n.Unreplayed.Human())
 	case n.Priority != chosen.Priority:
 		return fmt.Sprintf("its priority is %d, that of %s is %d", n.Priority, chosen.Node, chosen.Priority)
 	}

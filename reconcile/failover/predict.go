@@ -15,7 +15,9 @@ import (
 // predict lets ChoosePrimary choose among the nodes that could promise now.
 func (p *previewer) predict() {
 	in := p.expectedInput()
-	decision := ChoosePrimary(in)
+	c := chooseIfIntact(in)
+	c.explain()
+	decision := c.decision
 	chosen := decision.Choose
 	p.To, p.Why = chosen, decision.Reason
 	p.describeNodes(in, decision)
@@ -75,6 +77,9 @@ func (p *previewer) expectedInput() state.FailoverInput {
 		n.WhyNotPromised = p.whyCannotPromise(view, p.rec.Assignments[n.Node])
 		n.Promised = n.WhyNotPromised == ""
 		n.Reachable = n.Promised
+		if s := view.Report.Server; s.ReplayLSN != 0 && !n.Damaged() && s.ReplayLSN.Behind(s.LSN) > maxSwitchoverLag {
+			n.Unreplayed = s.ReplayLSN.Behind(s.LSN) // a smaller backlog may be gone in a moment
+		}
 		if willNeedRewind(p.rec, view) && p.Kind == state.KindFailover {
 			n.Promised, n.NeedsRewind, n.IntactFormerPrimary = true, true, !view.Report.Data.Rewinding
 			n.PromotedByHand = view.Report.PromotedByHand != nil

@@ -45,12 +45,14 @@ func (c *chooser) missingPromises() string {
 	if !c.expectsPromises() && len(c.promised) > 0 && c.hasAllOfUnpromoted(c.promised[0]) {
 		return ""
 	}
-	anyNode := func(state.Candidate) bool { return true }
-	if missing := c.missingFrom(c.in.SyncSets, anyNode); missing != "" || c.reachedOldTimeline() {
-		return missing
+	missing := c.missingFrom(c.in.SyncSets, c.hasAcknowledged)
+	if missing == "" && !c.reachedOldTimeline() {
+		// A former primary may be the only node with a write that an earlier term acknowledged.
+		missing = c.missingFrom(c.in.EarlierSyncSets, func(n state.Candidate) bool {
+			return !n.NeedsRewind && c.hasAcknowledged(n)
+		})
 	}
-	// A former primary may be the only node with a write that an earlier term acknowledged.
-	return c.missingFrom(c.in.EarlierSyncSets, func(n state.Candidate) bool { return !n.NeedsRewind })
+	return missing
 }
 
 // missingFrom says which of the sets has too few promises of nodes for which counts is true.
@@ -58,13 +60,17 @@ func (c *chooser) missingFrom(sets []state.SyncSet, counts func(state.Candidate)
 	for _, s := range sets {
 		need, have := len(s.Members)-s.K+1, 0
 		var absent []string
+		var damaged state.Candidate
 		for _, member := range s.Members {
 			i := slices.IndexFunc(c.promised, func(n state.Candidate) bool { return n.Node == member })
 			// A standby that was promoted by hand may be the only one with a write that it acknowledged before.
 			if i >= 0 && !c.promised[i].CatchingUp && !c.promised[i].PromotedByHand && counts(c.promised[i]) {
 				have++
-			} else {
-				absent = append(absent, member)
+				continue
+			}
+			absent = append(absent, member)
+			if i >= 0 && c.promised[i].Damaged() && !counts(c.promised[i]) {
+				damaged = c.promised[i]
 			}
 		}
 		if have >= need {
@@ -72,6 +78,9 @@ func (c *chooser) missingFrom(sets []state.SyncSet, counts func(state.Candidate)
 		}
 		members, missing := strings.Join(s.Members, ", "), strings.Join(absent, ", ")
 		switch {
+		case damaged.Damaged():
+			return fmt.Sprintf("another standby must have the WAL up to %s (%s may have acknowledged it, but its WAL is damaged after %s)",
+				damaged.DamagedUpTo, damaged.Node, damaged.LSN)
 		case need == len(s.Members):
 			return fmt.Sprintf("%s must disconnect from the old primary (missing: %s)", members, missing)
 		case have == 1:
@@ -87,7 +96,7 @@ func (c *chooser) missingFrom(sets []state.SyncSet, counts func(state.Candidate)
 // does not help.
 func (c *chooser) reachedOldTimeline() bool {
 	return c.in.OldPrimary.Timeline != 0 && len(c.promised) > 0 &&
-		c.promised[0].CanBeChosen() && c.promised[0].Timeline >= c.in.OldPrimary.Timeline
+		c.promised[0].CanBeChosen() && !c.promised[0].Damaged() && c.promised[0].Timeline >= c.in.OldPrimary.Timeline
 }
 
 // chooseBest chooses the first standby in the order of preference, unless another node has WAL
@@ -99,6 +108,8 @@ func (c *chooser) chooseBest() {
 	switch {
 	case !best.CanBeChosen():
 		c.restartOldOrPromoteFormer("no standby that has disconnected from the old primary can be promoted")
+	case best.Damaged() && !c.in.AcceptLoss && !c.in.HasShutdownCheckpoint(best):
+		c.restartOldOrAskForLoss(fmt.Sprintf("the WAL of %s is damaged after %s", best.Node, best.LSN))
 	case c.in.AcceptLoss && targetReady:
 		c.chooseBehind(target, furthest, "an operator asked for it")
 	case furthest.IsAheadOf(best):
@@ -124,7 +135,7 @@ func (c *chooser) furthestMember() state.Candidate {
 	var furthest state.Candidate
 	for _, n := range c.promised {
 		member := slices.ContainsFunc(sets, func(s state.SyncSet) bool { return slices.Contains(s.Members, n.Node) })
-		if member && !n.NeedsRewind && (furthest.Node == "" || n.IsAheadOf(furthest)) {
+		if member && !n.NeedsRewind && !n.Damaged() && (furthest.Node == "" || n.IsAheadOf(furthest)) {
 			furthest = n
 		}
 	}

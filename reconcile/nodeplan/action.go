@@ -85,6 +85,7 @@ const (
 	ActKill           ActionKind = "kill"            // kill every process of the server at once
 	ActShutDown       ActionKind = "shut-down"       // shut down cleanly for a switchover, after a checkpoint
 	ActDetach         ActionKind = "detach"          // stop replicating from the old primary
+	ActReplay         ActionKind = "replay"          // remove obstacles to WAL replay, and wait for it for a moment
 	ActPromote        ActionKind = "promote"         // promote the standby
 	ActRewind         ActionKind = "rewind"          // run pg_rewind, so that the server can replicate from the upstream
 	ActFail           ActionKind = "fail"            // nothing can be done; Reason says why
@@ -263,6 +264,12 @@ func adjustServer(a state.Assignment, host HostState) Action {
 		return Action{Kind: ActEndManager, Step: state.StepTakeOver, Reason: "the cluster belongs to ram now"}
 	case a.Rewind && host.Data.RewoundForTerm != a.Term:
 		return Action{Kind: ActStop, Step: state.StepRewind, Reason: "it has received WAL that " + a.Upstream.Node + " does not have"}
+	case awaitsPromotion(a, host) && a.MissesPromoteLSN(host.Server):
+		return Action{Kind: ActFail, Step: state.StepFailover, Reason: fmt.Sprintf(
+			"WAL replay ends at %s, but the node was chosen at %s: its WAL is damaged, so it is not promoted",
+			host.Server.ReplayLSN, a.PromoteLSN)}
+	case awaitsPromotion(a, host) && host.Server.ReplayLSN < a.PromoteLSN:
+		return Action{Kind: ActReplay, Step: state.StepFailover, Reason: "the server was restarted after it was chosen"}
 	case awaitsPromotion(a, host) && host.Server.Settings[pgconf.SyncNamesSetting] == a.Settings[pgconf.SyncNamesSetting]:
 		// The server already has the synchronous_standby_names that its first commit needs. It
 		// is promoted before the configuration files are written, because clients are waiting.
@@ -279,6 +286,11 @@ func adjustServer(a state.Assignment, host HostState) Action {
 		return Action{Kind: ActStop, Step: state.StepRestart, Reason: "the server has to be restarted"}
 	case host.AppliedSerial < a.Serial:
 		return finish(a, host)
+	case a.FinishReplay && host.Server.Replaying():
+		return Action{Kind: ActReplay, Step: state.StepFailover, Reason: "the cluster needs this standby"}
+	case a.CatchingUp && a.Upstream != nil && host.Server.StuckAtDamage() && host.StartedSerial < a.Serial:
+		// After the restart the server no longer reports how much it had acknowledged, so CatchingUp comes first.
+		return Action{Kind: ActStop, Step: state.StepStart, Reason: "its WAL is damaged, and is received again after a restart"}
 	case host.HasReplacedCopy && (a.Role == state.RolePrimary || host.Server.Receiver.Streaming()):
 		return Action{Kind: ActDeleteReplaced, Step: state.StepClone, Reason: "the new copy works, so the old one is no longer needed"}
 	}

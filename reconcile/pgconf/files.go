@@ -104,6 +104,9 @@ func filesFor(a state.Assignment, host HostValues, peerRoles ...string) pg.Confi
 	if archivesWAL(a) {
 		settings[archiveCommandSetting], settings["restore_command"] = host.ArchiveCommand, host.RestoreCommand
 	}
+	if a.FinishReplay || a.Role == state.RolePrimary && a.PromoteLSN != 0 {
+		delete(settings, "recovery_min_apply_delay")
+	}
 	if a.KeepsOwnHistory() {
 		// The archive may have WAL and timelines that other nodes have written since. This
 		// server must not follow them.

@@ -170,3 +170,14 @@ func TestMapsOfTheSpecComeAfterThatOfRamd(t *testing.T) {
 		t.Errorf("%s", files.Ident)
 	}
 }
+
+func TestApplyDelayIsSuspendedWhileReplayMustFinish(t *testing.T) {
+	a := standbyAssignment()
+	a.Settings["recovery_min_apply_delay"] = "1h"
+	for _, finish := range []bool{false, true} {
+		a.FinishReplay = finish
+		if delayed := strings.Contains(pgconf.FilesFor(a, pgconf.HostValues{}).Managed, "apply_delay"); delayed == finish {
+			t.Errorf("FinishReplay is %v, and the delay is set: %v", finish, delayed)
+		}
+	}
+}

@@ -91,18 +91,36 @@ func (w *World) checkNewPrimary(before *state.Record, e state.CompleteFailover) 
 	in, decision := e.Decision.Input, e.Decision.Decision
 	w.acks.chosenByLease = !allSynchronous(before.Sync.All()) || decision.PossibleLoss != "" && in.Target != e.Node
 	strict := !w.acks.chosenByLease && !in.AcceptLoss
-	if p.disk.state != pg.DirCluster && strict {
-		return // it has lost its data since, so that the next primary is checked instead
+	if (p.disk.state != pg.DirCluster || p.disk.beyondDamage != 0) && strict {
+		return // it has lost data since its report, so that the next primary is checked instead
 	}
 	w.acks.all = slices.DeleteFunc(w.acks.all, func(a ack) bool {
 		if p.has(a) {
-			return false
+			return !strict && !p.hasIntact(a)
 		}
 		if a.guaranteed && strict {
 			w.violation("S2: %s is chosen, but lacks write %d at %s, which was acknowledged", p.name, a.id, lsn(a.at))
 		}
 		return true
 	})
+}
+
+// checkPromotion checks that a primary begins its timeline with every guaranteed write that any node still has. Unlike
+// checkNewPrimary, it sees what replay has made of the WAL for which the node was chosen.
+func (w *World) checkPromotion(p *host) {
+	if p.name != w.Record.Primary {
+		return // a later failover has replaced it, or it was promoted by hand
+	}
+	for _, a := range w.acks.all {
+		if !a.guaranteed || p.has(a) {
+			continue
+		}
+		if i := slices.IndexFunc(w.hosts, func(h *host) bool { return h.hasIntact(a) }); i >= 0 {
+			w.violation("S2: %s is promoted without write %d at %s, which was acknowledged and which %s has",
+				p.name, a.id, lsn(a.at), w.hosts[i].name)
+			return
+		}
+	}
 }
 
 // check checks what must hold after every event.

@@ -37,6 +37,10 @@ type disk struct {
 	// hasReplicationRole is set once the role exists with which standbys connect.
 	hasReplicationRole bool
 
+	// damaged is the position of a record that cannot be read any more; zero for none. beyondDamage is the former end
+	// of WAL after a start has cut it off there, until the standby has that much again.
+	damaged, beyondDamage int
+
 	// The other fields are as in pg.DataDirectory.
 	controlState   string
 	checkpoint     pg.LSN
@@ -93,6 +97,9 @@ func (d *disk) receive(up *disk, upTo int) {
 	for len(history) > 1 && history[len(history)-1].at >= len(d.wal) && history[len(history)-1].timeline != d.timeline() {
 		history = history[:len(history)-1]
 	}
+	if len(d.wal) >= d.beyondDamage || history[len(history)-1].timeline != d.timeline() {
+		d.beyondDamage = 0
+	}
 	d.history = history
 }
 
@@ -100,6 +107,7 @@ func (d *disk) receive(up *disk, upTo int) {
 func (d *disk) copyFrom(up *disk) {
 	d.state, d.systemID, d.controlState = pg.DirCluster, up.systemID, "in archive recovery"
 	d.wal, d.flushed, d.oldest, d.history = slices.Clip(up.wal[:up.flushed]), up.flushed, up.oldest, slices.Clip(up.history)
+	d.damaged, d.beyondDamage = 0, 0
 	d.files, d.hasReplicationRole = up.files, up.hasReplicationRole
 }
 

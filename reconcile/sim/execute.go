@@ -33,7 +33,8 @@ func (h *host) begin(a state.Assignment, action nodeplan.Action) (problem string
 		}
 		h.disk.rewinding = true
 	}
-	if h.server == nil || h.server.promotedAt == 0 { // it is told to promote until it has
+	repeated := action.Kind == nodeplan.ActReplay || h.server != nil && h.server.promotedAt != 0 // until the server is done
+	if !repeated {
 		h.w.logf("%s: %s for assignment %d (%s)", h.name, action.Kind, a.Serial, action.Reason)
 	}
 	return ""
@@ -74,7 +75,10 @@ func (h *host) execute(a state.Assignment, action nodeplan.Action) {
 		s.shuttingDown = true
 	case nodeplan.ActReload:
 		s.reload(h.disk.files)
+	case nodeplan.ActReplay:
+		s.paused = false
 	case nodeplan.ActDetach:
+		s.paused = s.paused && !a.FinishReplay
 		if lsn(h.disk.flushed) <= a.CatchUpTo && s.receiver != nil && !w.chance(2) {
 			return // it has yet to receive the last WAL record
 		}

@@ -64,6 +64,9 @@ func simulate(t *testing.T, seed uint64) error {
 	if seed/uint64(len(clusters))%2 == 0 {
 		w.AllowChanges()
 	}
+	if seed%5 < 3 {
+		w.AllowReplayFaults()
+	}
 	defer func() { t.Log(w.Summary()) }()
 	for range 2 {
 		if err := w.Run(faultTicks, 25); err != nil {

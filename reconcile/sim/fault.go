@@ -27,6 +27,9 @@ const (
 	NetworkWorks  Fault = "network works"
 	MessagesLost  Fault = "messages are lost"
 	Operator      Fault = "operator"
+	ReplayLags    Fault = "replay lags"
+	ReplayPaused  Fault = "replay is paused"
+	WALDamaged    Fault = "WAL is damaged"
 )
 
 // A faultKind is a Fault with its effect on a host. Run injects each kind in proportion to its weight.
@@ -75,7 +78,7 @@ func guardFaults() []faultKind {
 
 // OnlyFaults limits what Run injects to some faults.
 func (w *World) OnlyFaults(only ...Fault) {
-	w.menu = slices.DeleteFunc(faults(), func(f faultKind) bool { return !slices.Contains(only, f.fault) })
+	w.menu = slices.DeleteFunc(slices.Concat(faults(), replayFaults()), func(f faultKind) bool { return !slices.Contains(only, f.fault) })
 }
 
 // injectFault injects a random fault, often on the host of the primary.
@@ -99,7 +102,7 @@ func (w *World) injectFault() {
 
 // InjectFault makes a fault happen on a host. One that is not possible there does nothing.
 func (w *World) InjectFault(f Fault, name string) {
-	kinds := slices.Concat(faults(), changesByHand())
+	kinds := slices.Concat(faults(), changesByHand(), replayFaults())
 	i := slices.IndexFunc(kinds, func(k faultKind) bool { return k.fault == f })
 	if i < 0 {
 		panic(fmt.Sprintf("sim: there is no fault %q", f))
@@ -286,7 +289,7 @@ func (w *World) endFaults() {
 	clear(w.blocked)
 	w.lossPercent = 0
 	for _, h := range w.hosts {
-		h.up, h.stopped, h.slow, h.diskFull = true, false, false, false
+		h.up, h.stopped, h.slow, h.slowReplay, h.diskFull = true, false, false, false, false
 		if h.guard != nil {
 			h.guard.stopped = false
 		}
@@ -294,7 +297,7 @@ func (w *World) endFaults() {
 		h.startRamd()
 		h.ramd.stopped = false
 		if h.server != nil {
-			h.server.hung = false
+			h.server.hung, h.server.paused = false, false
 		}
 	}
 	w.resumeCluster()

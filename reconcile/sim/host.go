@@ -27,6 +27,7 @@ type host struct {
 	up         bool
 	stopped    bool // all its processes are stopped, and may continue
 	slow       bool // it receives and flushes WAL slowly
+	slowReplay bool // it replays WAL slowly
 	diskFull   bool // ramd cannot store a start permit, so that no primary can start
 	// noticedAt is when a leader or the primary last noticed it, and lostAt when it was last lost; see noteLost.
 	noticedAt, lostAt time.Duration

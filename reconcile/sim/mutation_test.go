@@ -49,6 +49,16 @@ func lostDataCounts(rec *state.Record, obs *state.Observed) {
 	everybodyPromised(rec, obs)
 }
 
+// receivedCountsAsReplayed hides replay lag and damage from the leader.
+func receivedCountsAsReplayed(_ *state.Record, obs *state.Observed) {
+	for name, v := range obs.Nodes {
+		v.Report.Server.ReplayPending, v.Report.Server.DamagedUpTo = false, 0
+		obs.Nodes[name] = v
+	}
+}
+
+var replayFaults = []sim.Fault{sim.ReplayLags, sim.ReplayPaused, sim.WALDamaged, sim.ServerDies}
+
 // mutationSeeds is the number of seeds among which one has to find each bent rule.
 const mutationSeeds = 300
 
@@ -62,6 +72,7 @@ var mutations = []struct {
 	faults    []sim.Fault // that show it; all if there are none
 }{
 	{"the leader does not wait for promises", sim.Mutation{Observed: everybodyPromised}, "a b c d e; k=2", "S2", 18, nil},
+	{"received WAL counts as replayed", sim.Mutation{Observed: receivedCountsAsReplayed}, "a b c", "is promoted without write", 0, replayFaults},
 	{"a node without data counts as a standby", sim.Mutation{Observed: lostDataCounts}, "a b c d", "S2", 0, nil},
 	{"one promise is enough", sim.Mutation{Record: func(r *state.Record) {
 		r.Sync.Current.K = max(r.Sync.Current.K, len(r.Sync.Current.Members)*min(1, r.Sync.Current.K))
@@ -143,6 +154,16 @@ func TestNothingIsFoundWithoutAMutation(t *testing.T) {
 			if err := findViolation(t, seed, text, sim.Mutation{}); err != nil {
 				t.Fatal(err)
 			}
+		}
+	}
+}
+
+// The faults that expose a promotion without replay break no rule when the leader waits for replay.
+func TestReplayLagAndDamageLoseNoWrite(t *testing.T) {
+	for seed := range seeds(t, 40, 10) {
+		text := []string{"a b c", "a b c d; k=2", "a b w(witness)"}[seed%3]
+		if err := findViolation(t, 2*seed+1, text, sim.Mutation{}, replayFaults...); err != nil { // odd seeds have format 2
+			t.Fatalf("seed %d: %v", 2*seed+1, err)
 		}
 	}
 }

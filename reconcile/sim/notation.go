@@ -177,7 +177,9 @@ func applyPhrase(v *state.NodeView, phrase string) error {
 		return err
 	case "lsn":
 		lsn, err := pg.ParseLSN(rest)
-		r.Server.LSN = lsn
+		if r.Server.LSN = lsn; r.Server.Recovery {
+			r.Server.ReplayLSN = lsn
+		}
 		return err
 	case "awaits": // a standby that is not consistent yet waits for WAL from there on
 		lsn, err := pg.ParseLSN(rest)
@@ -227,6 +229,11 @@ func applyStatePhrase(r *state.Report, phrase string) (known bool) {
 		r.Server.Receiver, r.Server.LSN, r.Server.AllWALRead = nil, 1, true
 	case "replaying": // it was started, and has later WAL on its disk
 		r.Server.Receiver, r.Server.LSN, r.Server.AllWALRead = nil, 1, false
+	case "paused": // its replay, and it has lost its connection
+		r.Server.Receiver, r.Server.ReplayPaused, r.NotStreamingFor = nil, true, 10*time.Second
+	case "damaged": // the last record that it has received
+		r.Server.Receiver, r.Server.ReplayLSN, r.Server.DamagedUpTo = nil, r.Server.LSN-0x40, r.Server.LSN
+		r.NotStreamingFor = 10 * time.Second
 	case "branched":
 		r.Server.Receiver, r.Server.Timeline = nil, 9
 	case "own-timeline": // it streams, and is about to find out that it has diverged

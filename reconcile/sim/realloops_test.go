@@ -63,6 +63,9 @@ func TestTheRealLoopsBreakNoRule(t *testing.T) {
 				if seed%8 >= 4 {
 					w.AllowChanges()
 				}
+				if seed%3 != 0 {
+					w.AllowReplayFaults()
+				}
 				for range 2 {
 					if err := w.Run(6000, 5); err != nil {
 						t.Fatal(err)

@@ -49,6 +49,9 @@ func (w *World) runStandby(h *host) {
 	}
 	switch {
 	case s.upstream.host == "" || s.promotedAt != 0:
+	case r == nil && (s.paused || s.replayed < h.disk.flushed): // the startup process first replays what it has
+	case r != nil && h.atDamage():
+		h.endReceiver()
 	case r == nil:
 		w.connectReceiver(h)
 	case !w.connected(h.name, r.from.name):
@@ -63,6 +66,7 @@ func (w *World) runStandby(h *host) {
 // endReceiver ends a walreceiver, which flushes first what it has written.
 func (h *host) endReceiver() {
 	h.disk.flushed, h.server.receiver = len(h.disk.wal), nil
+	h.replay()
 }
 
 // connectReceiver starts a walreceiver if the upstream accepts it.

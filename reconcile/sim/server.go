@@ -22,6 +22,8 @@ type server struct {
 	running      bool
 	recovery     bool
 	walComplete  bool // a standby has read all WAL that it has
+	replayed     int  // the number of records that a standby has replayed
+	paused       bool // its replay
 	promotedAt   time.Duration
 	nextTimeline pg.Timeline   // for the promotion
 	stoppedAt    time.Duration // when its last process ends; zero while nothing stops it
@@ -79,6 +81,11 @@ func (h *host) startServer(a state.Assignment) {
 	s.apply(d.files)
 	s.syncDefined = s.settings[pgconf.SyncNamesSetting] != ""
 	d.backupLabel = false
+	if d.damaged != 0 {
+		d.beyondDamage = len(d.wal)
+		d.cutAtDamage()
+	}
+	s.replayed = d.flushed
 	switch {
 	case s.recovery:
 		d.controlState = "in archive recovery"
@@ -183,6 +190,7 @@ func (w *World) runServer(h *host) {
 	if s.recovery {
 		s.walComplete = s.walComplete || w.soon(30)
 		w.runStandby(h)
+		h.replay()
 	}
 	if !w.calm { // see round
 		w.runClient(h)
@@ -245,7 +253,11 @@ func (w *World) runCheckpointer(h *host) {
 func (w *World) promote(h *host) {
 	s, d := h.server, &h.disk
 	s.promotedAt, s.recovery, s.receiver = 0, false, nil
-	d.flushed = len(d.wal)
+	if d.damaged > s.replayed {
+		d.cutAtDamage() // PostgreSQL takes an invalid record for the end of WAL
+	}
+	d.flushed, d.damaged, d.beyondDamage = len(d.wal), 0, 0
+	w.checkPromotion(h)
 	next := max(d.timeline()+1, s.nextTimeline)
 	if w.mutation.AnyTimeline {
 		next = d.timeline() + 1
@@ -292,6 +304,9 @@ func (h *host) probeServer() pg.Server {
 		State: pg.ServerRunning, Guarded: h.guard != nil, Recovery: s.recovery, Timeline: d.timeline(), LSN: lsn(d.flushed),
 		AllWALRead: s.recovery && s.walComplete, OldestWAL: lsn(d.oldest), Slots: d.reportedSlots(),
 		PendingRestart: slices.Clone(s.pendingRestart), Settings: map[string]string{}, Size: 1 << 20,
+	}
+	if s.recovery {
+		h.probeReplay(&out)
 	}
 	if len(d.history) > 1 && !s.recovery {
 		out.SwitchPoint = lsn(d.history[len(d.history)-1].at)

@@ -56,7 +56,7 @@ type World struct {
 	// guardFaults is set when guards may be stopped, or killed together with their postmaster. No
 	// lease is enforced then.
 	guardFaults bool
-	dataLost    bool // a data directory was deleted
+	dataLost    bool // a data directory was deleted, or its WAL was damaged
 	// tampered is set after somebody has changed a server by hand in a way that the leader cannot
 	// foresee. Some invariants are not checked any more then.
 	tampered bool

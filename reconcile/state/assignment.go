@@ -50,6 +50,13 @@ type Assignment struct {
 	// CatchUpTo is where the last WAL record of a cleanly stopped primary begins. A detached standby
 	// receives that record before it disconnects. Zero for none.
 	CatchUpTo pg.LSN `json:"drain,omitempty"`
+	// FinishReplay is set for a standby that must replay its local WAL without delay, because it may be promoted or
+	// commits wait for it. Its agent resumes a paused replay, suspends recovery_min_apply_delay, and terminates sessions
+	// that block replay.
+	FinishReplay bool `json:"finish_replay,omitempty"`
+	// PromoteLSN is the position that a standby had replayed when it was chosen as the primary. It is not promoted with
+	// less. The value stays until the node follows another primary. Zero for none.
+	PromoteLSN pg.LSN `json:"promote_lsn,omitempty"`
 	// Rewind is set for a standby that has WAL beyond the point where its upstream's timeline began.
 	Rewind bool `json:"rewind,omitempty"`
 	// PromoteDiverged is set for a former primary that an operator chose to continue with, although
@@ -68,8 +75,8 @@ type Assignment struct {
 	// Restore is the backup from which the data directory is made. A primary is recovered up to a
 	// target; a standby continues from the backup by following its upstream.
 	Restore *RestoreSource `json:"restore,omitempty"`
-	// CatchingUp is set for a standby that was restored from a backup, until it has everything that
-	// the primary has: see Candidate.CatchingUp.
+	// CatchingUp is set for a standby that was restored from a backup or had damaged WAL, until it has
+	// everything that the primary has: see Candidate.CatchingUp.
 	CatchingUp bool `json:"catching_up,omitempty"`
 	// KeepOldCopy is set if the replaced data directory is kept for good.
 	KeepOldCopy bool `json:"retain,omitempty"`
@@ -256,6 +263,19 @@ func (a Assignment) MayStart(usedPermit uint64) bool {
 // Detached reports whether the assignment is that of a standby without an upstream.
 func (a Assignment) Detached() bool { return a.Role == RoleStandby && a.Upstream == nil }
 
+// MissesPromoteLSN reports whether a running standby has reached the end of its valid WAL before PromoteLSN.
+func (a Assignment) MissesPromoteLSN(s pg.Server) bool {
+	return s.State == pg.ServerRunning && s.Recovery && !s.Replaying() && s.ReplayLSN < a.PromoteLSN
+}
+
+// DamagedUpTo returns the position up to which a standby is known to have had WAL that it can no longer replay, or zero.
+func (a Assignment) DamagedUpTo(s pg.Server) pg.LSN {
+	if a.MissesPromoteLSN(s) {
+		return max(s.DamagedUpTo, a.PromoteLSN)
+	}
+	return s.DamagedUpTo
+}
+
 // KeepsOwnHistory reports whether the node continues with the history that it wrote as a primary.
 func (a Assignment) KeepsOwnHistory() bool {
 	return a.PromoteDiverged && (a.Detached() || a.Role == RolePrimary)
@@ -275,6 +295,7 @@ func (a Assignment) Equal(b Assignment) bool {
 		a.Role == b.Role && a.Term == b.Term && a.SystemID == b.SystemID && a.Generation == b.Generation &&
 		a.StopReceiver == b.StopReceiver && a.ShutDownCleanly == b.ShutDownCleanly && a.CatchUpTo == b.CatchUpTo && a.Rewind == b.Rewind &&
 		a.PromoteDiverged == b.PromoteDiverged && a.CatchingUp == b.CatchingUp && a.KeepOldCopy == b.KeepOldCopy && a.ReplacesCopy == b.ReplacesCopy &&
+		a.FinishReplay == b.FinishReplay &&
 		a.Server == b.Server && a.Restart == b.Restart && a.TLS == b.TLS && a.TLSCAFile == b.TLSCAFile &&
 		maps.Equal(a.Settings, b.Settings) && EqualLists(a.HBA, b.HBA) && EqualLists(a.Ident, b.Ident) && EqualLists(a.Slots, b.Slots) &&
 		slices.Equal(a.LogicalSlots, b.LogicalSlots) && slices.Equal(a.DropSlots, b.DropSlots) && a.DropUndeclaredSlots == b.DropUndeclaredSlots

@@ -91,6 +91,11 @@ type Candidate struct {
 	Promised bool        `json:"promised"`
 	Timeline pg.Timeline `json:"timeline,omitempty"`
 	LSN      pg.LSN      `json:"lsn,omitempty"`
+	// Unreplayed is how much of its WAL it has yet to replay. It is chosen only when this is zero.
+	Unreplayed pg.Bytes `json:"unreplayed_bytes,omitempty"`
+	// DamagedUpTo is set if its WAL is damaged. LSN is then the end of the intact part, and it may have acknowledged
+	// writes up to this position.
+	DamagedUpTo pg.LSN `json:"damaged_up_to,omitempty"`
 	// NeedsRewind is set for a stopped former primary. It has promised, because it can no longer
 	// acknowledge writes, but it cannot be chosen.
 	NeedsRewind bool `json:"barren,omitempty"`
@@ -98,8 +103,8 @@ type Candidate struct {
 	IntactFormerPrimary bool `json:"former,omitempty"`
 	// PromotedByHand is set if NeedsRewind is, and the node has writes since somebody promoted it by hand.
 	PromotedByHand bool `json:"promoted_by_hand,omitempty"`
-	// CatchingUp is set if its data was restored from a backup and has not caught up. It may lack
-	// writes that its previous copy acknowledged, so its promise does not count for a sync set.
+	// CatchingUp is set if its data was restored from a backup or had damaged WAL, and has not caught
+	// up. It may lack writes that it acknowledged before, so its promise does not count for a sync set.
 	CatchingUp bool `json:"catching_up,omitempty"`
 	// CertificateRefused is set if other nodes do not accept the certificate of its server, for example because it has
 	// expired. They could not replicate from it, so another node is preferred.
@@ -112,6 +117,9 @@ type Candidate struct {
 
 // CanBeChosen reports whether the node may become the primary at all.
 func (n Candidate) CanBeChosen() bool { return n.Priority > 0 && !n.NeedsRewind }
+
+// Damaged reports whether the node cannot replay all WAL that it has received.
+func (n Candidate) Damaged() bool { return n.DamagedUpTo != 0 }
 
 // WhyNeverChosen says why a node of priority 0 is never chosen.
 func (n Candidate) WhyNeverChosen() string {
@@ -136,7 +144,9 @@ type Decision struct {
 	// PromoteDiverged is a former primary that should take part with the history that it wrote. No
 	// other node is left, and an operator accepts the loss of later writes.
 	PromoteDiverged string `json:"reclaim,omitempty"`
-	Reason          string `json:"reason"`
+	// AwaitReplay is the standby that will be chosen if it can replay the rest of its WAL.
+	AwaitReplay string `json:"await_replay,omitempty"`
+	Reason      string `json:"reason"`
 	// PossibleLoss says which acknowledged writes may be lost; empty for none.
 	PossibleLoss string `json:"may_lose,omitempty"`
 	// Nodes say why each node was chosen or not.

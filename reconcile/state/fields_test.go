@@ -16,6 +16,7 @@ func TestEveryFieldOfAnAssignmentIsRolledOut(t *testing.T) {
 		"Serial":           "numbers the assignments, and says nothing about what they ask for",
 		"Node":             "is the same in all assignments of a node",
 		"Timeline":         decided,
+		"PromoteLSN":       decided,
 		"StartPermit":      decided,
 		"RestartedInPlace": decided,
 	})
@@ -69,7 +70,7 @@ func TestEveryFieldOfAReportWakesTheLeader(t *testing.T) {
 		"UnusableBackups":          shown,
 		"Server.LSN":               moves,
 		"Server.ReplayLSN":         moves,
-		"Server.ReplayPaused":      shown,
+		"Server.ReplayPaused":      "counts only after seconds without a stream",
 		"Server.ReplayedAt":        moves,
 		"Server.OldestWAL":         moves,
 		"Server.AwaitedWAL":        moves,

@@ -373,17 +373,6 @@ func (v NodeView) Follows(a Assignment) bool {
 	return v.StreamingFrom(a.Upstream)
 }
 
-// Lag returns how far a server is behind the primary. It prefers the primary's own view of its
-// standbys, because the reports of two nodes are from different moments.
-func Lag(node string, s, primary pg.Server) pg.Bytes {
-	for _, sender := range primary.Senders {
-		if sender.Application == pg.ApplicationName(node) && sender.FlushLSN != 0 {
-			return sender.FlushLSN.Behind(primary.LSN)
-		}
-	}
-	return s.LSN.Behind(primary.LSN)
-}
-
 // DescribePromotedByHand says what a node has that was promoted by hand, and between what an operator
 // chooses.
 func DescribePromotedByHand(node, primary string, written pg.DivergedWAL) string {

@@ -57,6 +57,7 @@ func activityOf(r Report) StepKind {
 
 func serverChanged(a, b pg.Server, since pg.LSN) bool {
 	return a.State != b.State || a.PID != b.PID || a.Guarded != b.Guarded || a.KillingOrphans != b.KillingOrphans || a.Recovery != b.Recovery || a.Timeline != b.Timeline ||
+		a.ReplayPending != b.ReplayPending || a.DamagedUpTo != b.DamagedUpTo ||
 		a.AllWALRead != b.AllWALRead || receiverOf(a) != receiverOf(b) || !maps.Equal(a.Settings, b.Settings) || a.Defaults != b.Defaults ||
 		!slices.Equal(a.PendingRestart, b.PendingRestart) || !slices.EqualFunc(a.Slots, b.Slots, sameSlot) || !slices.EqualFunc(a.LogicalSlots, b.LogicalSlots, sameSlot) ||
 		!slices.EqualFunc(a.Senders, b.Senders, func(x, y pg.WALSender) bool {

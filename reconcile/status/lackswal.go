@@ -14,6 +14,14 @@ func whyLacksWAL(node string, rec *state.Record, view, primary state.NodeView) s
 	if !view.Reachable || r.NotStreamingFor == 0 || assigned.Upstream == nil || assigned.StopReceiver {
 		return ""
 	}
+	switch {
+	case r.Server.DamagedUpTo != 0:
+		return fmt.Sprintf("its WAL is damaged after %s, and has to be received again: check its disk", r.Server.ReplayLSN)
+	case r.Server.ReplayPaused:
+		return fmt.Sprintf("it cannot connect to %s while replay is paused: run SELECT pg_wal_replay_resume() there", rec.Primary)
+	case r.Server.ReplayPending:
+		return fmt.Sprintf("it must replay %s of WAL before it connects to %s", r.Server.ReplayLSN.Behind(r.Server.LSN).Human(), rec.Primary)
+	}
 	starting := r.Server.State == pg.ServerStarting
 	needs := fmt.Sprintf("it needs WAL that %s no longer has", rec.Primary)
 	if r.Server.AwaitedWAL != 0 && r.Server.AwaitedWAL >= primary.Report.Server.OldestWAL {

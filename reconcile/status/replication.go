@@ -34,10 +34,12 @@ type StandbyStatus struct {
 	ReplayPaused bool   `json:"replay_paused"`
 	// Stopped is set if an operator has stopped the replication.
 	Stopped bool `json:"stopped"`
-	// LagBytes is how much of the primary's WAL the standby lacks. LagSeconds is how long the latest WAL took until the standby
+	// LagBytes is how much of the primary's WAL the standby has not received. LagSeconds is how long the latest WAL took until the standby
 	// had replayed it; zero if there was none lately. Both are -1 if that is not known.
 	LagBytes   int64   `json:"lag_bytes"`
 	LagSeconds float64 `json:"lag_seconds"`
+	// ReplayLagBytes is how much of the primary's WAL the standby has not replayed, including LagBytes; -1 if that is not known.
+	ReplayLagBytes int64 `json:"replay_lag_bytes"`
 	// Sync is "quorum" if the standby can confirm commits, and "async" otherwise.
 	Sync    string `json:"sync"`
 	Healthy bool   `json:"healthy"`
@@ -76,7 +78,7 @@ func ReplicationOf(rec *state.Record, obs state.Observed, s Status) Replication 
 func standbyStatus(n NodeStatus, rec *state.Record, server, primary pg.Server) StandbyStatus {
 	s := StandbyStatus{
 		Node: n.Name, Receiver: "stopped", LSN: n.LSN, LagBytes: -1, LagSeconds: -1, Sync: n.Sync, Healthy: n.Healthy, Reason: n.Reason,
-		ReplayPaused: server.ReplayPaused,
+		ReplayPaused: server.ReplayPaused, ReplayLagBytes: -1,
 	}
 	_, s.Stopped = rec.StoppedReplication[n.Name]
 	if rec.Spec != nil {
@@ -93,7 +95,7 @@ func standbyStatus(n NodeStatus, rec *state.Record, server, primary pg.Server) S
 		s.ReplayLSN = server.ReplayLSN.String()
 	}
 	if n.LSN != "" {
-		s.LagBytes = n.LagBytes
+		s.LagBytes, s.ReplayLagBytes = n.LagBytes, n.ReplayLagBytes
 	}
 	i := slices.IndexFunc(primary.Senders, func(sender pg.WALSender) bool { return sender.Application == pg.ApplicationName(n.Name) })
 	if i >= 0 {

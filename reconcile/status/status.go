@@ -82,13 +82,18 @@ type NodeStatus struct {
 	Host     string      `json:"host"`
 	Port     int         `json:"port"`
 	Timeline pg.Timeline `json:"timeline"`
-	// LSN is where the node's WAL ends, and LagBytes how much WAL of the primary it lacks. Both are
+	// LSN is where the node's WAL ends, and LagBytes how much WAL of the primary it has not received. Both are
 	// from the same moment, that of the primary's last report, if the standby replicates. LSN is text, so
 	// that an unknown position is an empty string. LagBytes is -1 if it is not known.
 	LSN      string `json:"lsn"`
 	LagBytes int64  `json:"lag_bytes"`
-	Sync     string `json:"sync"`
-	Healthy  bool   `json:"healthy"`
+	// ReplayLagBytes is how much WAL of the primary a standby has not replayed, including LagBytes. It is -1 if
+	// it is not known.
+	ReplayLagBytes int64 `json:"replay_lag_bytes"`
+	// ReplayPaused is set if WAL replay is paused on a standby.
+	ReplayPaused bool   `json:"replay_paused,omitempty"`
+	Sync         string `json:"sync"`
+	Healthy      bool   `json:"healthy"`
 	// DiskFull is set if PostgreSQL has, or will soon have, no more space for writes.
 	DiskFull bool `json:"disk_full,omitempty"`
 	// PendingRestart is set if a changed setting needs a restart.
@@ -212,11 +217,14 @@ func nodeStatus(n spec.Node, rec *state.Record, view, primary state.NodeView, ra
 			s.Role = state.RolePrimary
 		}
 		s.Timeline, s.Programs = r.Server.Timeline, r.Server.Programs
-		s.PendingRestart = len(r.Server.PendingRestart) > 0
+		s.PendingRestart, s.ReplayPaused = len(r.Server.PendingRestart) > 0, r.Server.ReplayPaused
 		s.UndeclaredSlots = rec.Assignments[n.Name].UndeclaredSlots(r.Server)
 	}
 	if r.Server.LSN != 0 && r.Server.State == pg.ServerRunning {
 		s.LSN, s.LagBytes = position(n.Name, view, primary)
+		if s.ReplayLagBytes = s.LagBytes; s.LagBytes >= 0 && r.Server.Recovery {
+			s.ReplayLagBytes = max(s.LagBytes, int64(state.ReplayLag(n.Name, r.Server, primary.Report.Server)))
+		}
 	}
 	assigned := rec.Assignments[n.Name]
 	if s.Role == state.RoleStandby {

@@ -82,6 +82,8 @@ func (m *Manager) Execute(ctx context.Context, a state.Assignment, action nodepl
 		return inst.ShutDownForSwitchover(ctx, switchoverStopTimeout)
 	case nodeplan.ActDetach:
 		return m.detach(ctx, inst, a)
+	case nodeplan.ActReplay:
+		return finishReplay(ctx, inst)
 	case nodeplan.ActPromote:
 		return promoteTakenOver(ctx, inst, a)
 	case nodeplan.ActRewind:
@@ -256,6 +258,14 @@ func reload(ctx context.Context, inst *instance.Instance, a state.Assignment) er
 // detach stops replication from the upstream. From then on the standby acknowledges no write of
 // the old primary.
 func (m *Manager) detach(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
+	m.mu.Lock()
+	paused := m.lastObserved.Server.ReplayPaused
+	m.mu.Unlock()
+	if paused && a.FinishReplay {
+		if err := inst.UnblockReplay(ctx, false); err != nil {
+			return err
+		}
+	}
 	if a.CatchUpTo != 0 {
 		if err := inst.CatchUpTo(ctx, a.CatchUpTo); err != nil {
 			return err

@@ -18,8 +18,12 @@ func AddCluster(set Set, rec *state.Record, s status.Status) {
 		peer := set.With("peer", n.Name)
 		peer.Flag("ramd_node_healthy", "1 if a node does its job.", n.Healthy)
 		if n.LagBytes >= 0 {
-			peer.Gauge("ramd_node_lag_bytes", "How much WAL of the primary a node lacks. Missing while that is not known.", float64(n.LagBytes))
+			peer.Gauge("ramd_node_lag_bytes", "How much WAL of the primary a node has not received. Missing while that is not known.", float64(n.LagBytes))
 		}
+		if n.ReplayLagBytes >= 0 {
+			peer.Gauge("ramd_node_replay_lag_bytes", "How much WAL of the primary a node has not replayed. Missing while that is not known.", float64(n.ReplayLagBytes))
+		}
+		peer.Flag("ramd_node_replay_paused", "1 if WAL replay is paused on a standby.", n.ReplayPaused)
 		if n.LastSeen >= 0 {
 			peer.Gauge("ramd_node_last_seen_seconds", "The time since the last report of a node.", (time.Duration(n.LastSeen) * time.Millisecond).Seconds())
 		}

@@ -37,8 +37,8 @@ func TestStatusDuringAFailover(t *testing.T) {
     data loss     accepted by an operator
     waiting       2 of b, c must promise, 1 have
 
-  NODE  ROLE     STATE   ADDRESS         TIMELINE  LSN  LAG  SYNC  LAST SEEN  NOTE
-  a     unknown  fenced  10.0.0.11:5432         -  -      -  -          0.0s  it waits
+  NODE  ROLE     STATE   ADDRESS         TIMELINE  LSN  RECEIVE LAG  REPLAY LAG  SYNC  LAST SEEN  NOTE
+  a     unknown  fenced  10.0.0.11:5432         -  -              -           -  -          0.0s  it waits
 
 Warnings:
   ! SYNCHRONOUS REPLICATION IS OFF

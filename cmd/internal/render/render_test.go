@@ -83,7 +83,7 @@ func TestStatusListsProblems(t *testing.T) {
 		Primary: "a", Term: 2, Timeline: 2,
 		Nodes: []status.NodeStatus{
 			{Name: "a", Role: state.RolePrimary, State: status.NodeRunning, Host: "10.0.0.11", Port: 5432, Timeline: 2, LSN: "0/5000060", Healthy: true, LastSeen: 40},
-			{Name: "b", Role: state.RoleStandby, State: status.NodeRunning, Host: "10.0.0.12", Port: 5432, Timeline: 2, LSN: "0/5000000", LagBytes: 96, Sync: "quorum", Healthy: true, LastSeen: 52, PendingRestart: true},
+			{Name: "b", Role: state.RoleStandby, State: status.NodeRunning, Host: "10.0.0.12", Port: 5432, Timeline: 2, LSN: "0/5000000", LagBytes: 96, ReplayLagBytes: 36 << 20, ReplayPaused: true, Sync: "quorum", Healthy: true, LastSeen: 52, PendingRestart: true},
 			{Name: "c", Role: state.RoleUnknown, State: status.NodeCloning, Host: "10.0.0.13", Port: 5432, LastSeen: 12, Activity: &state.Activity{Step: state.StepClone, Done: 412 * pg.MB, Total: 1229 * pg.MB}},
 			{Name: "d", Role: state.RoleUnknown, State: status.NodeUnreachable, Host: "10.0.0.14", Port: 5432, LastSeen: -1, Reason: "its ramd has not reported yet"},
 			{Name: "w", Role: state.RoleWitness, State: status.NodeAbsent, Host: "10.0.0.15", Healthy: true, LastSeen: 33},
@@ -98,12 +98,12 @@ func TestStatusListsProblems(t *testing.T) {
 	want := `Cluster demo  run 7 in progress
   primary a (term 2, timeline 2)   raft leader b, 3 voters, quorum   revision 3
 
-  NODE  ROLE     STATE        ADDRESS         TIMELINE  LSN         LAG  SYNC    LAST SEEN  NOTE
-  a     primary  running      10.0.0.11:5432         2  0/5000060     -  -            0.0s
-  b     standby  running      10.0.0.12:5432         2  0/5000000  96 B  quorum       0.0s  settings need a restart
-  c     unknown  cloning      10.0.0.13:5432         -  -             -  -            0.0s  cloning, 412 MB of 1.2 GB
-  d     unknown  unreachable  10.0.0.14:5432         -  -             -  -           never  its ramd has not reported yet
-  w     witness  voting       10.0.0.15              -  -             -  -            0.0s
+  NODE  ROLE     STATE        ADDRESS         TIMELINE  LSN        RECEIVE LAG  REPLAY LAG  SYNC    LAST SEEN  NOTE
+  a     primary  running      10.0.0.11:5432         2  0/5000060            -           -  -            0.0s
+  b     standby  running      10.0.0.12:5432         2  0/5000000         96 B       36 MB  quorum       0.0s  settings need a restart; WAL replay is paused
+  c     unknown  cloning      10.0.0.13:5432         -  -                    -           -  -            0.0s  cloning, 412 MB of 1.2 GB
+  d     unknown  unreachable  10.0.0.14:5432         -  -                    -           -  -           never  its ramd has not reported yet
+  w     witness  voting       10.0.0.15              -  -                    -           -  -            0.0s
 
 Cannot be done now:
   ! the disk of b is full

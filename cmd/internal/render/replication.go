@@ -22,8 +22,11 @@ func Replication(w io.Writer, r status.Replication, style Style) error {
 		{title: "SYNC", cell: func(s standby) cell { return plain(dash(s.Sync)) }},
 		{title: "RECEIVED", cell: func(s standby) cell { return plain(dash(s.LSN)) }},
 		{title: "REPLAYED", cell: func(s standby) cell { return plain(dash(s.ReplayLSN)) }},
-		{title: "LAG", right: true, cell: func(s standby) cell { return plain(unlessUnknown(s.LagBytes >= 0, pg.Bytes(s.LagBytes).Human())) }},
+		{title: "RECEIVE LAG", right: true, cell: func(s standby) cell { return plain(unlessUnknown(s.LagBytes >= 0, pg.Bytes(s.LagBytes).Human())) }},
 		{title: "REPLAY LAG", right: true, cell: func(s standby) cell {
+			return plain(unlessUnknown(s.ReplayLagBytes >= 0, pg.Bytes(s.ReplayLagBytes).Human()))
+		}},
+		{title: "REPLAY DELAY", right: true, cell: func(s standby) cell {
 			return plain(unlessUnknown(s.LagSeconds >= 0, fmt.Sprintf("%.3gs", s.LagSeconds)))
 		}},
 	}}
@@ -56,6 +59,8 @@ func receiver(s status.StandbyStatus) cell {
 	switch {
 	case s.Stopped:
 		return cell{"stopped by an operator", yellow}
+	case s.ReplayPaused:
+		return cell{s.Receiver + ", replay paused", yellow}
 	case s.Receiver != "streaming":
 		return cell{s.Receiver, red}
 	}

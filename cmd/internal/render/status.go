@@ -101,7 +101,8 @@ func statusNodes(out *strings.Builder, s status.Status, style Style) error {
 		{title: "ADDRESS", cell: func(n node) cell { return plain(address(n.Host, n.Port)) }},
 		{title: "TIMELINE", right: true, cell: func(n node) cell { return plain(timelineText(n.Timeline)) }},
 		{title: "LSN", cell: func(n node) cell { return plain(dash(n.LSN)) }},
-		{title: "LAG", right: true, cell: func(n node) cell { return plain(lag(n)) }},
+		{title: "RECEIVE LAG", right: true, cell: func(n node) cell { return plain(lag(n, n.LagBytes)) }},
+		{title: "REPLAY LAG", right: true, cell: func(n node) cell { return plain(lag(n, n.ReplayLagBytes)) }},
 		{title: "SYNC", cell: func(n node) cell { return plain(dash(n.Sync)) }},
 		{title: "LAST SEEN", right: true, cell: func(n node) cell { return plain(lastSeen(n.LastSeen)) }},
 		{title: "NOTE", cell: func(n node) cell { return plain(note(n)) }},
@@ -128,11 +129,11 @@ func statusState(n status.NodeStatus) cell {
 	return cell{text: string(n.State), ink: red}
 }
 
-func lag(n status.NodeStatus) string {
-	if n.Role != state.RoleStandby || n.LagBytes < 0 {
+func lag(n status.NodeStatus, bytes int64) string {
+	if n.Role != state.RoleStandby || bytes < 0 {
 		return "-"
 	}
-	return pg.Bytes(n.LagBytes).Human()
+	return pg.Bytes(bytes).Human()
 }
 
 func address(host string, port int) string {
@@ -164,6 +165,9 @@ func note(n status.NodeStatus) string {
 	}
 	if n.PendingRestart {
 		notes = append(notes, "settings need a restart")
+	}
+	if n.ReplayPaused {
+		notes = append(notes, "WAL replay is paused")
 	}
 	if n.Reason != "" {
 		notes = append(notes, oneLine(n.Reason))
@@ -222,7 +226,7 @@ func Overview(s status.Status, p reconcile.Plan, style Style) (api.Overview, err
 	o := api.Overview{Status: s, Verdict: statusVerdict(s, style), Nodes: []api.OverviewNode{}, Backups: []api.OverviewLine{}}
 	for _, n := range s.Nodes {
 		state := statusState(n)
-		o.Nodes = append(o.Nodes, api.OverviewNode{Name: n.Name, State: style.paint(state.ink, state.text), Lag: lag(n), Note: note(n)})
+		o.Nodes = append(o.Nodes, api.OverviewNode{Name: n.Name, State: style.paint(state.ink, state.text), Lag: lag(n, n.ReplayLagBytes), Note: note(n)})
 	}
 	if s.Backups != nil {
 		for _, line := range statusBackupLines(s.Backups, style) {

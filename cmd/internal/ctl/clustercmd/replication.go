@@ -39,8 +39,9 @@ func (a app) replicationStatusCommand() *cobra.Command {
 		Long: `Say for which standbys commits wait, what each standby has received and replayed, and how
 much WAL the primary keeps for each replication slot.
 
-LAG is how much of the primary's WAL a standby has not received yet. REPLAY LAG is how long
-the latest WAL took until readers of the standby could see it.`,
+RECEIVE LAG is how much of the primary's WAL a standby has not received, and REPLAY LAG how
+much it has not replayed. REPLAY DELAY is how long the latest WAL took until readers of the
+standby could see it.`,
 		Example: `  ramctrl replication status
   ramctrl replication status -o json | jq '.standbys[] | {node, lag_bytes}'`,
 		Args: cobra.NoArgs,

@@ -16,18 +16,18 @@ func TestReplicationStatus(t *testing.T) {
 	f.Always("GET /replication/status", status.Replication{
 		Primary: "a", SyncStandbys: 1, Synchronous: []string{"b"},
 		Standbys: []status.StandbyStatus{
-			{ID: 2, Node: "b", Receiver: "streaming", Upstream: "a", Sync: "quorum", LSN: "0/5000060", ReplayLSN: "0/5000000", LagSeconds: 0.0021},
-			{ID: 3, Node: "c", Receiver: "stopped", Upstream: "a", Sync: "async", LSN: "0/4000060", ReplayLSN: "0/4000060", LagBytes: 16 << 20, LagSeconds: -1, Stopped: true},
-			{ID: 4, Node: "d", Receiver: "stopped", LagBytes: -1, LagSeconds: -1},
+			{ID: 2, Node: "b", Receiver: "streaming", Upstream: "a", Sync: "quorum", LSN: "0/5000060", ReplayLSN: "0/5000000", ReplayLagBytes: 96, LagSeconds: 0.0021},
+			{ID: 3, Node: "c", Receiver: "stopped", Upstream: "a", Sync: "async", LSN: "0/4000060", ReplayLSN: "0/4000060", LagBytes: 16 << 20, ReplayLagBytes: 16 << 20, LagSeconds: -1, Stopped: true},
+			{ID: 4, Node: "d", Receiver: "stopped", LagBytes: -1, ReplayLagBytes: -1, LagSeconds: -1},
 		},
 		Slots: []status.SlotStatus{{Slot: pg.Slot{Name: "ram_b", Active: true}}, {Slot: pg.Slot{Name: "orders"}, Logical: true, KeepsBytes: 3 << 20}},
 	})
 	want := `Primary a: commits wait for 1 of b.
 
-STANDBY  RECEIVER                FROM  SYNC    RECEIVED   REPLAYED     LAG  REPLAY LAG
-b        streaming               a     quorum  0/5000060  0/5000000    0 B     0.0021s
-c        stopped by an operator  a     async   0/4000060  0/4000060  16 MB           -
-d        stopped                 -     -       -          -              -           -
+STANDBY  RECEIVER                FROM  SYNC    RECEIVED   REPLAYED   RECEIVE LAG  REPLAY LAG  REPLAY DELAY
+b        streaming               a     quorum  0/5000060  0/5000000          0 B        96 B       0.0021s
+c        stopped by an operator  a     async   0/4000060  0/4000060        16 MB       16 MB             -
+d        stopped                 -     -       -          -                    -           -             -
 
 SLOT    KIND      IN USE   KEEPS
 ram_b   physical  yes        0 B

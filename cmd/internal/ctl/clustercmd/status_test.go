@@ -40,7 +40,7 @@ func TestStatusJSONIsTheContract(t *testing.T) {
  "raft":{"leader":"b","voters":["a","b","w"],"has_quorum":true},
  "primary":"a","term":2,"timeline":2,
  "nodes":[{"name":"a","role":"primary","state":"running","host":"10.0.0.11","port":5432,"timeline":2,
-   "lsn":"0/5000060","lag_bytes":0,"sync":"","healthy":true,"pending_restart":false,"last_seen_ms":40,"reason":""}]}`, &want)
+   "lsn":"0/5000060","lag_bytes":0,"replay_lag_bytes":0,"sync":"","healthy":true,"pending_restart":false,"last_seen_ms":40,"reason":""}]}`, &want)
 		if diff := cmp.Diff(want, have); diff != "" || got.Code != 0 {
 			t.Errorf("code %d\n%s", got.Code, diff)
 		}

@@ -24,7 +24,7 @@ function newCard(name) {
 // factsOf returns what there is to know of a node, as names and texts.
 function factsOf(node, more) {
   const facts = [];
-  if (node.role === "standby") facts.push(["Lag", more.lag], ["Sync", node.sync || "-"]);
+  if (node.role === "standby") facts.push(["Replay lag", more.lag], ["Sync", node.sync || "-"]);
   if (node.role === "primary") facts.push(["WAL", node.lsn]);
   if (node.timeline) facts.push(["Timeline", String(node.timeline)]);
   if (more.upstream && node.role !== "primary") facts.push([more.streams ? "Streams from" : "Waits for", more.upstream]);

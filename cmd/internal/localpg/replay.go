@@ -1,0 +1,43 @@
+package localpg
+
+import (
+	"context"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/reconcile/pgconf"
+)
+
+const (
+	// replaySlice limits one call of finishReplay, because the agent does not observe the host during an action.
+	replaySlice = time.Second
+	// replayGrace is how long client sessions may block replay before they are terminated.
+	replayGrace = 100 * time.Millisecond
+	// The polling interval grows between these bounds: a short replay is noticed at once, and a long one is not slowed.
+	minReplayPoll, maxReplayPoll = 2 * time.Millisecond, 20 * time.Millisecond
+)
+
+// finishReplay removes obstacles to WAL replay until the standby has replayed its local WAL, or for replaySlice.
+func finishReplay(ctx context.Context, inst *instance.Instance) error {
+	ctx, cancel := context.WithTimeout(ctx, replaySlice+probeTimeout)
+	defer cancel()
+	begin := time.Now()
+	position, advanced := pg.LSN(0), begin
+	for time.Since(begin) < replaySlice {
+		server, err := inst.Probe(ctx, pgconf.WatchedSettings())
+		if err != nil || !server.Replaying() {
+			return err
+		}
+		if server.ReplayLSN != position {
+			position, advanced = server.ReplayLSN, time.Now()
+		} else if err := inst.UnblockReplay(ctx, time.Since(advanced) >= replayGrace); err != nil {
+			return err
+		}
+		if !clock.Sleep(ctx, min(max(time.Since(begin)/10, minReplayPoll), maxReplayPoll)) {
+			return ctx.Err()
+		}
+	}
+	return nil
+}

@@ -1,0 +1,78 @@
+package datadir
+
+import (
+	"context"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/ramhq/ram/pg"
+)
+
+// WALReader reads the segments in pg_wal as one stream in which offsets are LSNs. It is not safe for concurrent use.
+type WALReader struct {
+	dir         *Dir
+	segmentSize int64
+	timelines   map[uint64]pg.Timeline // by segment number
+	file        *os.File               // of the segment number opened; nil before the first read
+	opened      uint64
+}
+
+// OpenWAL returns a reader for the WAL from the given position on. As in recovery, each segment is read from its newest
+// timeline, and the timeline never decreases. The caller closes the reader.
+func (d *Dir) OpenWAL(ctx context.Context, from pg.LSN) (*WALReader, error) {
+	control, err := d.ReadControl(ctx)
+	if err != nil {
+		return nil, err
+	}
+	entries, err := d.User.ReadDir(filepath.Join(d.Path, "pg_wal"))
+	if err != nil {
+		return nil, err
+	}
+	r := &WALReader{dir: d, segmentSize: int64(control.SegmentSize), timelines: map[uint64]pg.Timeline{}}
+	var oldest pg.Timeline
+	for _, entry := range entries {
+		file, err := pg.ParseWALFile(entry.Name())
+		if err != nil || file.Kind != pg.WALSegment {
+			continue
+		}
+		number := file.Number(r.segmentSize)
+		r.timelines[number] = max(r.timelines[number], file.Timeline)
+		if file.StartLSN(r.segmentSize) <= from {
+			oldest = max(oldest, file.Timeline)
+		}
+	}
+	for number, timeline := range r.timelines {
+		if timeline < oldest {
+			delete(r.timelines, number)
+		}
+	}
+	return r, nil
+}
+
+// ReadAt implements io.ReaderAt for a range within one segment. It returns fs.ErrNotExist if the segment is missing.
+func (r *WALReader) ReadAt(p []byte, lsn int64) (int, error) {
+	number := uint64(lsn / r.segmentSize)
+	if r.file == nil || r.opened != number {
+		timeline, exists := r.timelines[number]
+		if !exists {
+			return 0, fs.ErrNotExist
+		}
+		name := pg.SegmentName(timeline, number, r.segmentSize)
+		file, err := r.dir.User.OpenRegular(filepath.Join(r.dir.Path, "pg_wal", name))
+		if err != nil {
+			return 0, err
+		}
+		r.Close()
+		r.file, r.opened = file, number
+	}
+	return r.file.ReadAt(p, lsn%r.segmentSize)
+}
+
+// Close closes the segment that was read last.
+func (r *WALReader) Close() {
+	if r.file != nil {
+		_ = r.file.Close() // it was only read
+		r.file = nil
+	}
+}

@@ -1,0 +1,82 @@
+package instance
+
+import (
+	"context"
+	"fmt"
+	"syscall"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/guard"
+)
+
+// retryWaitEvent is the wait event of a startup process that has found no valid record in any source of WAL.
+const retryWaitEvent = "RecoveryRetrieveRetryInterval"
+
+// minSegmentSize divides every WAL segment size.
+const minSegmentSize = 1 << 20
+
+// inspectReplay sets ReplayPending and DamagedUpTo for a standby that does not stream. received is
+// pg_last_wal_receive_lsn(). It reads no file if the standby has replayed exactly what it received, which is the usual
+// case in a failover. The caller has locked the monitor.
+func (i *Instance) inspectReplay(ctx context.Context, s *pg.Server, received pg.LSN) error {
+	behind := received > s.ReplayLSN
+	// After a start, PostgreSQL has no received position, and then uses the start of the segment that it requests.
+	endUnknown := s.AllWALRead && (received < s.ReplayLSN || received%minSegmentSize == 0)
+	if !behind && !endUnknown {
+		return nil
+	}
+	s.ReplayPending = behind
+	wal, err := i.dir.OpenWAL(ctx, s.ReplayLSN)
+	if err != nil {
+		i.logger.Debug().Err(err).Msg("could not read the WAL that follows the replay position")
+		return nil
+	}
+	defer wal.Close()
+	if !behind {
+		s.DamagedUpTo = pg.WALBeyondDamage(wal, s.ReplayLSN)
+		return nil
+	}
+	switch pg.CheckRecord(wal, s.ReplayLSN, received) {
+	case pg.RecordValid:
+	case pg.RecordIncomplete:
+		s.ReplayPending = false
+	case pg.RecordDamaged:
+		// PostgreSQL has to agree: replay may have advanced since, and the segment may have been recycled.
+		now, err := readPromoting(ctx, i.monitor.conn)
+		if err != nil {
+			return err
+		}
+		if now.replayed == s.ReplayLSN.String() && now.event == retryWaitEvent {
+			s.ReplayPending, s.DamagedUpTo = false, received
+		}
+	}
+	return nil
+}
+
+// UnblockReplay resumes a paused WAL replay, and wakes a startup process that waits to retry. If terminate is set and
+// replay waits for a client session, it terminates all client sessions. It does not wait for replay to advance, and
+// does nothing on a primary.
+func (i *Instance) UnblockReplay(ctx context.Context, terminate bool) error {
+	err := i.withCachedSession(ctx, func(conn *pgx.Conn) error {
+		r, err := readWALReaders(ctx, conn)
+		switch {
+		case err != nil:
+			return err
+		case r.paused:
+			i.logger.Warn().Msg("resuming paused WAL replay, because the cluster needs this standby")
+			_, err = conn.Exec(ctx, "SELECT pg_wal_replay_resume()")
+			return err
+		case r.blocked() && terminate:
+			return i.terminateClients(ctx, conn, "they blocked WAL replay on a standby that the cluster needs")
+		case r.event == retryWaitEvent:
+			guard.Signal(i.cfg.DataDir, r.startup, syscall.SIGHUP)
+		}
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("unblock WAL replay: %w", err)
+	}
+	return nil
+}

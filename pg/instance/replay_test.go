@@ -1,0 +1,136 @@
+package instance_test
+
+import (
+	"os"
+	"path/filepath"
+	"strconv"
+	"syscall"
+	"testing"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/pgtest"
+)
+
+const walPage = 8192
+
+// pausedWithBacklog returns a detached standby whose replay is paused before a record of many pages, and a page in the
+// middle of that record.
+func pausedWithBacklog(t *testing.T) (b *pgtest.Node, middle pg.LSN) {
+	t.Helper()
+	a, b := pgtest.Pair(t)
+	b.SQL(t, "SELECT pg_wal_replay_pause()")
+	pgtest.WaitFor(t, "the pause", func() bool {
+		a.SQL(t, "SELECT pg_switch_wal()::text") // before 14, replay pauses at the next record
+		a.SQL(t, "INSERT INTO public.t VALUES (1)")
+		return reading(t, b).Event == "RecoveryPause"
+	})
+	a.SQL(t, "SELECT pg_logical_emit_message(true, 'test', repeat('x', 200000))::text")
+	end := pgtest.Probe(t, a).LSN
+	pgtest.WaitFor(t, "all WAL at the standby", func() bool { return pgtest.Probe(t, b).LSN >= end })
+	if err := b.WriteConfig(pgtest.DetachedFiles()); err != nil {
+		t.Fatal(err)
+	}
+	pgtest.Detach(t, b)
+	if s := pgtest.Probe(t, b); !s.ReplayPending || s.DamagedUpTo != 0 {
+		t.Fatalf("paused: %+v", s)
+	}
+	return b, end - end%walPage - 10*walPage
+}
+
+// zeroWAL overwrites the given number of pages of a node's WAL with zeros.
+func zeroWAL(t *testing.T, n *pgtest.Node, at pg.LSN, pages int) {
+	t.Helper()
+	const size = 4 << 20
+	f, err := os.OpenFile(filepath.Join(n.DataDir(), "pg_wal", pg.SegmentName(1, uint64(at/size), size)), os.O_WRONLY, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	if _, err := f.WriteAt(make([]byte, pages*walPage), int64(at%size)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// replayAll returns the state of a standby at the end of its replay.
+func replayAll(t *testing.T, n *pgtest.Node) (s pg.Server) {
+	t.Helper()
+	pgtest.WaitFor(t, "the end of replay", func() bool {
+		if err := n.UnblockReplay(t.Context(), true); err != nil {
+			t.Fatal(err)
+		}
+		s = pgtest.Probe(t, n)
+		return s.State == pg.ServerRunning && !s.Replaying()
+	})
+	return s
+}
+
+func TestProbeTellsDamagedWALFromItsEnd(t *testing.T) {
+	t.Run("intact", func(t *testing.T) {
+		b, _ := pausedWithBacklog(t)
+		if s := replayAll(t, b); s.ReplayLSN != s.LSN || s.DamagedUpTo != 0 {
+			t.Errorf("%+v", s)
+		}
+		pgtest.Crash(t, b)
+		if s := replayAll(t, b.MustStart(t)); s.DamagedUpTo != 0 {
+			t.Errorf("after a restart: %+v", s)
+		}
+	})
+	t.Run("a zeroed page", func(t *testing.T) {
+		b, middle := pausedWithBacklog(t)
+		received := pgtest.Probe(t, b).LSN
+		zeroWAL(t, b, middle, 1)
+		if s := replayAll(t, b); s.DamagedUpTo != received || s.ReplayLSN >= middle || !s.StuckAtDamage() {
+			t.Errorf("received %s: %+v", received, s)
+		}
+		pgtest.Crash(t, b)
+		if s := replayAll(t, b.MustStart(t)); s.DamagedUpTo+walPage < received || s.StuckAtDamage() {
+			t.Errorf("received %s, after a restart: %+v", received, s)
+		}
+	})
+	t.Run("a primary that was lost within a record", func(t *testing.T) {
+		a, b := pgtest.Pair(t)
+		receiver := reading(t, b).Receiver
+		sender, err := strconv.Atoi(a.SQL(t, "SELECT pid::text FROM pg_stat_replication"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		pgtest.Kill(t, receiver, syscall.SIGSTOP)
+		within := pgtest.Probe(t, a).LSN + 2*walPage
+		a.SQL(t, "SELECT pg_logical_emit_message(true, 'test', repeat('x', 40000000))::text") // more than sockets buffer
+		pgtest.WaitFor(t, "a part of the record to be sent", func() bool {
+			return pgtest.Probe(t, a).Senders[0].SentLSN > within+32*walPage
+		})
+		pgtest.Kill(t, sender, syscall.SIGSTOP)
+		pgtest.Kill(t, receiver, syscall.SIGCONT)
+		pgtest.WaitFor(t, "that part to be received", func() bool { return pgtest.Probe(t, b).LSN > within })
+		pgtest.Crash(t, a)
+		if err := b.WriteConfig(pgtest.DetachedFiles()); err != nil {
+			t.Fatal(err)
+		}
+		pgtest.Detach(t, b)
+		if s := replayAll(t, b); s.ReplayLSN >= s.LSN || s.DamagedUpTo != 0 {
+			t.Errorf("%+v", s)
+		}
+	})
+	t.Run("an incomplete last record after a restart", func(t *testing.T) {
+		b, middle := pausedWithBacklog(t)
+		pgtest.Crash(t, b)
+		zeroWAL(t, b, middle, 20)
+		if s := replayAll(t, b.MustStart(t)); s.DamagedUpTo != 0 || s.ReplayLSN >= middle {
+			t.Errorf("%+v", s)
+		}
+	})
+}
+
+func TestUnblockReplayTerminatesBlockingSessions(t *testing.T) {
+	const wait = "max_standby_streaming_delay = -1"
+	a, b := pgtest.Pair(t, wait, "max_standby_archive_delay = -1")
+	blockReplay(t, a, b)
+	if err := b.WriteConfig(pgtest.DetachedFiles(wait, "max_standby_archive_delay = -1")); err != nil {
+		t.Fatal(err)
+	}
+	pgtest.Detach(t, b)
+	if s := replayAll(t, b); s.ReplayLSN != s.LSN || s.DamagedUpTo != 0 {
+		t.Errorf("%+v", s)
+	}
+}

@@ -1,0 +1,107 @@
+package pg
+
+import (
+	"encoding/binary"
+	"hash/crc32"
+	"io"
+)
+
+// RecordState is the result of validating one WAL record.
+type RecordState int
+
+const (
+	// RecordValid means that replay can continue past the record.
+	RecordValid RecordState = iota + 1
+	// RecordIncomplete means that the WAL ends before the record does. This is normal after the loss of a primary, and
+	// no commit depends on such a record.
+	RecordIncomplete
+	// RecordDamaged means that the record, or a page that holds it, is invalid or unreadable.
+	RecordDamaged
+)
+
+// The layout of XLogRecord and XLogPageHeaderData, which is the same in all versions since 9.5. See
+// src/include/access/xlogrecord.h and xlog_internal.h.
+const (
+	recordHeaderSize = 24
+	recordCRCOffset  = 20
+
+	pageContinuesRecord  = 0x1 // XLP_FIRST_IS_CONTRECORD
+	pageHasLongHeader    = 0x2 // XLP_LONG_HEADER
+	pageOverwritesRecord = 0x8 // XLP_FIRST_IS_OVERWRITE_CONTRECORD
+)
+
+// CheckRecord validates the WAL record that follows the position at, which must be the end of a record. Offsets in wal
+// are LSNs, and end is where the WAL ends. A primary sends WAL up to the end of a record or of a page, so a record is
+// incomplete only if end is a page boundary.
+func CheckRecord(wal io.ReaderAt, at, end LSN) RecordState {
+	var (
+		page      = make([]byte, walPage)
+		table     = crc32.MakeTable(crc32.Castagnoli)
+		header    []byte
+		remaining int
+		crc       uint32
+	)
+	for start := at - at%walPage; max(at, start) < end; start += walPage {
+		if !readPage(wal, start, page) {
+			return RecordDamaged
+		}
+		begun, offset := len(header) > 0, int(max(at, start)-start)
+		if offset == 0 {
+			flags, rest := binary.NativeEndian.Uint16(page[2:]), int(binary.NativeEndian.Uint32(page[16:]))
+			if begun && flags&pageOverwritesRecord != 0 {
+				return RecordValid // the primary abandoned the record in a crash, and replay skips it
+			}
+			if begun != (flags&pageContinuesRecord != 0) || begun && rest != remaining {
+				return RecordDamaged
+			}
+			if offset = walPageHeader; flags&pageHasLongHeader != 0 {
+				offset = walSegmentHeader
+			}
+		}
+		if !begun {
+			if remaining = int(binary.NativeEndian.Uint32(page[offset:])); remaining < recordHeaderSize {
+				return RecordDamaged
+			}
+		}
+		part := page[offset : offset+min(remaining, walPage-offset)]
+		if start+LSN(offset+len(part)) > end {
+			return RecordDamaged
+		}
+		inHeader := min(len(part), recordHeaderSize-len(header))
+		header, crc = append(header, part[:inHeader]...), crc32.Update(crc, table, part[inHeader:])
+		if remaining -= len(part); remaining > 0 {
+			continue
+		}
+		if crc32.Update(crc, table, header[:recordCRCOffset]) != binary.NativeEndian.Uint32(header[recordCRCOffset:]) {
+			return RecordDamaged
+		}
+		return RecordValid
+	}
+	return RecordIncomplete
+}
+
+// maxWALGap is the longest run of invalid pages that WALBeyondDamage searches past: two segments of the default size.
+const maxWALGap = 32 << 20
+
+// WALBeyondDamage distinguishes damage from the end of WAL when replay has stopped at the position at and the true end
+// is unknown. It returns the start of the last valid page after an invalid record, or zero if there is none. Damage in
+// the last page is therefore not detected. Offsets in wal are LSNs.
+func WALBeyondDamage(wal io.ReaderAt, at LSN) LSN {
+	header, last := make([]byte, walPageHeader), at-at%walPage
+	for start := last + walPage; start <= last+maxWALGap; start += walPage {
+		if readPage(wal, start, header) {
+			last = start
+		}
+	}
+	if last <= at || CheckRecord(wal, at, last+walPage) != RecordDamaged {
+		return 0
+	}
+	return last
+}
+
+// readPage fills buf from the page at start, and reports whether the page has that address. Pages of a recycled segment
+// have older addresses until they are overwritten.
+func readPage(wal io.ReaderAt, start LSN, buf []byte) bool {
+	_, err := wal.ReadAt(buf, int64(start))
+	return err == nil && LSN(binary.NativeEndian.Uint64(buf[8:])) == start
+}

@@ -1,0 +1,86 @@
+package pg_test
+
+import (
+	"bytes"
+	"encoding/binary"
+	"hash/crc32"
+	"testing"
+
+	"github.com/ramhq/ram/pg"
+)
+
+const page = 8192
+
+// walWith returns eight pages of WAL with one record of the given length at a position.
+func walWith(at, length int) []byte {
+	record := bytes.Repeat([]byte{7}, length)
+	binary.NativeEndian.PutUint32(record, uint32(length))
+	table := crc32.MakeTable(crc32.Castagnoli)
+	binary.NativeEndian.PutUint32(record[20:], crc32.Update(crc32.Checksum(record[24:], table), table, record[:20]))
+	wal := make([]byte, 8*page)
+	for start := at - at%page; len(record) > 0; start += page {
+		binary.NativeEndian.PutUint64(wal[start+8:], uint64(start))
+		if len(record) < length {
+			binary.NativeEndian.PutUint16(wal[start+2:], 1)
+			binary.NativeEndian.PutUint32(wal[start+16:], uint32(len(record)))
+		}
+		record = record[copy(wal[max(at, start+24):start+page], record):]
+	}
+	return wal
+}
+
+func TestCheckRecord(t *testing.T) {
+	const at = page + 96
+	for _, test := range []struct {
+		name            string
+		at, length, end int
+		change          func(wal []byte)
+		want            pg.RecordState
+	}{
+		{"a record within a page", at, 104, at + 104, nil, pg.RecordValid},
+		{"one that begins a page", page, 104, page + 128, nil, pg.RecordValid},
+		{"one over several pages", at, 3 * page, 5 * page, nil, pg.RecordValid},
+		{"one whose header is split", 2*page - 8, 104, 3 * page, nil, pg.RecordValid},
+		{"WAL that ends within a record", at, 3 * page, 3 * page, nil, pg.RecordIncomplete},
+		{"WAL that ends within a header", 2*page - 8, 104, 2 * page, nil, pg.RecordIncomplete},
+		{"a record that the primary has overwritten", at, 3 * page, 5 * page, func(w []byte) {
+			binary.NativeEndian.PutUint16(w[2*page+2:], 8)
+		}, pg.RecordValid},
+		{"a flipped bit", at, 104, at + 104, func(w []byte) { w[at+50] ^= 1 }, pg.RecordDamaged},
+		{"a zeroed record", at, 104, at + 104, func(w []byte) { clear(w[at:]) }, pg.RecordDamaged},
+		{"a zeroed page", at, 3 * page, 5 * page, func(w []byte) { clear(w[2*page : 3*page]) }, pg.RecordDamaged},
+		{"a wrong length in the last page", at, 104, at + 104, func(w []byte) { w[at+2] = 1 }, pg.RecordDamaged},
+		{"a wrong length in an earlier page", at, 3 * page, 3 * page, func(w []byte) { w[at+2] = 1 }, pg.RecordDamaged},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			wal := walWith(test.at, test.length)
+			if test.change != nil {
+				test.change(wal)
+			}
+			if got := pg.CheckRecord(bytes.NewReader(wal), pg.LSN(test.at), pg.LSN(test.end)); got != test.want {
+				t.Errorf("got state %d, want %d", got, test.want)
+			}
+		})
+	}
+}
+
+func TestWALBeyondDamage(t *testing.T) {
+	const at = page + 96
+	for _, test := range []struct {
+		name             string
+		zeroFrom, zeroTo int
+		want             pg.LSN
+	}{
+		{"the end of WAL", at, 8 * page, 0},
+		{"an incomplete last record", 3 * page, 8 * page, 0},
+		{"a hole", 2 * page, 3 * page, 4 * page},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			wal := walWith(at, 3*page)
+			clear(wal[test.zeroFrom:test.zeroTo])
+			if got := pg.WALBeyondDamage(bytes.NewReader(wal), at); got != test.want {
+				t.Errorf("got %s, want %s", got, test.want)
+			}
+		})
+	}
+}

@@ -1,0 +1,69 @@
+package failover
+
+import (
+	"slices"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// negligibleBacklog is unreplayed WAL that takes milliseconds to replay. It does not break a tie at first; otherwise the
+// timing of two reports would override the priorities in the spec.
+const negligibleBacklog = pg.MB
+
+// backlog returns the unreplayed WAL of n as far as it counts in the order of preference.
+func (c *chooser) backlog(n state.Candidate) pg.Bytes {
+	if n.Unreplayed <= negligibleBacklog && c.in.WaitedFor < c.in.WaitLimit {
+		return 0
+	}
+	return n.Unreplayed
+}
+
+// awaitReplay postpones the choice of a standby until it has replayed its WAL. Only replay proves that the WAL is intact:
+// a promotion ends recovery at the first invalid record, and reports no error.
+func (c *chooser) awaitReplay() {
+	i := slices.IndexFunc(c.promised, func(n state.Candidate) bool { return n.Node == c.decision.Choose })
+	if i < 0 || c.promised[i].Unreplayed == 0 {
+		return
+	}
+	n := c.promised[i]
+	c.decision.Choose, c.decision.PossibleLoss, c.decision.AwaitReplay = "", "", n.Node
+	c.wait("node %s must replay %s of WAL before it can be promoted", n.Node, n.Unreplayed.Human())
+}
+
+// covers reports whether the standby best is known to have all WAL that n may have acknowledged.
+func covers(best, n state.Candidate) bool {
+	n.LSN = max(n.LSN, n.DamagedUpTo)
+	return best.CanBeChosen() && !best.Damaged() && !n.IsAheadOf(best)
+}
+
+// hasAcknowledged reports whether the writes that n has acknowledged are still available: on n itself or, if its WAL is
+// damaged, on the best standby. Otherwise its promise proves nothing about them.
+func (c *chooser) hasAcknowledged(n state.Candidate) bool {
+	return !n.Damaged() || covers(c.promised[0], n)
+}
+
+// setReplay adds to a candidate what its server reports about replay.
+func setReplay(c *state.Candidate, rec *state.Record, server pg.Server) {
+	if c.DamagedUpTo = rec.Assignments[c.Node].DamagedUpTo(server); c.Damaged() {
+		c.LSN = server.ReplayLSN
+	} else if server.ReplayPending && rec.Format > 1 { // format 1 has no FinishReplay, so the wait might never end
+		c.Unreplayed = server.ReplayLSN.Behind(server.LSN)
+	}
+}
+
+// requestReplay sets FinishReplay for a node that did not get it when the failover began, because it was not promotable.
+func requestReplay(rec *state.Record, node string) *state.BeginFailover {
+	a := rec.Assignments[node]
+	a.Serial++
+	a.FinishReplay = true
+	assignments := []state.NodeAssignment{{Node: node, Assignment: a}}
+	return &state.BeginFailover{Term: rec.Term, Failover: *rec.Failover, Assignments: assignments}
+}
+
+// cannotBePromoted reports whether the chosen primary was restarted before its promotion, and can no longer replay the
+// WAL for which it was chosen.
+func cannotBePromoted(rec *state.Record, obs state.Observed) bool {
+	view, assigned := obs.Nodes[rec.Primary], rec.Assignments[rec.Primary]
+	return view.Reachable && view.Report.Serial == assigned.Serial && assigned.MissesPromoteLSN(view.Report.Server)
+}

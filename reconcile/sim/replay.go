@@ -1,0 +1,98 @@
+package sim
+
+import (
+	"slices"
+
+	"github.com/ramhq/ram/pg"
+)
+
+// replayFaults has the faults that separate received WAL from replayed WAL.
+func replayFaults() []faultKind {
+	return []faultKind{
+		{ReplayLags, 2, (*World).toggleSlowReplay},
+		{ReplayPaused, 2, (*World).togglePause},
+		{WALDamaged, 2, (*World).damageWAL},
+	}
+}
+
+// AllowReplayFaults makes Run inject slow and paused replay, and damaged WAL on one standby.
+func (w *World) AllowReplayFaults() { w.menu = append(w.menu, replayFaults()...) }
+
+func (w *World) toggleSlowReplay(h *host) {
+	h.slowReplay = !h.slowReplay
+	w.logf("FAULT %s: replays slowly: %v", h.name, h.slowReplay)
+}
+
+func (w *World) togglePause(h *host) {
+	if s := h.server; s != nil && s.running && s.recovery {
+		s.paused = !s.paused
+		w.logf("FAULT %s: replay is paused: %v", h.name, s.paused)
+	}
+}
+
+// damageWAL makes one record on a standby's latest timeline unreadable: one that is not replayed yet or, less often, a
+// recent one, which matters only after a restart. Like loseData it happens once, and excludes that fault. A record of
+// format 1 cannot express the protection against it.
+func (w *World) damageWAL(h *host) {
+	s, d := h.server, &h.disk
+	if w.dataLost || w.Record.Format == 1 || s == nil || !s.running || !s.recovery || s.promotedAt != 0 {
+		return
+	}
+	intact := s.replayed
+	if w.chance(20) {
+		intact -= 10
+	}
+	intact = max(intact, d.oldest, d.history[len(d.history)-1].at+1)
+	if intact >= d.flushed {
+		return
+	}
+	w.dataLost, d.damaged = true, intact+1+w.random.IntN(d.flushed-intact)
+	w.logf("FAULT %s: the WAL record before %s is damaged; replay is at %s", h.name, lsn(d.damaged), lsn(s.replayed))
+}
+
+// cutAtDamage ends the WAL before its damaged record.
+func (d *disk) cutAtDamage() {
+	d.wal, d.flushed, d.damaged = slices.Clip(d.wal[:d.damaged-1]), d.damaged-1, 0
+	for len(d.history) > 1 && d.history[len(d.history)-1].at >= d.flushed {
+		d.history = d.history[:len(d.history)-1]
+	}
+}
+
+// replay lets the startup process of a standby replay WAL.
+func (h *host) replay() {
+	s, limit := h.server, h.disk.flushed
+	if h.disk.damaged > s.replayed {
+		limit = h.disk.damaged - 1
+	}
+	switch {
+	case s.paused:
+	case !h.slowReplay:
+		s.replayed = limit
+	case h.w.chance(25):
+		s.replayed = min(limit, s.replayed+1)
+	}
+}
+
+// atDamage reports whether replay has failed to read the next record.
+func (h *host) atDamage() bool { return !h.server.paused && h.disk.damaged == h.server.replayed+1 }
+
+// hasIntact reports whether the host has replayed a write, or can replay it.
+func (h *host) hasIntact(a ack) bool {
+	damaged := h.disk.damaged
+	return h.has(a) && (damaged == 0 || a.at < damaged || h.server != nil && h.server.replayed >= damaged)
+}
+
+// probeReplay adds the state of replay to the probe of a standby.
+func (h *host) probeReplay(out *pg.Server) {
+	s, d := h.server, &h.disk
+	out.ReplayLSN, out.ReplayPaused = lsn(s.replayed), s.paused
+	switch {
+	case s.receiver != nil:
+	case h.atDamage():
+		out.DamagedUpTo = lsn(d.flushed)
+	case s.replayed < d.flushed:
+		out.ReplayPending = true
+	case d.beyondDamage != 0 && s.walComplete:
+		out.DamagedUpTo = lsn(d.beyondDamage)
+	}
+}
