@@ -70,6 +70,9 @@ func simulate(t *testing.T, seed uint64) error {
 	if seed%5 < 2 {
 		w.AllowPartialFaults()
 	}
+	if seed%7 < 4 {
+		w.AllowReplayFaults()
+	}
 	defer func() { t.Log(w.Summary()) }()
 	for range 2 {
 		if err := w.Run(faultTicks, 25); err != nil {

@@ -69,6 +69,9 @@ func TestTheRealLoopsBreakNoRule(t *testing.T) {
 				if seed%5 < 2 {
 					w.AllowPartialFaults()
 				}
+				if seed%3 != 0 {
+					w.AllowReplayFaults()
+				}
 				for range 2 {
 					if err := w.Run(6000, 5); err != nil {
 						t.Fatal(err)
