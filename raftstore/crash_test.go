@@ -165,6 +165,9 @@ func makeMembers(t *testing.T, names []string) []childConfig {
 }
 
 func TestNoAcknowledgedCommandIsLostByKill(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	for _, tc := range []struct {
 		name  string
 		nodes []string

@@ -19,7 +19,7 @@ func TestPartialFailures(t *testing.T) {
 	t.Parallel()
 	s := threeNodes
 	s.Parameters = "logging_collector = true\nlog_filename = \"server.log\"\n"
-	c := applied(t, s)
+	c := applied(t, withFailover(s))
 
 	c.Part("a killed backend causes a failover, and the log survives the rewind", func(t *testing.T) {
 		old, seq := primaryOf(c), c.LastEvent()

@@ -17,7 +17,7 @@ import (
 // has committed, so that each commit needs the other standby.
 func TestFailoverWithUnreplayedWAL(t *testing.T) {
 	t.Parallel()
-	c := applied(t, cluster.Spec{Nodes: []string{"a", "b", "c"}})
+	c := applied(t, withFailover(threeNodes))
 	c.Exec(primaryOf(c), "CREATE TABLE backlog (n int)")
 	rows := 0
 

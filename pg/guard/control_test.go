@@ -37,6 +37,9 @@ func listen(t *testing.T, w *testServer) (conn net.Conn, next func() message) {
 }
 
 func TestGuardAnswersLanguagesItDoesNotFullyKnow(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	w := newTestServer(t)
 	w.spawn(t)
 	conn, next := listen(t, w)
@@ -95,6 +98,9 @@ func TestSocketPaths(t *testing.T) {
 }
 
 func TestOneGuardPerDataDirectory(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	w := newTestServer(t)
 	w.spawn(t)
 	other := w.cfg

@@ -224,6 +224,9 @@ func TestStopBecomesImmediateAfterItsTimeout(t *testing.T) {
 }
 
 func TestServerThatCannotStart(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	t.Run("no program", func(t *testing.T) {
 		w := newTestServer(t)
 		w.cfg.Binary = "/nonexistent/postgres"

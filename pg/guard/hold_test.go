@@ -228,6 +228,9 @@ func TestHandshakesUnderWayAtACrashAreDisconnected(t *testing.T) {
 }
 
 func TestHoldEnds(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	for name, test := range map[string]struct {
 		limit time.Duration
 		end   func(t *testing.T, w *testServer, c *Client)

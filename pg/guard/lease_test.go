@@ -123,6 +123,9 @@ func TestServerIsKilledWhenItsLeaseRunsOut(t *testing.T) {
 }
 
 func TestKillThatFailsIsRepeated(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	const stubborn = "guard whose first kills fail"
 	checkLog := func(t *testing.T, w *testServer) {
 		t.Helper()
@@ -302,6 +305,9 @@ func TestServerIsNotStartedUnderALeaseThatIsOver(t *testing.T) {
 }
 
 func TestWatchdogIsFedWhileTheLeaseHolds(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	// A pipe replaces the device, so that the test can read each write.
 	pipe := func(t *testing.T, w *testServer) *os.File {
 		t.Helper()

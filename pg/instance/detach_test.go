@@ -79,6 +79,9 @@ func reading(t *testing.T, n *pgtest.Node) instance.Reading {
 }
 
 func TestFrozenStandbyAcknowledgesNothingMore(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	patient := "max_standby_streaming_delay = -1"
 	for name, prepare := range map[string]func(t *testing.T, a, b *pgtest.Node){
 		"streaming": func(*testing.T, *pgtest.Node, *pgtest.Node) {},
@@ -218,6 +221,9 @@ func TestAFrozenStandbyFollowsAgain(t *testing.T) {
 }
 
 func TestWhatCannotBeFrozen(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	a, b := pgtest.Pair(t)
 	_, err := a.Detach(t.Context())
 	pgtest.WantError(t, err, instance.ErrNotStandby)
@@ -226,6 +232,9 @@ func TestWhatCannotBeFrozen(t *testing.T) {
 }
 
 func TestDetachingThatIsGivenUpLeavesReplayAsItWas(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	_, b := pgtest.Pair(t)
 	pid, err := strconv.Atoi(b.SQL(t, "SELECT pid::text FROM pg_stat_wal_receiver"))
 	if err != nil {

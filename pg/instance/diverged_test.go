@@ -12,6 +12,9 @@ import (
 // The standby already has the history of the new primary's timeline when it is killed. PostgreSQL alone would replay all
 // WAL that the standby has, and then stream on the new timeline, without the writes between.
 func TestStandbyThatHasDivergedNoticesItAfterACrashToo(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	a := pgtest.StartPrimary(t)
 	b, c := pgtest.New(t, "b").MustClone(t, a), pgtest.New(t, "c").MustClone(t, a)
 	b.SetUpstream(t, a)

@@ -13,6 +13,9 @@ import (
 )
 
 func TestWhatOnlyThePrimaryHas(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	n := pgtest.StartPrimary(t, "wal_level = logical")
 	session := func(database string, statements ...string) *pgx.Conn {
 		t.Helper()

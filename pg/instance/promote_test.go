@@ -13,6 +13,9 @@ import (
 )
 
 func TestPromotedStandbyTakesWritesAndHasAllThatItReceived(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	for name, test := range map[string]struct {
 		settings []string
 		prepare  func(t *testing.T, a, b *pgtest.Node)
@@ -72,6 +75,9 @@ func TestPromotedStandbyTakesWritesAndHasAllThatItReceived(t *testing.T) {
 }
 
 func TestPromotionThatWasCutShortIsRepeated(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	for _, after := range []time.Duration{0, 2 * time.Millisecond, 5 * time.Millisecond, 10 * time.Millisecond, 20 * time.Millisecond} {
 		t.Run(after.String(), func(t *testing.T) {
 			_, b := pgtest.Pair(t)
@@ -104,6 +110,9 @@ func TestPromotionThatWasCutShortIsRepeated(t *testing.T) {
 // The promotion is killed after PostgreSQL has removed standby.signal and before the new
 // timeline begins. In between PostgreSQL runs the restore_command, which kills it.
 func TestPromotionThatEndedBeforeItsTimelineBegan(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	const end = "{ kill -KILL $(head -n 1 postmaster.pid) $PPID; sleep 1; }"
 	for name, test := range map[string]struct {
 		setting string
@@ -183,6 +192,9 @@ func TestPromotionOfAServerThatDoesNotRun(t *testing.T) {
 // When two primaries fail shortly after each other, the standby must not appear to have
 // diverged: it may be the only one that can be promoted.
 func TestStandbyWhosePrimaryIsGoneKnowsTheTimelineThatItFollowed(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	a := pgtest.StartPrimary(t)
 	c := pgtest.New(t, "c").MustClone(t, a)
 	b := pgtest.New(t, "b").MustClone(t, a)

@@ -10,6 +10,9 @@ import (
 
 // TestAwaitRestartpoint has a standby follow a new primary, whose first checkpoint takes minutes because it has much to write.
 func TestAwaitRestartpoint(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	a, b := pgtest.Pair(t)
 	c := pgtest.New(t, "c")
 	follow := func(upstream *pgtest.Node) pg.ConfigFiles {

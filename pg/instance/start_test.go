@@ -23,6 +23,9 @@ import (
 )
 
 func TestServerThatCannotStartSaysWhy(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	for name, test := range map[string]struct {
 		settings  []string
 		args      map[string]string
@@ -124,6 +127,9 @@ func TestPlaceWithoutAServerToStart(t *testing.T) {
 }
 
 func TestServerThatTakesLongIsLeftToStart(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	a := pgtest.StartPrimary(t)
 	b := pgtest.New(t, "b").MustClone(t, a)
 	a.MustStop(t)

@@ -12,6 +12,9 @@ import (
 // A primary whose host had a power failure may have WAL that nobody else has. That is still so if it is killed before it has
 // recovered.
 func TestAServerThatIsKilledWhileItRecovers(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	a := pgtest.StartPrimary(t)
 	b := pgtest.New(t, "b").MustClone(t, a)
 	b.SetUpstream(t, a)

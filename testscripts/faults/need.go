@@ -34,7 +34,7 @@ func thorough(t testing.TB) {
 	t.Helper()
 	skipIfShort(t)
 	if !isThorough() {
-		t.Skip("not one of the short ones: RAM_FAULTS_ALL=1, or make faults")
+		t.Skip("optional: make faults runs it")
 	}
 }
 

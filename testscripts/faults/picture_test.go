@@ -25,7 +25,7 @@ func TestRecordFailover(t *testing.T) {
 	skipIfShort(t)
 	path := os.Getenv("RAM_PICTURE")
 	if path == "" {
-		t.Skip("it draws a picture: make picture")
+		t.Skip("optional: make picture runs it")
 	}
 	c := New(t, threeNodes, Defaults)
 	c.Form()

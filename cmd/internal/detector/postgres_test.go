@@ -18,6 +18,9 @@ func TestMain(m *testing.M) { pgtest.Main(m) }
 
 // The server has a certificate that libpq accepts, and what ramd asks it again and again is not in its log.
 func TestARealServerWithTLSIsProbedInSilence(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	secret := strings.Repeat("s", 64)
 	replaced, err := transport.NewAuthority([]byte(secret))
 	if err != nil {

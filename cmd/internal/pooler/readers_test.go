@@ -16,6 +16,9 @@ import (
 )
 
 func TestAStandbyStopsWhenItsReadersHaveLeft(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	a, b := pgtest.Pair(t)
 	secrets := state.Secrets{Superuser: pgtest.Password}
 	if _, err := a.EnsurePoolerLogin(t.Context(), loginWith(secrets), nil); err != nil {

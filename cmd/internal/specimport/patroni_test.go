@@ -130,6 +130,9 @@ func TestPatroniIsAskedForWhatAllMembersShare(t *testing.T) {
 
 // Debian's configuration has no password for the superuser: Patroni uses the Unix socket of its host.
 func TestMembersWithoutAPasswordAreLikeTheOneOnThisHost(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	if os.Geteuid() != 0 {
 		t.Skip("needs root, so that PostgreSQL has a user of its own")
 	}

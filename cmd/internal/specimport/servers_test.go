@@ -176,6 +176,9 @@ host all all 10.9.9.9/32 ldap ldapserver=x ldapbasedn=dc=x ldapbindpasswd=`+secr
 }
 
 func TestServersThatSomebodyHasSetUp(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	b := newByHand(t)
 	b.setUp()
 	draft, err := FromServers(t.Context(), b.conninfo(atStandby), "orders")

@@ -175,6 +175,9 @@ func fetchTo(r *backup.Repository, e backup.Entry, tablespaces func(dir string) 
 }
 
 func TestBackupOfAServerIsRestoredAndVerified(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	a, r, repository, e, want := takeBackup(t)
 	b := newServer(t, "b")
 	tablespaces := filepath.Join(b.dir, "tablespaces")

@@ -56,6 +56,9 @@ func wantError(t *testing.T, err, is error, says ...string) {
 }
 
 func TestFailureInTheMiddle(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	t.Run("cancel leaves nothing", func(t *testing.T) {
 		s := startPrimary(t)
 		repository, _ := newRepository(t, "zstd", false)

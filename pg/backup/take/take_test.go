@@ -106,6 +106,9 @@ func load(t *testing.T, s *server) func() int64 {
 }
 
 func TestBackupRestoresToItsEnd(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	primary := startPrimary(t)
 	fill(t, primary)
 	// The clone has its tablespace in a directory of its own.
@@ -218,6 +221,9 @@ func checkEntry(t *testing.T, s *server, o Options, e backup.Entry, role, compre
 }
 
 func TestMaxRateHoldsAtTheServer(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	s := startPrimary(t)
 	repository, _ := newRepository(t, "lz4", false)
 	o := options(t, s, repository)

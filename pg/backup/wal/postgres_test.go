@@ -13,6 +13,9 @@ import (
 )
 
 func TestPostgreSQLArchivesABacklog(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	t.Parallel()
 	s := newServer(t)
 	d := newDaemon(t, s, newRepository(t, s.systemID(t)), NoRole)
@@ -36,6 +39,9 @@ func TestPostgreSQLArchivesABacklog(t *testing.T) {
 }
 
 func TestPostgreSQLRunsWithoutRepositoryAndWithoutRamd(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	t.Parallel()
 	s := newServer(t)
 	d := newDaemon(t, s, newRepository(t, s.systemID(t)), Primary)
@@ -68,6 +74,9 @@ func TestPostgreSQLRunsWithoutRepositoryAndWithoutRamd(t *testing.T) {
 }
 
 func TestStandbyConfirmsWhatItsPrimaryHasArchived(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	t.Parallel()
 	s := newServer(t)
 	repo := newRepository(t, s.systemID(t))
@@ -110,6 +119,9 @@ func TestStandbyConfirmsWhatItsPrimaryHasArchived(t *testing.T) {
 // During a shutdown, PostgreSQL's archiver tries three times to archive the backlog, with a second
 // between the attempts, unless the exit code of the command tells it to end.
 func TestShutdownDoesNotWaitForTheArchiver(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	t.Parallel()
 	for _, standing := range []Role{NoRole, Stopping} {
 		s := newServer(t)
@@ -134,6 +146,9 @@ func TestShutdownDoesNotWaitForTheArchiver(t *testing.T) {
 }
 
 func TestRecoveryUsesPrefetchedWAL(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	t.Parallel()
 	s := newServer(t)
 	repo := newRepository(t, s.systemID(t))
@@ -166,6 +181,9 @@ func TestRecoveryUsesPrefetchedWAL(t *testing.T) {
 }
 
 func TestRecoveryWaitsForAnUnavailableArchive(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	t.Parallel()
 	s := newServer(t)
 	repo := newRepository(t, s.systemID(t))
@@ -225,6 +243,9 @@ func TestRecoveryWaitsForAnUnavailableArchive(t *testing.T) {
 }
 
 func TestKilledServiceLosesNothing(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	t.Parallel()
 	s := newServer(t)
 	d := &daemon{home: tempDir(t), repo: newRepository(t, s.systemID(t))}

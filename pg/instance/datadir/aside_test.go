@@ -13,6 +13,9 @@ import (
 )
 
 func TestRetiredDirectoryIsKept(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	n := pgtest.NewPrimary(t)
 	at := time.Date(2026, 11, 22, 1, 2, 3, 0, time.UTC)
 	t.Run("not while a server runs on it", func(t *testing.T) {

@@ -87,6 +87,9 @@ func TestFirstServerFromNothing(t *testing.T) {
 }
 
 func TestInitSaysWhatInitdbSays(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	n := pgtest.New(t, "a")
 	pgtest.WantError(t, n.Init(t.Context(), datadir.InitOptions{Locale: "xx_XX"}), nil, "initdb: exit status 1", "invalid locale name")
 	if got := pgtest.Inspect(t, n).State; got != pg.DirAbsent {

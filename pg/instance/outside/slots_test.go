@@ -10,6 +10,9 @@ import (
 func TestMain(m *testing.M) { pgtest.Main(m) }
 
 func TestSlotsOfStandbysThatAreAway(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	a := pgtest.StartPrimary(t)
 	slots := func() string {
 		t.Helper()

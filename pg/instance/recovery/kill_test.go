@@ -15,6 +15,9 @@ import (
 )
 
 func TestKilledRestoreStartsOverOrIsFinished(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	w := pgtest.NewArchivedPrimary(t)
 	w.SQL(t, "CREATE TABLE public.t AS SELECT 1 AS n")
 	w.BackUp(t)
@@ -91,6 +94,9 @@ func noTempServer(t *testing.T, dir string) {
 }
 
 func TestTablespaceOfAnotherDirectoryIsNotWrittenTo(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	w := pgtest.NewArchivedPrimary(t)
 	w.SQL(t, "CREATE TABLE public.t AS SELECT 1 AS n")
 	w.BackUp(t)
@@ -137,6 +143,9 @@ func listFiles(t *testing.T, dir string) string {
 }
 
 func TestKilledRestoreDoesNotLeaveItsTablespacesInTheWay(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	w := pgtest.NewArchivedPrimary(t)
 	first := w.WithTablespace(t, "first")
 	w.SQL(t, "CREATE TABLE public.t TABLESPACE first AS SELECT 1 AS n")

@@ -21,6 +21,9 @@ import (
 )
 
 func TestRestoreEndsExactlyAtItsTarget(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	w := pgtest.NewArchivedPrimary(t)
 	w.SQL(t, "CREATE TABLE public.t (n int)")
 	early := w.At(t)
@@ -202,6 +205,9 @@ func absent(t *testing.T, n *pgtest.Node) {
 }
 
 func TestRestoreRefusals(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	w := pgtest.NewArchivedPrimary(t)
 	w.BackUp(t)
 	id := pgtest.Inspect(t, w.Node).SystemID
@@ -300,6 +306,9 @@ func TestRestoreRefusals(t *testing.T) {
 }
 
 func TestRestoreKeepsWhatItReplaces(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	w := pgtest.NewArchivedPrimary(t)
 	w.SQL(t, "CREATE TABLE public.t AS SELECT 1 AS n")
 	w.BackUp(t)
@@ -331,6 +340,9 @@ func atMost(a, b pg.StandbyMinimum) bool {
 }
 
 func TestPreparedTransactionsAreRestoredThatWereNotAllowedAtTheBackup(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	w := pgtest.NewArchivedPrimary(t)
 	w.SQL(t, "CREATE TABLE public.t (n int)")
 	w.BackUp(t)

@@ -11,6 +11,9 @@ import (
 )
 
 func TestRestoreFollowsTheTimelineThatItIsTold(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	w := pgtest.NewArchivedPrimary(t)
 	w.SQL(t, "CREATE TABLE public.t (n int)")
 	w.BackUp(t)

@@ -38,6 +38,9 @@ func noScratch(t *testing.T, n *pgtest.Node) {
 }
 
 func TestVerifyLooksAtEveryPageAndIndexBesideARunningServer(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	w := pgtest.NewArchivedPrimary(t)
 	w.SQL(t, "CREATE TABLE public.t AS SELECT n, 'row ' || n AS s FROM generate_series(1, 5000) n")
 	w.SQL(t, "CREATE INDEX t_lower ON public.t (lower(s))")
@@ -179,6 +182,9 @@ func flip(t *testing.T, path string, offset int64) {
 }
 
 func TestVerifyNamesDamagedIndexes(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	w := pgtest.NewArchivedPrimary(t)
 	w.SQL(t, "CREATE TABLE public.t AS SELECT n FROM generate_series(1, 5000) n")
 	w.SQL(t, "CREATE INDEX damaged ON public.t (n)")
@@ -217,6 +223,9 @@ func TestVerifyWithoutChecksumsSaysSo(t *testing.T) {
 }
 
 func TestKilledVerificationIsClearedAway(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	w := pgtest.NewArchivedPrimary(t)
 	w.BackUp(t)
 	for _, step := range []string{"scratch directory locked", "verifying", "fetched", "promoted", "recovered"} {

@@ -8,6 +8,9 @@ import (
 )
 
 func TestVerifierIsPostgreSQLsOwn(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	// Made by PostgreSQL 15 for the password "secret".
 	n := pgtest.NewPrimary(t).MustStart(t)
 	n.SQL(t, "CREATE ROLE other PASSWORD 'secret'")

@@ -21,6 +21,9 @@ import (
 )
 
 func TestCloneStreamsFromItsSource(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	a := pgtest.StartPrimary(t)
 	a.SQL(t, "CREATE TABLE public.t AS SELECT 42 AS n")
 	b := pgtest.New(t, "b").MustClone(t, a)
@@ -85,6 +88,9 @@ func TestCloneKeepsTheOldDirectoryUntilToldOtherwise(t *testing.T) {
 }
 
 func TestCloneRefusals(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	a := pgtest.StartPrimary(t)
 	untouched := func(t *testing.T, n *pgtest.Node, want uint64) {
 		t.Helper()
@@ -219,6 +225,9 @@ func copiers(t *testing.T, n *pgtest.Node) (pids []int) {
 }
 
 func TestKilledCopyIsMadeAgain(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	a := pgtest.StartPrimary(t)
 	o := slowly(pgtest.CloneOptions(t, a))
 	for name, victim := range map[string]func(b *pgtest.Node, ramdPID int) int{
@@ -266,6 +275,9 @@ var swapSteps = []struct {
 }
 
 func TestKilledAtAnyStepNothingIsLostAndTheNextCallGetsThere(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	a := pgtest.StartPrimary(t)
 	o := pgtest.CloneOptions(t, a)
 	for _, step := range swapSteps {

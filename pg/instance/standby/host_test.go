@@ -39,6 +39,9 @@ func wantCertificate(t *testing.T, n *pgtest.Node) {
 const withCertificate = "ssl = true\nssl_cert_file = 'own.crt'\n"
 
 func TestNodeKeepsItsCertificate(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	for name, replace := range map[string]func(t *testing.T, a, b *pgtest.Node){
 		"in a rewind": rewind,
 		"in a new copy after a rewind that was interrupted": func(t *testing.T, a, b *pgtest.Node) {
@@ -71,6 +74,9 @@ func TestNodeKeepsItsCertificate(t *testing.T) {
 }
 
 func TestCloneKeepsWALOnItsDisk(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	a, b := pgtest.Pair(t)
 	b.MustStop(t)
 	as, link, first := b.SystemUser(), filepath.Join(b.DataDir(), "pg_wal"), filepath.Join(filepath.Dir(b.DataDir()), "ram-orders")

@@ -119,6 +119,9 @@ func TestHalfRewoundDirectoryNeedsACopy(t *testing.T) {
 }
 
 func TestRewindDuringWhichRamdIsKilled(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	for _, test := range []struct {
 		at        string
 		rewinding bool

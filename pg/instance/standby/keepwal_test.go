@@ -9,6 +9,9 @@ import (
 
 // What a former primary has written without its standby can be replayed on a copy from before.
 func TestTransactionsThatAreRewoundAreKept(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	a, b := pgtest.Pair(t)
 	if err := a.CreateSlot(t.Context(), "ram_c"); err != nil {
 		t.Fatal(err)

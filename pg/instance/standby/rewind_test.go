@@ -149,6 +149,9 @@ func TestFormerPrimaryWhoseLastRecordIsOnTheNewOneNeedsNoRewind(t *testing.T) {
 }
 
 func TestStandbyAheadOfTheForkIsRewound(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	for name, test := range map[string]struct {
 		paused bool
 		end    func(t *testing.T, c *pgtest.Node)
@@ -234,6 +237,9 @@ func TestStandbyOfThePrimarysTimelineIsLeftAsItIs(t *testing.T) {
 }
 
 func TestRewindsThatAreImpossible(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	removeWAL := func(t *testing.T, n *pgtest.Node, keep int) {
 		t.Helper()
 		segments, _ := filepath.Glob(filepath.Join(n.DataDir(), "pg_wal", "????????????????????????"))

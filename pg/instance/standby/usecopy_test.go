@@ -37,6 +37,9 @@ func copyOf(t *testing.T, n *pgtest.Node) *pgtest.Node {
 }
 
 func TestCopyOfAPrimaryBecomesItsStandby(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	for name, test := range map[string]func(t *testing.T, a, b *pgtest.Node) (c, primary *pgtest.Node){
 		"a snapshot": func(t *testing.T, a, b *pgtest.Node) (c, primary *pgtest.Node) {
 			for range 24 { // PostgreSQL gives the names of coming segments to those that it needs no more
@@ -85,6 +88,9 @@ func TestCopyOfAPrimaryBecomesItsStandby(t *testing.T) {
 }
 
 func TestCopyOnWhichSomebodyHasStartedAServerIsNotUsed(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	writeTo := func(t *testing.T, c *pgtest.Node) {
 		t.Helper()
 		c.Write(t, pgtest.Files())
