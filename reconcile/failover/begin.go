@@ -52,8 +52,10 @@ func detachAssignments(rec *state.Record, term uint64, f state.Failover) []state
 		a.Role, a.Term, a.Upstream = state.RoleStandby, term, nil
 		a.Rewind, a.RestartedInPlace, a.PromoteDiverged = false, false, false
 		a.ShutDownCleanly, a.CatchUpTo = shutDown, 0
-		n, inSpec := rec.Spec.Node(name)
-		a.FinishReplay = inSpec && n.Promotable()
+		if rec.Spec != nil {
+			n, inSpec := rec.Spec.Node(name)
+			a.FinishReplay = inSpec && n.Promotable()
+		}
 		if f.Kind == "" { // a restore, which gives up the WAL of all nodes
 			a.FinishReplay, a.PromoteLSN = false, 0
 		}
