@@ -259,7 +259,8 @@ func (c *Client) whenDone(r request, err error) (Status, error) {
 	if _, exitErr := c.Exit(); exitErr != nil {
 		return c.Last(), exitErr
 	}
-	if r.Op == opStatus {
+	// The guard may exit before it responds to the request that ended the server.
+	if r.Op == opStatus || r.Op == opStop || r.Op == opKill {
 		return c.Last(), nil
 	}
 	return c.Last(), &Error{CodeEnded, "the postmaster has ended"}

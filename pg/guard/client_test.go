@@ -44,3 +44,35 @@ func TestWordOfTheEndIsNotTakenBackByAnAnswerOfBefore(t *testing.T) {
 		t.Errorf("the last word is %s", s)
 	}
 }
+
+func TestStopSucceedsIfTheGuardExitsBeforeItResponds(t *testing.T) {
+	for name, stop := range map[string]func(*Client) error{
+		"Stop":     func(c *Client) error { return c.Stop(t.Context(), Immediate, 0) },
+		"KillTree": func(c *Client) error { return c.KillTree(t.Context()) },
+	} {
+		socket := filepath.Join(t.TempDir(), "guard.sock")
+		listener, err := net.Listen("unix", socket)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer listener.Close()
+		go func() {
+			conn, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			defer conn.Close()
+			out := json.NewEncoder(conn)
+			_ = out.Encode(message{Event: eventHello, Status: &Status{State: Running}})
+			_ = json.NewDecoder(conn).Decode(new(request))
+			_ = out.Encode(message{Event: eventEnded, Status: &Status{State: Ended, Exit: &Exit{Signal: "killed"}}})
+		}()
+		c, err := Connect(t.Context(), socket)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := stop(c); err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
