@@ -10,7 +10,6 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
-	"github.com/ramhq/ram/testscripts/cluster"
 )
 
 // These failovers begin while standbys have WAL that they have not replayed. The old primary stays down until the new one
