@@ -58,10 +58,6 @@ func pausedReplay(c *Cluster, watch *Watch) {
 	c.AwaitAcknowledged(watch.Writer, 100)
 	c.KillPostmaster(old)
 	c.AwaitNewPrimary(old)
-	for _, standby := range c.Others(c.Primary()) {
-		// A replay that was paused by hand stays so until somebody resumes it.
-		_, _ = cluster.Column[any](c.Cluster, standby, "SELECT CASE WHEN pg_is_in_recovery() AND pg_is_wal_replay_paused() THEN pg_wal_replay_resume()::text END")
-	}
 }
 
 func blockedReplay(c *Cluster, watch *Watch) {
