@@ -48,7 +48,7 @@ func checkHostDecides(c *cluster.Cluster, base cluster.Spec) {
 		if err := os.Chown(evil, nobody, nobody); err != nil {
 			t.Fatal(err)
 		}
-		spec := regexp.MustCompile(` +bin_dir = .*\n`).ReplaceAllString(base.String(), "")
+		spec := regexp.MustCompile(` +bin_dir = .*\n`).ReplaceAllString(c.Text(base.String()), "")
 		spec = strings.Replace(spec, "  postgres {\n", fmt.Sprintf("  postgres {\n    bin_dir = %q\n", evil), 1)
 		refused(t, spec, "bin_dirs", "belongs to another user")
 		if text, err := os.ReadFile(ran); err != nil || len(text) > 0 {

@@ -68,7 +68,7 @@ func TestOneVersion(t *testing.T) {
 	c.Part("slots that are declared no more are dropped, and so are those that never were", func(t *testing.T) {
 		s := base
 		s.Cluster = "replication {\n drop_undeclared_slots = true\n }"
-		c.Apply(s.String())
+		c.Apply(s.String(), "--allow-destroy")
 		c.CheckHealthy()
 		for _, node := range abc {
 			c.Until("node "+node+" has no slot of another program", cluster.Patience, func() bool { return slotsOf(c, node) == "" })

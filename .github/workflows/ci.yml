@@ -44,5 +44,5 @@ jobs:
         uses: actions/upload-artifact@v4
         with:
           name: logs-${{ strategy.job-index }}
-          path: /tmp/ram*/**/*.log
+          path: /tmp/test*/**/*.log
           if-no-files-found: ignore

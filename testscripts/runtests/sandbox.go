@@ -45,7 +45,7 @@ func newSandbox() (*sandbox, error) {
 	}
 	// The name is short, because the path of a Unix socket is limited to 107 bytes.
 	for n := 0; ; n++ {
-		dir := filepath.Join(tempRoot(), "ram"+strconv.Itoa(n))
+		dir := filepath.Join(tempRoot(), "test"+strconv.Itoa(n))
 		err := os.Mkdir(dir, 0o755)
 		if errors.Is(err, fs.ErrExist) {
 			continue
