@@ -69,10 +69,13 @@ func (s *SensitiveValues) Mark(c *spec.Cluster) *spec.Cluster {
 // minSourceMatch is the length in bytes of the shortest value that Source looks for. Shorter ones occur by chance.
 const minSourceMatch = 4
 
-// Source returns the text from which c was read, or an empty string if a sensitive value is written in it. Readers then
-// show c itself. Masking the value in place would reveal it wherever it is equal to an unrelated word.
+// Source returns the text from which c was read, or an empty string if a sensitive value may be written in it. Readers
+// then show c itself. Masking the value in place would reveal it wherever it is equal to an unrelated word.
 func (s *SensitiveValues) Source(c *spec.Cluster, source string) string {
-	for _, v := range s.Mark(c).Values() {
+	if s.Mark(c) != c {
+		return "" // the text is from before the mark, and may have any part of the value, such as a variable's default
+	}
+	for _, v := range c.Values() {
 		quoted := strconv.Quote(v.Text)
 		written := strings.Contains(source, v.Text) || strings.Contains(source, quoted[1:len(quoted)-1])
 		if written && len(v.Text) >= minSourceMatch && v.Sensitive() {

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"slices"
 
-	"github.com/hashicorp/hcl/v2"
 	"github.com/hashicorp/hcl/v2/hclsyntax"
 	"github.com/zclconf/go-cty/cty"
 	"github.com/zclconf/go-cty/cty/convert"
@@ -30,19 +29,22 @@ func (r *redactor) hide(v cty.Value) {
 }
 
 // WithoutSensitiveDefaults returns the text of a spec file with a comment in place of the default of each sensitive
-// variable. A default that only calls env or file with a name contains no value, and stays. The text must be one that
-// Parse has accepted.
+// variable. A default that only calls env or file with a name contains no value, and stays. It accepts untrusted text,
+// and returns nil for one that may have such a default and cannot be parsed.
 func WithoutSensitiveDefaults(text []byte) []byte {
 	if !bytes.Contains(text, []byte("sensitive")) {
 		return text
 	}
-	file, _ := hclsyntax.ParseConfig(text, "", hcl.InitialPos)
-	for _, b := range slices.Backward(file.Body.(*hclsyntax.Body).Blocks) {
+	f := newFile(Source{Text: text})
+	if f.parse().HasErrors() {
+		return nil
+	}
+	for _, b := range slices.Backward(f.body.Blocks) {
 		flag, fallback := b.Body.Attributes["sensitive"], b.Body.Attributes["default"]
 		if b.Type != "variable" || flag == nil || fallback == nil {
 			continue
 		}
-		if v, diags := flag.Expr.Value(nil); !diags.HasErrors() && v.RawEquals(cty.False) {
+		if literal, ok := flag.Expr.(*hclsyntax.LiteralValueExpr); ok && literal.Val.RawEquals(cty.False) {
 			continue
 		}
 		call, isCall := fallback.Expr.(*hclsyntax.FunctionCallExpr)

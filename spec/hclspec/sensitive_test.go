@@ -81,3 +81,9 @@ func TestTheStoredSourceHasNoSensitiveDefault(t *testing.T) {
 		t.Error(diagnostics.Error())
 	}
 }
+
+func TestASourceThatCannotBeSearchedForDefaultsIsDropped(t *testing.T) {
+	if text := hclspec.WithoutSensitiveDefaults([]byte("{" + sensitiveSpec)); text != nil {
+		t.Errorf("got:\n%s", text)
+	}
+}

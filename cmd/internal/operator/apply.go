@@ -18,6 +18,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/spec"
+	"github.com/ramhq/ram/spec/hclspec"
 )
 
 var errNoSpec = api.Errorf(http.StatusConflict, "no spec has been applied yet: ramctrl apply")
@@ -190,7 +191,7 @@ func (b *Backend) Apply(ctx context.Context, r api.ApplyRequest) (api.ApplyAnswe
 		return answer, nil
 	}
 	after, err := b.Store.ProposeRecord(ctx, state.Command{At: time.Now().UTC(), By: r.By, AcceptSpec: &state.AcceptSpec{
-		Spec: desired, Source: r.Source, Message: r.Message, Base: plan.Base.Revision, Trigger: r.Cause,
+		Spec: desired, Source: storedSource(r), Message: r.Message, Base: plan.Base.Revision, Trigger: r.Cause,
 		Steps: reconcile.StepsOfRun(plan),
 	}})
 	if err != nil {
@@ -201,6 +202,12 @@ func (b *Backend) Apply(ctx context.Context, r api.ApplyRequest) (api.ApplyAnswe
 		answer.Run = after.Run.ID
 	}
 	return answer, nil
+}
+
+// storedSource returns the source of a request without the defaults of sensitive variables. Viewers can read it, and
+// not every client removes them.
+func storedSource(r api.ApplyRequest) string {
+	return string(hclspec.WithoutSensitiveDefaults([]byte(r.Source)))
 }
 
 func refuseApply(rec *state.Record, plan reconcile.Plan, r api.ApplyRequest) error {

@@ -91,3 +91,24 @@ func TestAMarkHidesItsValueInTheWholeRecord(t *testing.T) {
 		t.Errorf("sealed values without an admin token: %v", err)
 	}
 }
+
+func TestTheDefaultOfASensitiveVariableIsNotStored(t *testing.T) {
+	r := api.ApplyRequest{Source: "variable \"pw\" {\n  sensitive = true\n  default = \"MARKER\"\n}\n"}
+	if got := storedSource(r); strings.Contains(got, "MARKER") || !strings.Contains(got, `variable "pw"`) {
+		t.Errorf("got:\n%s", got)
+	}
+}
+
+// The first revision builds the value from a variable's default. The second one only makes the variable sensitive.
+func TestASourceFromBeforeAMarkIsNotShown(t *testing.T) {
+	w := reconciletest.SettledWorld(t, withMarkers)
+	w.Record.History[0].Source = `variable "key" { default = "MARKER" } # "my.key" = "${var.key}-1"`
+	accept := &state.AcceptSpec{Spec: markedSpec(t), Source: "# marked", Base: w.Record.Revision}
+	rec, err := state.Transition(w.Record, state.Command{AcceptSpec: accept})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if history := rec.Redacted().History; history[0].Source != "" || history[1].Source != accept.Source {
+		t.Errorf("the sources are %q and %q", history[0].Source, history[1].Source)
+	}
+}

@@ -64,7 +64,7 @@ func (b *Backend) hold(ctx context.Context, r api.ApplyRequest, reason string) (
 	pending := b.Store.Record().PendingSpec
 	if pending == nil || pending.Spec.Digest() != r.Spec.Digest() {
 		now := time.Now().UTC()
-		proposal := state.ProposedSpec{Spec: r.Spec, Source: r.Source, By: r.By, At: now, Reason: reason}
+		proposal := state.ProposedSpec{Spec: r.Spec, Source: storedSource(r), By: r.By, At: now, Reason: reason}
 		if err := b.Store.Propose(ctx, state.Command{At: now, By: r.By, HoldSpec: &state.HoldSpec{Proposal: &proposal}}); err != nil {
 			return "", err
 		}
