@@ -88,5 +88,5 @@ func (r JobRunner) checkRecoveryTo(ctx context.Context, name string, lsn pg.LSN)
 	if err == nil && chain.Damage != nil {
 		return fmt.Errorf("%w; take a new backup with ramctrl backup create, and create the point again", chain.Damage)
 	}
-	return err
+	return errors.Join(err, chain.KeyError)
 }

@@ -179,9 +179,7 @@ func (b *Backend) chooseBackup(ctx context.Context, rec *state.Record, repositor
 		}
 		reason = whyChainFails(r.Target, chain, window.UntilNow)
 		if chain.Unread > 0 {
-			chosen.warnings = append(chosen.warnings, fmt.Sprintf(
-				"the WAL was verified only up to LSN %s; there was no time to read %s after that",
-				chain.To, state.Count(chain.Unread, "segment")))
+			chosen.warnings = append(chosen.warnings, unverifiedWarning(chain))
 		}
 	}
 	if reason != "" {
@@ -235,6 +233,16 @@ func archiveProblem(a *state.ArchiveReport, window wal.RecoveryWindow, segmentSi
 		return fmt.Sprintf("WAL segment %s was archived, but the repository no longer has a usable copy", a.Last)
 	}
 	return ""
+}
+
+// unverifiedWarning returns the warning for a chain with unread segments.
+func unverifiedWarning(chain wal.Chain) string {
+	why := fmt.Sprintf("there was no time to read %s after that", state.Count(chain.Unread, "segment"))
+	if chain.KeyError != nil {
+		why = fmt.Sprintf("the Raft leader cannot decrypt the next segment, and the restore fails unless the node that "+
+			"restores has its key (%s)", chain.KeyError)
+	}
+	return fmt.Sprintf("the WAL was verified only up to LSN %s; %s", chain.To, why)
 }
 
 // whyChainFails returns the reason why the WAL that was read does not lead to a target, or an empty string. untilNow

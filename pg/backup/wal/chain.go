@@ -30,8 +30,10 @@ type Chain struct {
 	Reached bool
 	// Damage is why the segment that follows To cannot be restored.
 	Damage error
-	// Unread is the number of segments after To that were not read within the time limit.
+	// Unread is the number of segments after To that were not read, because of the time limit or of KeyError.
 	Unread int
+	// KeyError is why this host cannot decrypt the segment that follows To. Another host may have the key.
+	KeyError error
 	// To is the end of the WAL that was read and is intact.
 	To pg.LSN
 	// LastTransaction is the last one that ends between the backup's end and To.
@@ -73,6 +75,10 @@ func VerifyChain(ctx context.Context, r *backup.Repository, e backup.Entry, wind
 		}
 		reads.Wait()
 		for i, s := range batch {
+			if errors.Is(errs[i], backup.ErrKey) {
+				chain.KeyError, chain.Unread = errs[i], int(end-next)
+				return chain, nil
+			}
 			if isDamage(errs[i]) {
 				chain.Damage = errs[i]
 				return chain, nil
@@ -95,8 +101,8 @@ func VerifyChain(ctx context.Context, r *backup.Repository, e backup.Entry, wind
 
 // isDamage reports whether an error is caused by an object, and not by the access to the repository.
 func isDamage(err error) bool {
-	return errors.Is(err, backup.ErrDamaged) || errors.Is(err, backup.ErrKey) ||
-		errors.Is(err, backup.ErrUnauthenticated) || errors.Is(err, backup.ErrNotFound)
+	return errors.Is(err, backup.ErrDamaged) || errors.Is(err, backup.ErrUnauthenticated) ||
+		errors.Is(err, backup.ErrNotFound)
 }
 
 // readSegment reads a segment from the repository to its end.

@@ -118,6 +118,29 @@ func TestVerifyChain(t *testing.T) {
 	}
 }
 
+func TestVerifyChainLeavesSegmentsWithoutAKeyUnread(t *testing.T) {
+	repo := newRepository(t, systemID)
+	r, e := openRepository(t, repo), entries(t, "1:2-3")[0]
+	keyed, err := keyedOpener(t, repo)(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, file := range segments(t, "1:2-4") {
+		storeIn(t, r, file, segment(t, file, systemID, 1))
+	}
+	for _, file := range segments(t, "1:5-6") {
+		storeIn(t, keyed, file, segment(t, file, systemID, 1))
+	}
+	window, err := FindRecoveryWindow(t.Context(), r, e)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c, err := VerifyChain(t.Context(), r, e, window, Target{}, 0)
+	if err != nil || c.Damage != nil || !errors.Is(c.KeyError, backup.ErrKey) || c.To != 5<<20 || c.Unread != 2 {
+		t.Errorf("%+v, %v", c, err)
+	}
+}
+
 func TestScanFindsTheLastCommitOfPostgreSQL(t *testing.T) {
 	s := newServer(t).start(t, "track_commit_timestamp=on")
 	s.sql(t, "CREATE TABLE t (n int)")
