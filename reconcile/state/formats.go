@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+
+	"github.com/ramhq/ram/spec"
 )
 
 // ErrOlderMembers says that a command needs something that the oldest ramd of the cluster does not know.
@@ -44,6 +46,16 @@ func (r *Record) raiseFormat(cmd RaiseFormat) error {
 	}
 	r.Format = cmd.Format
 	return nil
+}
+
+// CheckUnderstood returns an error that wraps ErrOlderMembers if a spec has something that the oldest ramd does not
+// know. As the leader, that ramd would accept the spec without it.
+func (r *Record) CheckUnderstood(c *spec.Cluster) error {
+	if r.Format != 1 {
+		return nil
+	}
+	_, err := encodeCommand(r, Command{AcceptSpec: &AcceptSpec{Spec: c}})
+	return err
 }
 
 // Understood returns an assignment as all members can keep it, without what the oldest ramd does not
