@@ -28,6 +28,9 @@ func (r *redactor) hide(v cty.Value) {
 	})
 }
 
+// omittedDefault replaces the default of a sensitive variable.
+const omittedDefault = "/* default = " + spec.Mask + " */"
+
 // WithoutSensitiveDefaults returns the text of a spec file with a comment in place of the default of each sensitive
 // variable. A default that only calls env or file with a name contains no value, and stays. It accepts untrusted text,
 // and returns nil for one that may have such a default and cannot be parsed.
@@ -52,7 +55,28 @@ func WithoutSensitiveDefaults(text []byte) []byte {
 			continue
 		}
 		at := fallback.SrcRange
-		text = slices.Concat(text[:at.Start.Byte], []byte("/* default = "+spec.Mask+" */"), text[at.End.Byte:])
+		text = slices.Concat(text[:at.Start.Byte], []byte(omittedDefault), text[at.End.Byte:])
+	}
+	return text
+}
+
+// WithSensitiveDefaults reverses WithoutSensitiveDefaults, with the defaults that the variables of the same names have
+// in the file from. It returns text unchanged if either cannot be parsed.
+func WithSensitiveDefaults(text, from []byte) []byte {
+	stored, local := newFile(Source{Text: text}), newFile(Source{Text: from})
+	if stored.parse().HasErrors() || local.parse().HasErrors() {
+		return text
+	}
+	for _, b := range slices.Backward(stored.body.Blocks) {
+		offset := bytes.Index(b.Range().SliceBytes(text), []byte(omittedDefault))
+		i := slices.IndexFunc(local.body.Blocks, func(other *hclsyntax.Block) bool {
+			return other.Type == "variable" && slices.Equal(other.Labels, b.Labels) && other.Body.Attributes["default"] != nil
+		})
+		if b.Type != "variable" || offset < 0 || i < 0 {
+			continue
+		}
+		at, fallback := b.Range().Start.Byte+offset, local.body.Blocks[i].Body.Attributes["default"]
+		text = slices.Concat(text[:at], fallback.SrcRange.SliceBytes(from), text[at+len(omittedDefault):])
 	}
 	return text
 }

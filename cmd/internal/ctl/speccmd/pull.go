@@ -1,12 +1,14 @@
 package speccmd
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 
 	"github.com/google/renameio/v2"
 	"github.com/spf13/cobra"
@@ -15,6 +17,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/specfile"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/hclspec"
 )
 
@@ -100,7 +103,12 @@ func (a app) pull(ctx context.Context, path string, f specFlags, force bool) err
 // write puts the spec in force into a file, with as little change of the text as possible.
 func (a app) write(ctx context.Context, path string, f specFlags, loaded specfile.Loaded, inForce api.SpecAnswer) error {
 	before := loaded.Sources[0].Text
-	for i, text := range [][]byte{hclspec.EditNodes(before, inForce.Spec), []byte(inForce.Source), hclspec.Encode(inForce.Spec)} {
+	candidates := [][]byte{
+		hclspec.EditNodes(before, inForce.Spec),
+		hclspec.WithSensitiveDefaults([]byte(inForce.Source), before),
+		hclspec.Encode(withLiterals(inForce.Spec, loaded)),
+	}
+	for i, text := range candidates {
 		if !a.means(ctx, path, f, text, inForce.Spec.PublicDigest()) {
 			continue
 		}
@@ -118,6 +126,24 @@ func (a app) write(ctx context.Context, path string, f specFlags, loaded specfil
 		return nil
 	}
 	return fmt.Errorf("revision %d cannot be written into %s: see ramctrl history %d", inForce.Revision, path, inForce.Revision)
+}
+
+// withLiterals returns a spec in which each value that is sealed only because it looks like a secret has the text from
+// the same place in the file. A value that is not a literal there, such as one from env(), must not be written into the
+// file, and stays sealed.
+func withLiterals(sealed *spec.Cluster, file specfile.Loaded) *spec.Cluster {
+	literals := map[string]string{} // by path
+	for _, v := range file.Spec.Values() {
+		if !v.Marked && bytes.Contains(file.Sources[0].Text, []byte(strconv.Quote(v.Text))) {
+			literals[v.Path] = v.Text
+		}
+	}
+	return sealed.MapValues(func(v spec.Value) spec.Value {
+		if text, found := literals[v.Path]; found && !v.Marked && spec.IsPlaceholder(v.Text) {
+			v.Text = text
+		}
+		return v
+	})
 }
 
 // means reports whether a text in the place of a spec file is the spec with a digest.

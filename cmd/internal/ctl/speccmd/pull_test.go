@@ -82,6 +82,46 @@ variable "version" { default = 15 }
 	}
 }
 
+func TestPullKeepsTheSensitiveValuesOfTheFile(t *testing.T) {
+	const variable = "variable \"key\" {\n  sensitive = true\n  default   = \"MARKER\"\n}\n"
+	for name, c := range map[string]struct {
+		variables, value string
+		withSource       bool
+		want             string // in the new file; empty if the file cannot be written
+	}{
+		"a literal that looks like a secret":  {"", `"/usr/bin/x"`, false, `"/usr/bin/x"`},
+		"the default of a sensitive variable": {variable, "var.key", true, variable},
+		"a computed value is not written":     {"", `upper("marker")`, false, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			file := c.variables + "cluster \"demo\" {\n  postgres {\n    version    = 15\n" +
+				"    parameters = { work_mem = \"4MB\", ssl_passphrase_command = " + c.value + " }\n" +
+				"  }\n  node \"a\" { host = \"10.0.0.1\" }\n}\n"
+			applied := []byte(strings.Replace(file, "4MB", "8MB", 1))
+			inForce, findings := hclspec.Parse([]hclspec.Source{{Name: "x", Text: applied}}, hclspec.Options{})
+			if findings.HasErrors() {
+				t.Fatal(findings)
+			}
+			answer := api.SpecAnswer{Revision: 2, Spec: inForce.Redacted()}
+			if c.withSource {
+				answer.Source = string(hclspec.WithoutSensitiveDefaults(applied))
+			}
+			f := newCluster(t)
+			f.Always("GET /spec", answer)
+			f.Always("GET /history", []state.Revision{})
+			path := filepath.Join(t.TempDir(), "cluster.hcl")
+			if err := os.WriteFile(path, []byte(file), 0o640); err != nil {
+				t.Fatal(err)
+			}
+			got := ctltest.Operator{Cluster: f}.Run(t.Context(), "spec", "pull", path, "--force")
+			text, err := os.ReadFile(path)
+			if err != nil || strings.Contains(string(text), "8MB") != (c.want != "") || !strings.Contains(string(text), c.want) {
+				t.Errorf("%+v, %v, the file is now\n%s", got, err, text)
+			}
+		})
+	}
+}
+
 func TestPullLeavesAFileOfTheOlderRamd(t *testing.T) {
 	const file = "[cluster]\ncluster_name = demo\n\n[postgresql]\nhost = 10.0.0.1\nbin_dir = /usr/lib/postgresql/15/bin\n"
 	f := newCluster(t)
