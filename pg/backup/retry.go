@@ -23,6 +23,14 @@ type Retry struct {
 	Notify func(error) `json:"-"`
 }
 
+type withoutRetryKey struct{}
+
+// WithoutRetry returns a context whose requests ignore the Retry of a repository. It is for work that is not worth
+// waiting for, such as a cleanup that is repeated later.
+func WithoutRetry(ctx context.Context) context.Context {
+	return context.WithValue(ctx, withoutRetryKey{}, true)
+}
+
 // The pause between two attempts doubles from minRetryPause to maxRetryPause.
 const (
 	minRetryPause = time.Second
@@ -58,7 +66,7 @@ func (c retryingClient) repeat(ctx context.Context, attempt func() error) error 
 	deadline := time.Now().Add(c.retry.For)
 	for pause := minRetryPause; ; pause = min(2*pause, maxRetryPause) {
 		err := attempt()
-		if !isTemporary(err) || ctx.Err() != nil || time.Now().After(deadline) {
+		if !isTemporary(err) || ctx.Err() != nil || ctx.Value(withoutRetryKey{}) != nil || time.Now().After(deadline) {
 			return err
 		}
 		if c.retry.Notify != nil {

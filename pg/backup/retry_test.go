@@ -244,6 +244,17 @@ func TestRetriesEnd(t *testing.T) {
 	}
 }
 
+func TestWithoutRetryDoesNotWaitForTheStore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, _ := withOutage(t, outage{at: "list", length: time.Minute, err: rest.ErrTemporary})
+		began := time.Now()
+		wantError(t, "DeleteBackup", r.DeleteBackup(WithoutRetry(t.Context()), "20260101T020000Z-nightly"), ErrUnavailable)
+		if took := time.Since(began); took != 0 {
+			t.Errorf("waited for %s", took)
+		}
+	})
+}
+
 func TestObjectOfAnotherWriterIsNotMistakenForTheOwn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, store := withOutage(t, outage{at: "put", length: 10 * time.Minute, err: rest.ErrTemporary})

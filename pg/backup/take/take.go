@@ -233,9 +233,10 @@ func encoding(o backup.Stored) (compression string, encrypted bool) {
 const deleteTimeout = 30 * time.Second
 
 // deleteFailed deletes the objects of a failed backup, also after the context has ended.
+// It does not wait for the end of an outage, which would delay a cancellation or a shutdown.
 // The repository lists a backup that it cannot delete as incomplete.
 func (o Options) deleteFailed(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), deleteTimeout)
+	ctx, cancel := context.WithTimeout(backup.WithoutRetry(context.WithoutCancel(ctx)), deleteTimeout)
 	defer cancel()
 	if err := o.Repository.DeleteBackup(ctx, o.ID); err != nil && !errors.Is(err, backup.ErrNotFound) {
 		o.Logger.Warn().Err(err).Msg("could not delete the objects of a failed base backup; ram deletes them later")
