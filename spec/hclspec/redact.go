@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"slices"
 
-	"github.com/hashicorp/hcl/v2"
 	"github.com/hashicorp/hcl/v2/hclsyntax"
 	"github.com/zclconf/go-cty/cty"
 	"github.com/zclconf/go-cty/cty/convert"
@@ -29,20 +28,26 @@ func (r *redactor) hide(v cty.Value) {
 	})
 }
 
+// omittedDefault replaces the default of a sensitive variable.
+const omittedDefault = "/* default = " + spec.Mask + " */"
+
 // WithoutSensitiveDefaults returns the text of a spec file with a comment in place of the default of each sensitive
-// variable. A default that only calls env or file with a name contains no value, and stays. The text must be one that
-// Parse has accepted.
+// variable. A default that only calls env or file with a name contains no value, and stays. It accepts untrusted text,
+// and returns nil for one that may have such a default and cannot be parsed.
 func WithoutSensitiveDefaults(text []byte) []byte {
 	if !bytes.Contains(text, []byte("sensitive")) {
 		return text
 	}
-	file, _ := hclsyntax.ParseConfig(text, "", hcl.InitialPos)
-	for _, b := range slices.Backward(file.Body.(*hclsyntax.Body).Blocks) {
+	f := newFile(Source{Text: text})
+	if f.parse().HasErrors() {
+		return nil
+	}
+	for _, b := range slices.Backward(f.body.Blocks) {
 		flag, fallback := b.Body.Attributes["sensitive"], b.Body.Attributes["default"]
 		if b.Type != "variable" || flag == nil || fallback == nil {
 			continue
 		}
-		if v, diags := flag.Expr.Value(nil); !diags.HasErrors() && v.RawEquals(cty.False) {
+		if literal, ok := flag.Expr.(*hclsyntax.LiteralValueExpr); ok && literal.Val.RawEquals(cty.False) {
 			continue
 		}
 		call, isCall := fallback.Expr.(*hclsyntax.FunctionCallExpr)
@@ -50,7 +55,28 @@ func WithoutSensitiveDefaults(text []byte) []byte {
 			continue
 		}
 		at := fallback.SrcRange
-		text = slices.Concat(text[:at.Start.Byte], []byte("/* default = "+spec.Mask+" */"), text[at.End.Byte:])
+		text = slices.Concat(text[:at.Start.Byte], []byte(omittedDefault), text[at.End.Byte:])
+	}
+	return text
+}
+
+// WithSensitiveDefaults reverses WithoutSensitiveDefaults, with the defaults that the variables of the same names have
+// in the file from. It returns text unchanged if either cannot be parsed.
+func WithSensitiveDefaults(text, from []byte) []byte {
+	stored, local := newFile(Source{Text: text}), newFile(Source{Text: from})
+	if stored.parse().HasErrors() || local.parse().HasErrors() {
+		return text
+	}
+	for _, b := range slices.Backward(stored.body.Blocks) {
+		offset := bytes.Index(b.Range().SliceBytes(text), []byte(omittedDefault))
+		i := slices.IndexFunc(local.body.Blocks, func(other *hclsyntax.Block) bool {
+			return other.Type == "variable" && slices.Equal(other.Labels, b.Labels) && other.Body.Attributes["default"] != nil
+		})
+		if b.Type != "variable" || offset < 0 || i < 0 {
+			continue
+		}
+		at, fallback := b.Range().Start.Byte+offset, local.body.Blocks[i].Body.Attributes["default"]
+		text = slices.Concat(text[:at], fallback.SrcRange.SliceBytes(from), text[at+len(omittedDefault):])
 	}
 	return text
 }
