@@ -194,7 +194,10 @@ func (s Server) Replaying() bool {
 
 // StuckAtDamage reports whether a standby has found damage in WAL that it received since it was started. PostgreSQL then
 // rereads the damaged file forever. Only after a restart does it receive that WAL again.
-func (s Server) StuckAtDamage() bool { return s.DamagedUpTo != 0 && s.LSN > s.ReplayLSN }
+// Damage beyond LSN does not count: the standby is already requesting that WAL.
+func (s Server) StuckAtDamage() bool {
+	return s.DamagedUpTo != 0 && s.LSN > s.ReplayLSN && s.LSN >= s.DamagedUpTo
+}
 
 // Transactions are the oldest open transaction, which ends when the server is stopped, and the prepared transactions,
 // which continue on the next primary. The zero Transactions means that there are none.

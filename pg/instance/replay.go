@@ -42,6 +42,9 @@ func (i *Instance) inspectReplay(ctx context.Context, s *pg.Server, received pg.
 	case pg.RecordValid:
 	case pg.RecordIncomplete:
 		s.ReplayPending = false
+		if endUnknown { // received may be the start of a segment that is requested because it is damaged or missing
+			s.DamagedUpTo = pg.WALBeyondDamage(wal, s.ReplayLSN)
+		}
 	case pg.RecordDamaged:
 		// PostgreSQL has to agree: replay may have advanced since, and the segment may have been recycled.
 		now, err := readPromoting(ctx, i.monitor.conn)

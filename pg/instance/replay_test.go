@@ -122,6 +122,40 @@ func TestProbeTellsDamagedWALFromItsEnd(t *testing.T) {
 	})
 }
 
+// After a restart PostgreSQL requests the segment that it cannot read, and reports its start as the received position.
+func TestProbeFindsDamageAtTheStartOfASegment(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	const size = 4 << 20
+	a, b := pgtest.Pair(t)
+	a.SQL(t, "SELECT pg_switch_wal()::text")
+	a.SQL(t, "INSERT INTO public.t VALUES (1)")
+	begin := pgtest.Probe(t, a).LSN
+	segment := begin - begin%size + size
+	a.SQL(t, "SELECT pg_logical_emit_message(true, 'test', repeat('x', 4400000))::text")
+	end := pgtest.Probe(t, a).LSN
+	pgtest.WaitFor(t, "all WAL at the standby", func() bool { return pgtest.Probe(t, b).LSN >= end })
+	pgtest.Crash(t, a)
+	restart := func() pg.Server {
+		b.MustStart(t)
+		pgtest.WaitFor(t, "a request for WAL", func() bool { return pgtest.Probe(t, b).LSN >= segment })
+		return replayAll(t, b)
+	}
+
+	pgtest.Crash(t, b)
+	zeroWAL(t, b, segment, 1)
+	if s := restart(); s.LSN != segment || s.DamagedUpTo+walPage < end || s.StuckAtDamage() {
+		t.Errorf("received %s: %+v", end, s)
+	}
+
+	pgtest.Crash(t, b)
+	zeroWAL(t, b, segment, size/walPage)
+	if s := restart(); s.LSN != segment || s.DamagedUpTo != 0 {
+		t.Errorf("WAL that ends with a segment, within a record: %+v", s)
+	}
+}
+
 func TestUnblockReplayTerminatesBlockingSessions(t *testing.T) {
 	const wait = "max_standby_streaming_delay = -1"
 	a, b := pgtest.Pair(t, wait, "max_standby_archive_delay = -1")
