@@ -135,6 +135,8 @@ type Agent struct {
 	restarting bool
 	// promoted is set from the end of a promotion until the next observation.
 	promoted bool
+	// startedPrimary is set from the end of a start as the primary until the next observation.
+	startedPrimary bool
 
 	// job is the backup job that the leader gave last; nil when there is none.
 	job *runningJob

@@ -40,12 +40,14 @@ func (a *Agent) probeLoop(ctx context.Context) error {
 // may take as long as a lease, soon after its lease has ended.
 func (a *Agent) probeInterval() time.Duration { return max(a.cfg.Timeouts().Lease/2, time.Second) }
 
-// hasRunningPrimary reports whether the local server is a primary that should answer.
+// hasRunningPrimary reports whether the local server is a primary that should answer. That includes a server that
+// was started or promoted since the last observation, because the next one may wait for a checkpoint.
 func (a *Agent) hasRunningPrimary() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	s := a.hostState.Server
-	return a.confirmed && a.assignment.Role == state.RolePrimary && !s.Recovery && (s.State == pg.ServerRunning || s.State == pg.ServerUnresponsive)
+	observed := !s.Recovery && (s.State == pg.ServerRunning || s.State == pg.ServerUnresponsive)
+	return a.confirmed && a.assignment.Role == state.RolePrimary && (observed || a.startedPrimary || a.promoted)
 }
 
 // recordAnswer stores that the server has answered the write probe.

@@ -189,7 +189,7 @@ func (a *Agent) recordHostState(host nodeplan.HostState) {
 	}
 	a.observingSince = time.Time{}
 	due := !a.hasObserved || time.Since(a.lastReport) > a.cfg.Interval*3/4
-	a.hostState, a.hasObserved, a.promoted = host, true, false
+	a.hostState, a.hasObserved, a.promoted, a.startedPrimary = host, true, false, false
 	if a.action != nil && a.action.ended {
 		a.action, due = nil, true
 	}
@@ -246,6 +246,8 @@ func (a *Agent) execute(ctx context.Context, assignment state.Assignment, action
 	a.cancelAction, a.abortAction, a.action.ended = nil, nil, true
 	a.restarting = committed.Err() == nil && (err == nil || ctx.Err() != nil) && (a.restarting || isStopToRestart(action))
 	a.promoted = err == nil && action.Kind == nodeplan.ActPromote
+	a.startedPrimary = err == nil && action.Kind == nodeplan.ActStart && assignment.Role == state.RolePrimary &&
+		!a.hostState.Data.Standby
 	a.mu.Unlock()
 	if err == nil {
 		a.clearFailureOf(action)

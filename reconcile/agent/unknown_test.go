@@ -56,6 +56,44 @@ func TestTheLastGoodObservationIsNotReportedForEver(t *testing.T) {
 	}
 }
 
+func TestTheFirstObservationOfAPrimaryMayWaitForACheckpoint(t *testing.T) {
+	for _, rule := range []struct {
+		name     string
+		action   nodeplan.ActionKind
+		probeErr error
+		unknown  bool
+	}{
+		{"after a start", nodeplan.ActStart, nil, false},
+		{"after a promotion", nodeplan.ActPromote, nil, false},
+		{"but not without an answer to the write probe", nodeplan.ActStart, agent.ErrNoConnection, true},
+	} {
+		t.Run(rule.name, func(t *testing.T) {
+			assigned := primary(1)
+			assigned.StartPermit = 1
+			h, l := newHost(), &leader{reply: agent.Instructions{Assignment: assigned}}
+			h.state.Data = pg.DataDirectory{State: pg.DirCluster, Version: 15, SystemID: 7, Generation: 1}
+			if rule.action == nodeplan.ActPromote {
+				h.state.Data.Standby = true
+				h.state.Server = pg.Server{State: pg.ServerRunning, Guarded: true, Recovery: true}
+			}
+			h.durations = map[nodeplan.ActionKind]time.Duration{rule.action: 2 * time.Second}
+			run(t, h, l, func(*agent.Agent) {
+				wait(time.Second)
+				if got := h.actions(); len(got) == 0 || got[len(got)-1] != rule.action {
+					t.Fatalf("it executed %v", got)
+				}
+				h.mu.Lock()
+				h.observeHangs, h.probeErr = true, rule.probeErr
+				h.mu.Unlock()
+				wait(time.Minute)
+				if r := l.lastReport(); (r.Server.State == pg.ServerUnknown) != rule.unknown || r.UnresponsiveFor != 0 {
+					t.Errorf("server %q, unknown for %s, unresponsive for %s", r.Server.State, r.UnknownFor, r.UnresponsiveFor)
+				}
+			})
+		})
+	}
+}
+
 func TestAStandbyThatRefusesQueriesIsNotReportedAsStreamingForEver(t *testing.T) {
 	h, l := newHost(), &leader{reply: agent.Instructions{Assignment: standby(1)}}
 	run(t, h, l, func(*agent.Agent) {
