@@ -106,9 +106,9 @@ func readConninfoCleared(ctx context.Context, conn *pgx.Conn) (recovery, cleared
 	return recovery, cleared, err
 }
 
-// blocked reports whether replay waits for a client's session.
+// blocked reports whether replay waits for a client's session. Version 19 renamed BufferPin to BufferCleanup.
 func (r walReaders) blocked() bool {
-	return r.eventType == "Lock" || r.eventType == "BufferPin" || r.event == "BufferPin" ||
+	return r.eventType == "Lock" || r.eventType == "BufferPin" || r.event == "BufferPin" || r.event == "BufferCleanup" ||
 		r.event == "RecoveryConflictSnapshot" || r.event == "RecoveryConflictTablespace"
 }
 

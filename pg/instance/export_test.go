@@ -44,3 +44,8 @@ func (i *Instance) ProbeStopped(ctx context.Context) (pg.Server, error) { return
 func (i *Instance) PostmasterPID() pg.PostmasterPID { return i.readPostmasterPID() }
 
 func (i *Instance) ServerSocket() string { return i.serverSocket() }
+
+// BlocksReplay reports whether a startup process with the given wait event waits for a client session.
+func BlocksReplay(eventType, event string) bool {
+	return walReaders{eventType: eventType, event: event}.blocked()
+}

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
@@ -166,5 +167,14 @@ func TestUnblockReplayTerminatesBlockingSessions(t *testing.T) {
 	pgtest.Detach(t, b)
 	if s := replayAll(t, b); s.ReplayLSN != s.LSN || s.DamagedUpTo != 0 {
 		t.Errorf("%+v", s)
+	}
+}
+
+func TestABufferPinBlocksReplayInEveryVersion(t *testing.T) {
+	if !instance.BlocksReplay("BufferPin", "BufferPin") || !instance.BlocksReplay("Buffer", "BufferCleanup") {
+		t.Error("a wait for a pinned buffer is not recognized")
+	}
+	if instance.BlocksReplay("Buffer", "BufferExclusive") {
+		t.Error("a brief wait for a content lock counts as blocked replay")
 	}
 }
