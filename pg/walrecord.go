@@ -19,16 +19,26 @@ const (
 	RecordDamaged
 )
 
-// The layout of XLogRecord and XLogPageHeaderData, which is the same in all versions since 9.5. See
-// src/include/access/xlogrecord.h and xlog_internal.h.
+// The layout of XLogRecord and XLogPageHeaderData, which is the same in all versions since 9.5, except for pageFlags.
+// See src/include/access/xlogrecord.h and xlog_internal.h.
 const (
 	recordHeaderSize = 24
 	recordCRCOffset  = 20
 
-	pageContinuesRecord  = 0x1 // XLP_FIRST_IS_CONTRECORD
-	pageHasLongHeader    = 0x2 // XLP_LONG_HEADER
-	pageOverwritesRecord = 0x8 // XLP_FIRST_IS_OVERWRITE_CONTRECORD
+	pageContinuesRecord = 0x1 // XLP_FIRST_IS_CONTRECORD
+	pageHasLongHeader   = 0x2 // XLP_LONG_HEADER
+
+	pageMagic18 = 0xD118 // XLOG_PAGE_MAGIC of version 18; it increases with every version
 )
+
+// pageFlags returns XLP_FIRST_IS_OVERWRITE_CONTRECORD and XLP_ALL_FLAGS for the version that wrote a page. Version 19
+// removed XLP_BKP_REMOVABLE and reused its bit.
+func pageFlags(page []byte) (overwritesRecord, all uint16) {
+	if binary.NativeEndian.Uint16(page) > pageMagic18 {
+		return 0x4, 0x7
+	}
+	return 0x8, 0xF
+}
 
 // CheckRecord validates the WAL record that follows the position at, which must be the end of a record. Offsets in wal
 // are LSNs, and end is where the WAL ends. A primary sends WAL up to the end of a record or of a page, so a record is
@@ -48,7 +58,7 @@ func CheckRecord(wal io.ReaderAt, at, end LSN) RecordState {
 		begun, offset := len(header) > 0, int(max(at, start)-start)
 		if offset == 0 {
 			flags, rest := binary.NativeEndian.Uint16(page[2:]), int(binary.NativeEndian.Uint32(page[16:]))
-			if begun && flags&pageOverwritesRecord != 0 {
+			if overwritesRecord, _ := pageFlags(page); begun && flags&overwritesRecord != 0 {
 				return RecordValid // the primary abandoned the record in a crash, and replay skips it
 			}
 			if begun != (flags&pageContinuesRecord != 0) || begun && rest != remaining {

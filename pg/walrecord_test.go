@@ -46,6 +46,12 @@ func TestCheckRecord(t *testing.T) {
 		{"a record that the primary has overwritten", at, 3 * page, 5 * page, func(w []byte) {
 			binary.NativeEndian.PutUint16(w[2*page+2:], 8)
 		}, pg.RecordValid},
+		{"one that version 19 has overwritten", at, 3 * page, 5 * page, func(w []byte) {
+			for start := 0; start < len(w); start += page {
+				binary.NativeEndian.PutUint16(w[start:], 0xD120)
+			}
+			binary.NativeEndian.PutUint16(w[2*page+2:], 4)
+		}, pg.RecordValid},
 		{"a flipped bit", at, 104, at + 104, func(w []byte) { w[at+50] ^= 1 }, pg.RecordDamaged},
 		{"a zeroed record", at, 104, at + 104, func(w []byte) { clear(w[at:]) }, pg.RecordDamaged},
 		{"a zeroed page", at, 3 * page, 5 * page, func(w []byte) { clear(w[2*page : 3*page]) }, pg.RecordDamaged},
