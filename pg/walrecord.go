@@ -40,21 +40,30 @@ func pageFlags(page []byte) (overwritesRecord, all uint16) {
 	return 0x8, 0xF
 }
 
-// CheckRecord validates the WAL record that follows the position at, which must be the end of a record. Offsets in wal
-// are LSNs, and end is where the WAL ends. A primary sends WAL up to the end of a record or of a page, so a record is
-// incomplete only if end is a page boundary.
-func CheckRecord(wal io.ReaderAt, at, end LSN) RecordState {
+// WAL is the WAL of one server. Offsets are LSNs.
+type WAL interface {
+	io.ReaderAt
+	// Timeline returns the highest timeline of the segments that ReadAt reads.
+	Timeline() Timeline
+}
+
+// CheckRecord validates the WAL record that follows the position at, which must be the end of a record. The WAL ends
+// at end. A primary sends WAL up to the end of a record or of a page, so a record is incomplete only if end is a page
+// boundary.
+func CheckRecord(wal WAL, at, end LSN) RecordState {
 	var (
 		page      = make([]byte, walPage)
 		table     = crc32.MakeTable(crc32.Castagnoli)
+		previous  = headerBefore(wal, at-at%walPage)
 		header    []byte
 		remaining int
 		crc       uint32
 	)
 	for start := at - at%walPage; max(at, start) < end; start += walPage {
-		if !readPage(wal, start, page) {
+		if !readPage(wal, start, page) || !validHeader(page, previous, wal.Timeline()) {
 			return RecordDamaged
 		}
+		previous = append(previous[:0], page[:walPageHeader]...)
 		begun, offset := len(header) > 0, int(max(at, start)-start)
 		if offset == 0 {
 			flags, rest := binary.NativeEndian.Uint16(page[2:]), int(binary.NativeEndian.Uint32(page[16:]))
@@ -95,8 +104,8 @@ const maxWALGap = 32 << 20
 
 // WALBeyondDamage distinguishes damage from the end of WAL when replay has stopped at the position at and the true end
 // is unknown. It returns the start of the last valid page after an invalid record, or zero if there is none. Damage in
-// the last page is therefore not detected. Offsets in wal are LSNs.
-func WALBeyondDamage(wal io.ReaderAt, at LSN) LSN {
+// the last page is therefore not detected.
+func WALBeyondDamage(wal WAL, at LSN) LSN {
 	header, last := make([]byte, walPageHeader), at-at%walPage
 	for start := last + walPage; start <= last+maxWALGap; start += walPage {
 		if readPage(wal, start, header) {
@@ -114,4 +123,27 @@ func WALBeyondDamage(wal io.ReaderAt, at LSN) LSN {
 func readPage(wal io.ReaderAt, start LSN, buf []byte) bool {
 	_, err := wal.ReadAt(buf, int64(start))
 	return err == nil && LSN(binary.NativeEndian.Uint64(buf[8:])) == start
+}
+
+// headerBefore returns the header of the last page before start, or nil if there is none within maxWALGap. It skips the
+// zeroed pages that follow a segment switch.
+func headerBefore(wal io.ReaderAt, start LSN) []byte {
+	header := make([]byte, walPageHeader)
+	for back := LSN(walPage); back <= min(start, maxWALGap); back += walPage {
+		if readPage(wal, start-back, header) {
+			return header
+		}
+	}
+	return nil
+}
+
+// validHeader checks xlp_magic, xlp_info and xlp_tli, which no CRC covers, as XLogReaderValidatePageHeader does.
+// previous is the header of an earlier page, or nil.
+func validHeader(page, previous []byte, newest Timeline) bool {
+	order := binary.NativeEndian
+	timeline := order.Uint32(page[4:])
+	if _, all := pageFlags(page); order.Uint16(page[2:])&^all != 0 || Timeline(timeline) > newest {
+		return false
+	}
+	return previous == nil || order.Uint16(page) == order.Uint16(previous) && timeline >= order.Uint32(previous[4:])
 }

@@ -11,6 +11,11 @@ import (
 
 const page = 8192
 
+// walReader is WAL whose newest segment is on timeline 3.
+type walReader struct{ *bytes.Reader }
+
+func (walReader) Timeline() pg.Timeline { return 3 }
+
 // walWith returns eight pages of WAL with one record of the given length at a position.
 func walWith(at, length int) []byte {
 	record := bytes.Repeat([]byte{7}, length)
@@ -18,8 +23,14 @@ func walWith(at, length int) []byte {
 	table := crc32.MakeTable(crc32.Castagnoli)
 	binary.NativeEndian.PutUint32(record[20:], crc32.Update(crc32.Checksum(record[24:], table), table, record[:20]))
 	wal := make([]byte, 8*page)
-	for start := at - at%page; len(record) > 0; start += page {
+	writeHeader := func(start int) {
+		binary.NativeEndian.PutUint16(wal[start:], 0xD110)
+		binary.NativeEndian.PutUint32(wal[start+4:], 2)
 		binary.NativeEndian.PutUint64(wal[start+8:], uint64(start))
+	}
+	writeHeader(0)
+	for start := at - at%page; len(record) > 0; start += page {
+		writeHeader(start)
 		if len(record) < length {
 			binary.NativeEndian.PutUint16(wal[start+2:], 1)
 			binary.NativeEndian.PutUint32(wal[start+16:], uint32(len(record)))
@@ -52,6 +63,18 @@ func TestCheckRecord(t *testing.T) {
 			}
 			binary.NativeEndian.PutUint16(w[2*page+2:], 4)
 		}, pg.RecordValid},
+		{"one on a new timeline after a segment switch", 3 * page, 104, 4 * page, func(w []byte) {
+			binary.NativeEndian.PutUint32(w[3*page+4:], 3)
+		}, pg.RecordValid},
+		{"a wrong magic number", at, 3 * page, 5 * page, func(w []byte) { w[2*page] ^= 1 }, pg.RecordDamaged},
+		{"one after a segment switch", 3 * page, 104, 4 * page, func(w []byte) { w[3*page] ^= 1 }, pg.RecordDamaged},
+		{"an unknown flag", at, 3 * page, 5 * page, func(w []byte) { w[2*page+2] |= 0x10 }, pg.RecordDamaged},
+		{"an earlier timeline", page, 104, 2 * page, func(w []byte) {
+			binary.NativeEndian.PutUint32(w[page+4:], 1)
+		}, pg.RecordDamaged},
+		{"an unknown timeline", page, 104, 2 * page, func(w []byte) {
+			binary.NativeEndian.PutUint32(w[page+4:], 4)
+		}, pg.RecordDamaged},
 		{"a flipped bit", at, 104, at + 104, func(w []byte) { w[at+50] ^= 1 }, pg.RecordDamaged},
 		{"a zeroed record", at, 104, at + 104, func(w []byte) { clear(w[at:]) }, pg.RecordDamaged},
 		{"a zeroed page", at, 3 * page, 5 * page, func(w []byte) { clear(w[2*page : 3*page]) }, pg.RecordDamaged},
@@ -63,7 +86,7 @@ func TestCheckRecord(t *testing.T) {
 			if test.change != nil {
 				test.change(wal)
 			}
-			if got := pg.CheckRecord(bytes.NewReader(wal), pg.LSN(test.at), pg.LSN(test.end)); got != test.want {
+			if got := pg.CheckRecord(walReader{bytes.NewReader(wal)}, pg.LSN(test.at), pg.LSN(test.end)); got != test.want {
 				t.Errorf("got state %d, want %d", got, test.want)
 			}
 		})
@@ -84,7 +107,7 @@ func TestWALBeyondDamage(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			wal := walWith(at, 3*page)
 			clear(wal[test.zeroFrom:test.zeroTo])
-			if got := pg.WALBeyondDamage(bytes.NewReader(wal), at); got != test.want {
+			if got := pg.WALBeyondDamage(walReader{bytes.NewReader(wal)}, at); got != test.want {
 				t.Errorf("got %s, want %s", got, test.want)
 			}
 		})

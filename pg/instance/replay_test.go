@@ -41,13 +41,19 @@ func pausedWithBacklog(t *testing.T) (b *pgtest.Node, middle pg.LSN) {
 // zeroWAL overwrites the given number of pages of a node's WAL with zeros.
 func zeroWAL(t *testing.T, n *pgtest.Node, at pg.LSN, pages int) {
 	t.Helper()
+	overwriteWAL(t, n, at, make([]byte, pages*walPage))
+}
+
+// overwriteWAL writes data into one segment of a node's WAL.
+func overwriteWAL(t *testing.T, n *pgtest.Node, at pg.LSN, data []byte) {
+	t.Helper()
 	const size = 4 << 20
 	f, err := os.OpenFile(filepath.Join(n.DataDir(), "pg_wal", pg.SegmentName(1, uint64(at/size), size)), os.O_WRONLY, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	if _, err := f.WriteAt(make([]byte, pages*walPage), int64(at%size)); err != nil {
+	if _, err := f.WriteAt(data, int64(at%size)); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -121,6 +127,24 @@ func TestProbeTellsDamagedWALFromItsEnd(t *testing.T) {
 			t.Errorf("%+v", s)
 		}
 	})
+}
+
+func TestProbeFindsDamageInAPageHeader(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	for field, change := range map[string]struct {
+		offset pg.LSN
+		data   []byte
+	}{"xlp_magic": {0, []byte{0, 0}}, "xlp_info": {2, []byte{0x81, 0x81}}, "xlp_tli": {4, []byte{0, 0, 0, 0}}} {
+		t.Run(field, func(t *testing.T) {
+			b, middle := pausedWithBacklog(t)
+			overwriteWAL(t, b, middle+change.offset, change.data)
+			if s := replayAll(t, b); s.DamagedUpTo != s.LSN || s.ReplayLSN >= middle {
+				t.Errorf("%+v", s)
+			}
+		})
+	}
 }
 
 // After a restart PostgreSQL requests the segment that it cannot read, and reports its start as the received position.

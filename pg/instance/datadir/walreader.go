@@ -14,7 +14,8 @@ type WALReader struct {
 	dir         *Dir
 	segmentSize int64
 	timelines   map[uint64]pg.Timeline // by segment number
-	file        *os.File               // of the segment number opened; nil before the first read
+	newest      pg.Timeline
+	file        *os.File // of the segment number opened; nil before the first read
 	opened      uint64
 }
 
@@ -38,6 +39,7 @@ func (d *Dir) OpenWAL(ctx context.Context, from pg.LSN) (*WALReader, error) {
 		}
 		number := file.Number(r.segmentSize)
 		r.timelines[number] = max(r.timelines[number], file.Timeline)
+		r.newest = max(r.newest, file.Timeline)
 		if file.StartLSN(r.segmentSize) <= from {
 			oldest = max(oldest, file.Timeline)
 		}
@@ -68,6 +70,9 @@ func (r *WALReader) ReadAt(p []byte, lsn int64) (int, error) {
 	}
 	return r.file.ReadAt(p, lsn%r.segmentSize)
 }
+
+// Timeline returns the highest timeline of the segments that existed when the reader was opened.
+func (r *WALReader) Timeline() pg.Timeline { return r.newest }
 
 // Close closes the segment that was read last.
 func (r *WALReader) Close() {
