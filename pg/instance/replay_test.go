@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
@@ -40,13 +41,19 @@ func pausedWithBacklog(t *testing.T) (b *pgtest.Node, middle pg.LSN) {
 // zeroWAL overwrites the given number of pages of a node's WAL with zeros.
 func zeroWAL(t *testing.T, n *pgtest.Node, at pg.LSN, pages int) {
 	t.Helper()
+	overwriteWAL(t, n, at, make([]byte, pages*walPage))
+}
+
+// overwriteWAL writes data into one segment of a node's WAL.
+func overwriteWAL(t *testing.T, n *pgtest.Node, at pg.LSN, data []byte) {
+	t.Helper()
 	const size = 4 << 20
 	f, err := os.OpenFile(filepath.Join(n.DataDir(), "pg_wal", pg.SegmentName(1, uint64(at/size), size)), os.O_WRONLY, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	if _, err := f.WriteAt(make([]byte, pages*walPage), int64(at%size)); err != nil {
+	if _, err := f.WriteAt(data, int64(at%size)); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -122,6 +129,58 @@ func TestProbeTellsDamagedWALFromItsEnd(t *testing.T) {
 	})
 }
 
+func TestProbeFindsDamageInAPageHeader(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	for field, change := range map[string]struct {
+		offset pg.LSN
+		data   []byte
+	}{"xlp_magic": {0, []byte{0, 0}}, "xlp_info": {2, []byte{0x81, 0x81}}, "xlp_tli": {4, []byte{0, 0, 0, 0}}} {
+		t.Run(field, func(t *testing.T) {
+			b, middle := pausedWithBacklog(t)
+			overwriteWAL(t, b, middle+change.offset, change.data)
+			if s := replayAll(t, b); s.DamagedUpTo != s.LSN || s.ReplayLSN >= middle {
+				t.Errorf("%+v", s)
+			}
+		})
+	}
+}
+
+// After a restart PostgreSQL requests the segment that it cannot read, and reports its start as the received position.
+func TestProbeFindsDamageAtTheStartOfASegment(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	const size = 4 << 20
+	a, b := pgtest.Pair(t)
+	a.SQL(t, "SELECT pg_switch_wal()::text")
+	a.SQL(t, "INSERT INTO public.t VALUES (1)")
+	begin := pgtest.Probe(t, a).LSN
+	segment := begin - begin%size + size
+	a.SQL(t, "SELECT pg_logical_emit_message(true, 'test', repeat('x', 4400000))::text")
+	end := pgtest.Probe(t, a).LSN
+	pgtest.WaitFor(t, "all WAL at the standby", func() bool { return pgtest.Probe(t, b).LSN >= end })
+	pgtest.Crash(t, a)
+	restart := func() pg.Server {
+		b.MustStart(t)
+		pgtest.WaitFor(t, "a request for WAL", func() bool { return pgtest.Probe(t, b).LSN >= segment })
+		return replayAll(t, b)
+	}
+
+	pgtest.Crash(t, b)
+	zeroWAL(t, b, segment, 1)
+	if s := restart(); s.LSN != segment || s.DamagedUpTo+walPage < end || s.StuckAtDamage() {
+		t.Errorf("received %s: %+v", end, s)
+	}
+
+	pgtest.Crash(t, b)
+	zeroWAL(t, b, segment, size/walPage)
+	if s := restart(); s.LSN != segment || s.DamagedUpTo != 0 {
+		t.Errorf("WAL that ends with a segment, within a record: %+v", s)
+	}
+}
+
 func TestUnblockReplayTerminatesBlockingSessions(t *testing.T) {
 	const wait = "max_standby_streaming_delay = -1"
 	a, b := pgtest.Pair(t, wait, "max_standby_archive_delay = -1")
@@ -132,5 +191,14 @@ func TestUnblockReplayTerminatesBlockingSessions(t *testing.T) {
 	pgtest.Detach(t, b)
 	if s := replayAll(t, b); s.ReplayLSN != s.LSN || s.DamagedUpTo != 0 {
 		t.Errorf("%+v", s)
+	}
+}
+
+func TestABufferPinBlocksReplayInEveryVersion(t *testing.T) {
+	if !instance.BlocksReplay("BufferPin", "BufferPin") || !instance.BlocksReplay("Buffer", "BufferCleanup") {
+		t.Error("a wait for a pinned buffer is not recognized")
+	}
+	if instance.BlocksReplay("Buffer", "BufferExclusive") {
+		t.Error("a brief wait for a content lock counts as blocked replay")
 	}
 }
