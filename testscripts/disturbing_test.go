@@ -22,11 +22,9 @@ var disturbing = []string{
 }
 
 // With db_user_namespace, which PostgreSQL has until version 16, the role postgres is called postgres@postgres.
-func TestAServerThatKeepsRamdOutGetsItsConfiguration(t *testing.T) {
-	t.Parallel()
-	c := settled(t, withFailover(cluster.Spec{Nodes: abc}))
+func lockoutIsReverted(t *testing.T, c *cluster.Cluster) {
 	if len(c.Query("a", "SELECT name FROM pg_settings WHERE name = 'db_user_namespace'")) == 0 {
-		t.Skip("this version of PostgreSQL has no setting that keeps ramd out")
+		t.Skip("optional: needs db_user_namespace, which PostgreSQL 17 removed")
 	}
 	for _, node := range []string{"b", "a"} {
 		c.Part("node "+node, func(t *testing.T) {

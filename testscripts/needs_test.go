@@ -41,10 +41,17 @@ func psqlWorks(t *testing.T, c *cluster.Cluster, role string) {
 	})
 }
 
-func TestWhatRamNeedsInTheDatabasesIsPutRight(t *testing.T) {
+// TestAccessOfRamd runs the scenarios in which ramd loses its access to PostgreSQL, on one cluster.
+func TestAccessOfRamd(t *testing.T) {
 	t.Parallel()
-	c := settled(t, withFailover(cluster.Spec{Nodes: abc}))
+	c := settled(t, withFailover(threeNodes))
+	c.Part("an upgraded ramd creates its own role", func(t *testing.T) { upgradedRamdCreatesItsRole(t, c) })
+	c.Part("a setting that locks ramd out is reverted", func(t *testing.T) { lockoutIsReverted(t, c) })
+	c.Part("required roles and databases are repaired", func(*testing.T) { requiredObjectsAreRepaired(c) })
+	c.Part("operators may change the superuser", func(*testing.T) { superuserMayChange(c) }) // last: it renames the role
+}
 
+func requiredObjectsAreRepaired(c *cluster.Cluster) {
 	for _, change := range []struct{ name, sql, shows string }{
 		{"ramd's own role has other attributes", "ALTER ROLE ram_superuser NOLOGIN NOSUPERUSER PASSWORD 'x'", "ram_superuser (role)"},
 		{"ramd's own role is dropped", "DROP ROLE ram_superuser", "ram_superuser (role)"},
@@ -86,10 +93,7 @@ func TestWhatRamNeedsInTheDatabasesIsPutRight(t *testing.T) {
 	})
 }
 
-func TestTheSuperuserBelongsToPeople(t *testing.T) {
-	t.Parallel()
-	c := settled(t, cluster.Spec{Nodes: abc})
-
+func superuserMayChange(c *cluster.Cluster) {
 	c.Part("another password", func(t *testing.T) {
 		psqlWorks(t, c, "postgres")
 		c.Exec("a", "ALTER ROLE postgres PASSWORD 'theirs'")
@@ -112,9 +116,7 @@ func TestTheSuperuserBelongsToPeople(t *testing.T) {
 	})
 }
 
-func TestAnUpgradedRamdMakesItsOwnRole(t *testing.T) {
-	t.Parallel()
-	c := settled(t, cluster.Spec{Nodes: abc})
+func upgradedRamdCreatesItsRole(t *testing.T, c *cluster.Cluster) {
 	started, seq := c.StartedAt(abc...), c.LastEvent()
 	c.Kill9(abc...)
 	c.Psql("a", "DROP ROLE ram_superuser")
