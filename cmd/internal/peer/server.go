@@ -106,7 +106,8 @@ func (s *Server) admit(who Access, next http.Handler) http.Handler {
 			}
 			limit = maxRequest
 		}
-		r.Body = http.MaxBytesReader(w, r.Body, limit)
+		// Given w, the reader would modify it at the limit, but a forwarded body is read by another goroutine.
+		r.Body = http.MaxBytesReader(nil, r.Body, limit)
 		next.ServeHTTP(w, r.WithContext(withCaller(r)))
 	})
 }

@@ -48,3 +48,24 @@ func TestStrangersCanSendLittle(t *testing.T) {
 		}
 	}
 }
+
+// The reverse proxy reads the body in one goroutine and writes the response in another.
+func TestReadingAnOversizedBodyDoesNotModifyTheResponse(t *testing.T) {
+	s := NewServer(identityOf(t, Identity{PeerToken: "token"}), &reader{})
+	modified := make(chan http.Header, 1)
+	server := httptest.NewServer(s.admit(Anybody, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if _, err := io.Copy(io.Discard, r.Body); err == nil {
+			t.Error("the body is not limited")
+		}
+		modified <- w.Header().Clone()
+	})))
+	defer server.Close()
+	response, err := http.Post(server.URL, "text/plain", strings.NewReader(strings.Repeat("x", maxOpenRequest+1)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	response.Body.Close()
+	if header := <-modified; len(header) > 0 {
+		t.Errorf("reading the body set the response header %v", header)
+	}
+}
