@@ -13,7 +13,7 @@ PKG          = ./...
 RUN          = .
 BENCH        = .
 BENCHTIME    = 1s
-AREA         = clusters race faults versions sim
+AREA         = clusters race versions sim faults
 TEST_TIMEOUT = 45m
 SEEDS        = 2000
 HOURS        = 0.1
@@ -94,13 +94,12 @@ integration-clusters: integration-prerequisites
 	@$(RUNTESTS) -strict -tests -- $(TESTFLAGS) -parallel 8 -run '$(RUN)' -skip '^TestMainPath' ./testscripts
 
 integration-race: integration-prerequisites
-	@$(RUNTESTS) -strict -- -race $(TESTFLAGS) -run '$(RUN)' \
+	@CGO_ENABLED=1 $(RUNTESTS) -strict -- -race $(TESTFLAGS) -run '$(RUN)' \
 	  $(filter-out $(shell go list $(PURE) ./testscripts ./testscripts/faults),$(shell go list $(PKG)))
 
-integration-faults: integration-prerequisites
-	@$(RUNTESTS) -strict -tests -- -race $(TESTFLAGS) -run '$(RUN)' ./testscripts/faults
-
-integration-race integration-faults: export CGO_ENABLED := 1
+# It runs alone, because its random faults use the default timeouts, which a busy machine does not meet.
+integration-faults: integration-prerequisites | $(addprefix integration-,$(filter-out faults,$(AREA)))
+	@CGO_ENABLED=1 $(RUNTESTS) -strict -tests -- -race $(TESTFLAGS) -run '$(RUN)' ./testscripts/faults
 
 integration-versions: integration-prerequisites
 	@.ci/versions.sh

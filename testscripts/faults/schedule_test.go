@@ -17,7 +17,8 @@ import (
 // begin with to see it again.
 func TestSchedule(t *testing.T) {
 	nodes := fromEnv(t, "RAM_FAULTS_NODES", 3, strconv.Atoi)
-	c := parallel(t, cluster.Spec{Nodes: strings.Split("abcdefg", "")[:nodes]}, Defaults)
+	// Not in parallel with other clusters: with the default timeouts, starved nodes keep electing Raft leaders.
+	c := New(t, cluster.Spec{Nodes: strings.Split("abcdefg", "")[:nodes]}, Defaults)
 	c.GiveDisks()
 	c.Form()
 	seed := fromEnv(t, "RAM_FAULTS_SEED", uint64(1), func(s string) (uint64, error) { return strconv.ParseUint(s, 10, 64) })
