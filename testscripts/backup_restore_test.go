@@ -25,6 +25,9 @@ type history struct {
 }
 
 func TestBackupAndRestore(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	t.Parallel()
 	dir, url := emptyRepository(t)
 	var was history
