@@ -18,7 +18,7 @@ func TestAStandbyConfirmsNoCommitThatItLacks(t *testing.T) {
 	t.Parallel()
 	c := applied(t, cluster.Spec{
 		AutoFailover: true,
-		Nodes: []string{"a", "b", "c", "v", "w"}, Witnesses: []string{"v", "w"},
+		Nodes:        []string{"a", "b", "c", "v", "w"}, Witnesses: []string{"v", "w"},
 		Parameters: "      wal_receiver_status_interval = \"1s\"\n",
 	})
 	first := primaryOf(c)

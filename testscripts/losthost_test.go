@@ -60,7 +60,7 @@ func TestEverybodyIsToldThatWritesWait(t *testing.T) {
 	}
 	c := settled(t, cluster.Spec{
 		AutoFailover: true,
-		Nodes: []string{"a", "b", "w"}, Witnesses: []string{"w"}, Cluster: "notify \"page\" {\n  url = \"" + receiver.URL + "\"\n}\n",
+		Nodes:        []string{"a", "b", "w"}, Witnesses: []string{"w"}, Cluster: "notify \"page\" {\n  url = \"" + receiver.URL + "\"\n}\n",
 	})
 	const waits = "WRITES WAIT: commits need 1 of b, and 0 of them replicate"
 	seq := c.LastEvent()
