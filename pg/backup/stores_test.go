@@ -34,9 +34,6 @@ func places(url string) func(*testing.T) Config {
 var otherStores = map[string]func(*testing.T) (*blobserver.Server, func(*testing.T) Config){"Google": withGoogle, "Azure": withAzure}
 
 func TestOtherStores(t *testing.T) {
-	if testing.Short() {
-		t.Skip("integration test")
-	}
 	for name, with := range otherStores {
 		t.Run(name, func(t *testing.T) {
 			server, place := with(t)

@@ -25,9 +25,6 @@ func newKeyFile(t *testing.T) string {
 
 // TestOnlyHostsWithTheClusterKeyTakePart has two nodes form a cluster, and one join the other's.
 func TestOnlyHostsWithTheClusterKeyTakePart(t *testing.T) {
-	if testing.Short() {
-		t.Skip("integration test")
-	}
 	key, other := newKeyFile(t), newKeyFile(t)
 	for _, c := range []struct {
 		rule, a, b string

@@ -204,9 +204,6 @@ func openTest(t *testing.T, dir string) *recovery {
 }
 
 func TestRecoveryThatIsKilledCanBeRunAgain(t *testing.T) {
-	if testing.Short() {
-		t.Skip("integration test")
-	}
 	for _, killed := range []struct {
 		name string
 		at   func(t *testing.T, r *recovery)

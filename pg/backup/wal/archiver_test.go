@@ -317,9 +317,6 @@ func TestUnmountedRepositoryAcceptsNothing(t *testing.T) {
 }
 
 func TestBacklogIsArchivedAfterAnOutage(t *testing.T) {
-	if testing.Short() {
-		t.Skip("integration test")
-	}
 	b := newTestArchiver(t, Primary)
 	if err := os.Rename(b.repo, b.repo+".away"); err != nil {
 		t.Fatal(err)

@@ -70,9 +70,6 @@ func TestAProcessInAnotherSessionIsNotWaitedFor(t *testing.T) {
 }
 
 func TestAProcessInAnotherSessionIsNotWaitedForWhenTheContextEnds(t *testing.T) {
-	if testing.Short() {
-		t.Skip("integration test")
-	}
 	t.Parallel()
 	dir := t.TempDir()
 	script := "#!/bin/sh\nsetsid sleep 60 &\necho $! > \"$1\"\nwait\n"
