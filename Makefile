@@ -28,7 +28,8 @@ export CGO_ENABLED := 0
 export GORACE      := atexit_sleep_ms=0 $(GORACE)
 
 # Without the checkout's path in them, compiled packages serve every clone, and both make build and make test.
-override GOFLAGS := -trimpath $(or $(GOFLAGS),$(shell go env GOFLAGS 2>/dev/null))
+# VCS stamping fails in a checkout that belongs to another user.
+override GOFLAGS := -trimpath -buildvcs=false $(or $(GOFLAGS),$(shell go env GOFLAGS 2>/dev/null))
 export GOFLAGS
 
 # Stamps describe the commit, never the moment, so that a commit always gives
@@ -52,7 +53,7 @@ help: ## this list
 .PHONY: build
 build: ## static bin/ramd and bin/ramctrl
 	@mkdir -p bin
-	@go build -v -buildvcs=false -ldflags '$(LDFLAGS)' -o bin/ ./cmd/ramd ./cmd/ramctrl 2>&1 | awk "$$PROGRESS"
+	@go build -v -ldflags '$(LDFLAGS)' -o bin/ ./cmd/ramd ./cmd/ramctrl 2>&1 | awk "$$PROGRESS"
 	@echo 'built bin/ramd and bin/ramctrl'
 
 # Debian and RPM sort versions with a ~ before those without, so a release replaces every build before it.
@@ -66,7 +67,7 @@ packages: ## deb and rpm for $(ARCHITECTURES), in bin/packages
 	@gzip -9n bin/packages/man/*.1
 	@for arch in $(ARCHITECTURES); do \
 	  echo "packages: $$arch"; \
-	  GOARCH=$$arch go build -buildvcs=false -ldflags '$(LDFLAGS)' -o bin/packages/programs/ ./cmd/ramd ./cmd/ramctrl; \
+	  GOARCH=$$arch go build -ldflags '$(LDFLAGS)' -o bin/packages/programs/ ./cmd/ramd ./cmd/ramctrl; \
 	  for format in deb rpm; do \
 	    ARCH=$$arch PACKAGE_VERSION='$(PACKAGE_VERSION)' SOURCE_DATE_EPOCH=$$(date -d '$(DATE)' +%s) \
 	      go tool -modfile=cmd/packages/tools.mod nfpm package --config cmd/packages/nfpm.yaml --packager $$format --target bin/packages/; \
@@ -151,7 +152,8 @@ golden: prerequisites ## rewrite golden files; commit only differences that you 
 	  go test $(TESTFLAGS) $$packages -update
 
 .PHONY: bench
-bench: integration-prerequisites ## benchmarks, clusters included; figures in bin/bench.txt, pictures in bin/images
+bench: prerequisites ## benchmarks, clusters included; figures in bin/bench.txt, pictures in bin/images
+	@.ci/prerequisites.sh --integration || echo 'bench: only some benchmarks need these programs; continuing'
 	@mkdir -p bin
 	@go test -run '^$$' -bench '$(BENCH)' -benchtime $(BENCHTIME) -timeout $(TEST_TIMEOUT) -p 1 $(PKG) | tee bin/bench.txt | awk "$$READABLE"
 	@go run ./testscripts/plot -out bin/images bin/bench.txt

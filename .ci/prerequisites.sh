@@ -16,7 +16,7 @@ declare -A others=()
 if [[ ${1:-} == --integration ]]; then
   others=(
     [pgbouncer]=pgbouncer [haproxy]=haproxy [patroni]=patroni [etcd]=etcd-server [repmgr]=repmgr
-    [prometheus]=prometheus [zstd]=zstd [lz4]=lz4 [ip]=iproute2 [git]=git [gcc]=build-essential
+    [prometheus]=prometheus [jq]=jq [zstd]=zstd [lz4]=lz4 [ip]=iproute2 [git]=git [gcc]=build-essential
   )
 fi
 readonly no_cluster=/etc/postgresql-common/createcluster.d/ram-no-main-cluster.conf

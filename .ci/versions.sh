@@ -88,7 +88,7 @@ fetch() {
   say "downloading PostgreSQL $1 from Debian $releases"
   # timeout can only end another program: a shell with the exported function.
   # shellcheck disable=SC2086 # the releases are words
-  if ! timeout "$download_timeout" bash -c 'download "$@"' - "$1" "$work/$1.apt" $releases >"$log" 2>&1 ||
+  if ! timeout --foreground "$download_timeout" bash -c 'download "$@"' - "$1" "$work/$1.apt" $releases >"$log" 2>&1 ||
     ! unpack "$work/$1.apt" "$work/$1" >>"$log" 2>&1; then
     fail "cannot install PostgreSQL $1: $(grep -m1 '^E:' "$log" || tail -n1 "$log")"
   fi
@@ -131,7 +131,7 @@ main() {
   export -f download
   for version in "$@"; do fetch "$version"; done
   mkdir "$work/programs"
-  CGO_ENABLED=0 go build -trimpath -ldflags=-w -o "$work/programs/" ./cmd/ramd ./cmd/ramctrl
+  CGO_ENABLED=0 go build -trimpath -buildvcs=false -ldflags=-w -o "$work/programs/" ./cmd/ramd ./cmd/ramctrl
   CGO_ENABLED=0 go test -trimpath -ldflags=-w -c -o "$work/programs/cluster.test" ./testscripts
   for version in "$@"; do
     run_in "$version" >"$work/$version.log" 2>&1 &

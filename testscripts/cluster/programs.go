@@ -74,7 +74,7 @@ func build() error {
 	if made := os.Getenv("RAM_TEST_PROGRAMS"); made != "" {
 		return os.CopyFS(dir, os.DirFS(made))
 	}
-	args := []string{"build", "-ldflags=-w", "-o", dir + "/"} // it links faster without debugging information
+	args := []string{"build", "-buildvcs=false", "-ldflags=-w", "-o", dir + "/"} // it links faster without debugging information
 	if raceEnabled {
 		args = append(args, "-race")
 	}

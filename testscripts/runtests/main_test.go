@@ -65,6 +65,7 @@ func TestReport(t *testing.T) {
 			name: "a failed test keeps its files", args: []string{"-run=Fails"},
 			contains: []string{"wrong result", "are kept in"}, last: "0 passed, 1 failed, 0 skipped", kept: 1,
 		},
+		{name: "an empty selection is a failure", args: []string{"-run=Typo"}, last: "0 passed, 1 failed, 0 skipped"},
 		{name: "an error of go test is a failure", args: []string{"-count=many"}, last: "0 passed, 1 failed, 0 skipped"},
 	} {
 		t.Run(test.name, func(t *testing.T) {

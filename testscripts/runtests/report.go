@@ -73,6 +73,10 @@ func (r *report) summarize(run result) bool {
 		fmt.Fprintln(r.out, "FAIL: go test reported an error")
 		failed++
 	}
+	if failed == 0 && r.execution.Total() == 0 {
+		fmt.Fprintln(r.out, "FAIL: no test was selected")
+		failed++
+	}
 	if r.keptDir != "" {
 		fmt.Fprintf(r.out, "The files of failed tests are kept in %s\n", r.keptDir)
 	}
