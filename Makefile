@@ -13,7 +13,7 @@ PKG          = ./...
 RUN          = .
 BENCH        = .
 BENCHTIME    = 1s
-AREA         = clusters race versions sim faults
+AREA         = clusters race sim versions faults
 TEST_TIMEOUT = 45m
 SEEDS        = 2000
 HOURS        = 0.1
@@ -102,7 +102,8 @@ integration-race: integration-prerequisites
 integration-faults: integration-prerequisites | $(addprefix integration-,$(filter-out faults,$(AREA)))
 	@CGO_ENABLED=1 $(RUNTESTS) -strict -tests -- -race $(TESTFLAGS) -run '$(RUN)' ./testscripts/faults
 
-integration-versions: integration-prerequisites
+# It runs alone, because ramd deletes no tablespace while the host has a server whose files it cannot read.
+integration-versions: integration-prerequisites | $(addprefix integration-,$(filter-out versions faults,$(AREA)))
 	@.ci/versions.sh
 
 integration-sim:
