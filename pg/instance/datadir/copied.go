@@ -87,7 +87,7 @@ func (d *Dir) CheckCopied() error {
 		}
 	}
 	places, err := d.copiedTablespaces()
-	if err != nil {
+	if err != nil || len(places) == 0 {
 		return err
 	}
 	used, err := d.usedOnHost(d.Path)
