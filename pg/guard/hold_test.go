@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // shortly is how long a test waits where nothing is expected to happen.
@@ -34,6 +36,7 @@ func connects(t *testing.T, from, to string, within time.Duration) (bool, error)
 }
 
 func TestDropNewClients(t *testing.T) {
+	needSocketFilters(t)
 	for name, test := range map[string]struct {
 		listen string
 		except []string
@@ -106,9 +109,24 @@ func newTCPServer(t *testing.T) (w *testServer, address string) {
 	return w, free.Addr().String()
 }
 
+// needSocketFilters skips a test if this process may not attach a filter to a TCP socket. Some kernels require
+// CAP_NET_ADMIN for that.
+func needSocketFilters(t *testing.T) {
+	t.Helper()
+	socket, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer unix.Close(socket)
+	if errors.Is(dropNewClients(socket, nil), unix.EPERM) {
+		t.Skip("this needs the capability NET_ADMIN")
+	}
+}
+
 // mayCopy skips a test where the guard may not copy the postmaster's sockets, as in many containers.
 func mayCopy(t *testing.T, postmaster int) {
 	t.Helper()
+	needSocketFilters(t)
 	sockets, err := copyListeners(postmaster)
 	closeAll(sockets)
 	if errors.Is(err, os.ErrPermission) {
@@ -194,6 +212,7 @@ func TestPortStaysOpenAfterCrash(t *testing.T) {
 }
 
 func TestHandshakesUnderWayAtACrashAreDisconnected(t *testing.T) {
+	needSocketFilters(t)
 	var plain net.ListenConfig
 	plain.SetMultipathTCP(false) // as PostgreSQL
 	listener, err := plain.Listen(t.Context(), "tcp", "127.0.0.1:0")

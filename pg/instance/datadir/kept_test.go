@@ -10,8 +10,18 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/datadir"
 )
+
+// needReadableServers skips a test if another user runs PostgreSQL on this host. That server might use any
+// tablespace, so none is deleted.
+func needReadableServers(t *testing.T) {
+	t.Helper()
+	if _, err := guard.DataDirs(); os.Geteuid() != 0 && err != nil {
+		t.Skip("needs root while another user runs PostgreSQL on this host")
+	}
+}
 
 // madeByHand makes a data directory without PostgreSQL. It has a tablespace at each of the places.
 func madeByHand(t *testing.T, d *datadir.Dir, path string, mark datadir.Marker, places ...string) {
@@ -41,6 +51,7 @@ func paths(kept []pg.KeptFiles) (list []string) {
 }
 
 func TestTablespacesOfAReplacedDirectory(t *testing.T) {
+	needReadableServers(t)
 	dir := t.TempDir()
 	d := datadir.New(datadir.Config{Cluster: "x", Node: "b", Path: filepath.Join(dir, "data"), StateDir: filepath.Join(dir, "state"), Major: 15, Logger: zerolog.Nop()})
 	filled, made, other := filepath.Join(dir, "filled"), filepath.Join(dir, "fast.ram-b-2"), filepath.Join(dir, "other")
@@ -79,6 +90,7 @@ func TestTablespacesOfAReplacedDirectory(t *testing.T) {
 }
 
 func TestOnlyWhatIsKeptIsRemovedOnRequest(t *testing.T) {
+	needReadableServers(t)
 	dir := t.TempDir()
 	d := datadir.New(datadir.Config{Cluster: "x", Node: "b", Path: filepath.Join(dir, "data"), StateDir: filepath.Join(dir, "state"), Major: 15, Logger: zerolog.Nop()})
 	former, place := d.Path+".ram-removed-20261223T190141Z", filepath.Join(dir, "fast")
