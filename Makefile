@@ -38,7 +38,7 @@ GIT     = git -c safe.directory='*'
 VERSION = $(shell $(GIT) describe --tags --dirty 2>/dev/null || echo dev)
 COMMIT  = $(shell $(GIT) describe --always --dirty --abbrev=12 --exclude='*' 2>/dev/null)
 DATE    = $(shell TZ=UTC $(GIT) show -s --date=format-local:%Y-%m-%dT%H:%M:%SZ --format=%cd 2>/dev/null)
-STAMP   = github.com/ramhq/ram/cmd/internal/buildinfo
+STAMP   = github.com/ramhq/ram/cmd/internal/base/buildinfo
 LDFLAGS = -s -w -X $(STAMP).Version=$(VERSION) -X $(STAMP).Commit=$(COMMIT) -X $(STAMP).Date=$(DATE)
 
 # Go's test cache does not see PostgreSQL change, hence -count=1. make check runs all of go vet, not only the part that go test does.
@@ -178,7 +178,7 @@ browser: prerequisites ## the live page in a headless Chromium, through a failov
 	  { [ "$$(id -u)" = 0 ] && DEBIAN_FRONTEND=noninteractive apt-get -q install -y --no-install-recommends chromium fonts-dejavu-core >/dev/null; } || \
 	  { echo 'browser: install the package chromium' >&2; exit 1; }
 	@mkdir -p bin/page
-	RAM_BROWSER='$(CURDIR)/bin/page' go test -count=1 -v -timeout $(TEST_TIMEOUT) ./cmd/internal/page ./testscripts/browser
+	RAM_BROWSER='$(CURDIR)/bin/page' go test -count=1 -v -timeout $(TEST_TIMEOUT) ./cmd/internal/server/page ./testscripts/browser
 
 .PHONY: fuzz
 fuzz: ## each fuzz target for FUZZTIME; those of PKG='./raftstore ./cmd/...' alone if given

@@ -16,21 +16,21 @@ import (
 
 // transportPackage makes the connections between the programs of ram, so that encryption is
 // added in one place.
-const transportPackage = "cmd/internal/transport"
+const transportPackage = "cmd/internal/base/transport"
 
 // ownConnections lists the packages that make connections themselves, and why. A name that ends
 // in "/..." includes everything below it. A package of the name that has no such connection any
 // more fails the test.
 var ownConnections = map[string]string{
-	"spec":                 "says which addresses of web services are valid, and connects to none",
-	"pg/instance":          "checks that PostgreSQL's own port is free",
-	"pg/guard":             "controls the guard over a Unix socket",
-	"cmd/internal/console": "the Unix socket of the SQL console",
-	"cmd/internal/pooler":  "the Unix socket of the process that runs PgBouncer",
-	"cmd/internal/systemd": "systemd's notification socket",
-	"pg/internal/socket":   "Unix sockets of the local programs",
-	"pg/backup/wal":        "passes WAL from and to PostgreSQL's commands over a Unix socket",
-	"pg/backup/take":       "speaks PostgreSQL's replication protocol, which has an encryption of its own (sslmode)",
+	"spec":                        "says which addresses of web services are valid, and connects to none",
+	"pg/instance":                 "checks that PostgreSQL's own port is free",
+	"pg/guard":                    "controls the guard over a Unix socket",
+	"cmd/internal/server/console": "the Unix socket of the SQL console",
+	"cmd/internal/node/pooler":    "the Unix socket of the process that runs PgBouncer",
+	"cmd/internal/ramd/systemd":   "systemd's notification socket",
+	"pg/internal/socket":          "Unix sockets of the local programs",
+	"pg/backup/wal":               "passes WAL from and to PostgreSQL's commands over a Unix socket",
+	"pg/backup/take":              "speaks PostgreSQL's replication protocol, which has an encryption of its own (sslmode)",
 
 	"pg/backup/internal/rest":  "object stores",
 	"pg/backup/internal/s3":    "object stores: addresses of credential services and XML namespaces",
@@ -164,7 +164,7 @@ func TestLayeringConnectionsAreFound(t *testing.T) {
 			}
 			want := c.want
 			if want != "" {
-				want = "f.go:3: " + want + ": use cmd/internal/transport, or take the listener or dialer as an argument"
+				want = "f.go:3: " + want + ": use cmd/internal/base/transport, or take the listener or dialer as an argument"
 			}
 			if diff := cmp.Diff(want, strings.Join(found, "\n")); diff != "" {
 				t.Errorf("(-want +got):\n%s", diff)

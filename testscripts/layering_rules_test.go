@@ -21,7 +21,11 @@ func TestLayeringRulesRefuse(t *testing.T) {
 		{"never up", "reconcile", ram + "pg/instance", "reconcile imports pg/instance, which is above it: imports go down only"},
 		{"never up, not even to a child", "spec", ram + "spec/hclspec", "spec imports spec/hclspec, which is above it: imports go down only"},
 		{"nothing imports a main package's level", "cmd/internal/api", ram + "cmd/ramd", "cmd/internal/api imports cmd/ramd, which is above it: imports go down only"},
-		{"the wiring joins its parts", "cmd/internal/wiring", ram + "cmd/internal/api", ""},
+		{"the daemon joins the parts", "cmd/internal/ramd/daemon", ram + "cmd/internal/node/localpg", ""},
+		{
+			"a node does not import the server", "cmd/internal/node/localpg", ram + "cmd/internal/server/operator",
+			"cmd/internal/node/localpg imports cmd/internal/server/operator, which is above it: imports go down only",
+		},
 		{"a leader declares what it needs", "reconcile/leader", ram + "raftstore", "reconcile/leader imports raftstore: declare the methods that the loop needs, and let cmd/internal pass them in"},
 		{"the simulation drives decisions", "reconcile/sim", ram + "reconcile", ""},
 		{"the simulation does not ship", "reconcile/leader", ram + "reconcile/sim", "reconcile/leader imports reconcile/sim: that package is for tests only"},

@@ -30,12 +30,19 @@ var levels = [][]string{
 	4:  {"reconcile/backups", "reconcile/failover", "reconcile/filechange", "reconcile/nodeplan", "reconcile/notify"},
 	5:  {"reconcile"},
 	6:  {"reconcile/status", "reconcile/sim"},
-	7:  {"spec/hclspec", "raftstore", "pg/guard", "pg/backup"},
-	8:  {"pg/backup/...", "pg/instance/..."},
-	9:  {"pg/instance"},
+	7:  {"spec/hclspec", "raftstore", "pg/guard", "pg/backup", "spec/ramdconf", "spec/hostfile"},
+	8:  {"pg/backup/...", "pg/instance/...", "spec/specfile"},
+	9:  {"pg/instance", "pg/pgraft"},
 	10: {"reconcile/agent", "reconcile/leader"},
-	11: {"cmd/internal/..."},
-	12: {"cmd/ramctrl", "cmd/ramd", "cmd/packages"},
+	11: {"cmd/internal/base/..."},
+	12: {"cmd/internal/server/metrics"},
+	13: {"cmd/internal/server/page", "cmd/internal/server/patroni"},
+	14: {"cmd/internal/api"},
+	15: {"cmd/internal/render", "cmd/internal/cluster/...", "cmd/internal/node/..."},
+	16: {"cmd/internal/server/..."},
+	17: {"cmd/internal/ramd/...", "cmd/internal/ctl/..."},
+	18: {"cmd/internal/ramd", "cmd/internal/ctl"},
+	19: {"cmd/ramctrl", "cmd/ramd", "cmd/packages"},
 }
 
 // Packages of the levels from firstIO to lastIO touch files, processes and the network. The loops on the level
@@ -48,9 +55,12 @@ const (
 
 // sameLevel lists the imports within one level that are meant.
 var sameLevel = map[string]string{
-	"pg/instance/... -> pg/instance/...":   "recovery and cloning build on the data directory and the programs; Go forbids the cycles",
-	"pg/backup/... -> pg/backup/...":       "taking and restoring read and write the archive; Go forbids the cycles",
-	"cmd/internal/... -> cmd/internal/...": "the wiring knows every part of the command; Go forbids the cycles",
+	"pg/instance/... -> pg/instance/...":                 "recovery and cloning build on the data directory and the programs; Go forbids the cycles",
+	"pg/backup/... -> pg/backup/...":                     "taking and restoring read and write the archive; Go forbids the cycles",
+	"cmd/internal/node/... -> cmd/internal/node/...":     "the local server uses the backup repositories",
+	"cmd/internal/server/... -> cmd/internal/server/...": "the protocols share one backend",
+	"cmd/internal/ramd/... -> cmd/internal/ramd/...":     "the daemon starts the background services",
+	"cmd/internal/ctl/... -> cmd/internal/ctl/...":       "the commands share flags, output and progress display",
 }
 
 // testOnly packages and what is below them may import anything; nothing that

@@ -45,21 +45,21 @@ contents:
   - { src: cmd/packages/copyright, dst: /usr/share/doc/ram/copyright }
   - { src: cmd/packages/logrotate.conf, dst: /etc/logrotate.d/ram, type: config|noreplace }
   # Until version 17, PostgreSQL looks for extensions in its own directory only.
-  - { src: "cmd/internal/pgraft/pgraft*", dst: /usr/share/postgresql/13/extension/, packager: deb }
-  - { src: "cmd/internal/pgraft/pgraft*", dst: /usr/share/postgresql/14/extension/, packager: deb }
-  - { src: "cmd/internal/pgraft/pgraft*", dst: /usr/share/postgresql/15/extension/, packager: deb }
-  - { src: "cmd/internal/pgraft/pgraft*", dst: /usr/share/postgresql/16/extension/, packager: deb }
-  - { src: "cmd/internal/pgraft/pgraft*", dst: /usr/share/postgresql/17/extension/, packager: deb }
-  - { src: "cmd/internal/pgraft/pgraft*", dst: /usr/share/postgresql/18/extension/, packager: deb }
-  - { src: "cmd/internal/pgraft/pgraft*", dst: /usr/share/postgresql/19/extension/, packager: deb }
-  - { src: "cmd/internal/pgraft/pgraft*", dst: /usr/pgsql-13/share/extension/, packager: rpm }
-  - { src: "cmd/internal/pgraft/pgraft*", dst: /usr/pgsql-14/share/extension/, packager: rpm }
-  - { src: "cmd/internal/pgraft/pgraft*", dst: /usr/pgsql-15/share/extension/, packager: rpm }
-  - { src: "cmd/internal/pgraft/pgraft*", dst: /usr/pgsql-16/share/extension/, packager: rpm }
-  - { src: "cmd/internal/pgraft/pgraft*", dst: /usr/pgsql-17/share/extension/, packager: rpm }
-  - { src: "cmd/internal/pgraft/pgraft*", dst: /usr/pgsql-18/share/extension/, packager: rpm }
-  - { src: "cmd/internal/pgraft/pgraft*", dst: /usr/pgsql-19/share/extension/, packager: rpm }
-  - { src: "cmd/internal/pgraft/pgraft*", dst: /usr/share/pgsql/extension/, packager: rpm }
+  - { src: "pg/pgraft/pgraft*", dst: /usr/share/postgresql/13/extension/, packager: deb }
+  - { src: "pg/pgraft/pgraft*", dst: /usr/share/postgresql/14/extension/, packager: deb }
+  - { src: "pg/pgraft/pgraft*", dst: /usr/share/postgresql/15/extension/, packager: deb }
+  - { src: "pg/pgraft/pgraft*", dst: /usr/share/postgresql/16/extension/, packager: deb }
+  - { src: "pg/pgraft/pgraft*", dst: /usr/share/postgresql/17/extension/, packager: deb }
+  - { src: "pg/pgraft/pgraft*", dst: /usr/share/postgresql/18/extension/, packager: deb }
+  - { src: "pg/pgraft/pgraft*", dst: /usr/share/postgresql/19/extension/, packager: deb }
+  - { src: "pg/pgraft/pgraft*", dst: /usr/pgsql-13/share/extension/, packager: rpm }
+  - { src: "pg/pgraft/pgraft*", dst: /usr/pgsql-14/share/extension/, packager: rpm }
+  - { src: "pg/pgraft/pgraft*", dst: /usr/pgsql-15/share/extension/, packager: rpm }
+  - { src: "pg/pgraft/pgraft*", dst: /usr/pgsql-16/share/extension/, packager: rpm }
+  - { src: "pg/pgraft/pgraft*", dst: /usr/pgsql-17/share/extension/, packager: rpm }
+  - { src: "pg/pgraft/pgraft*", dst: /usr/pgsql-18/share/extension/, packager: rpm }
+  - { src: "pg/pgraft/pgraft*", dst: /usr/pgsql-19/share/extension/, packager: rpm }
+  - { src: "pg/pgraft/pgraft*", dst: /usr/share/pgsql/extension/, packager: rpm }
   # Debian makes a cluster of its own, on port 5432, whenever a version of PostgreSQL is installed.
   - { src: cmd/packages/createcluster.conf, dst: /etc/postgresql-common/createcluster.d/ram.conf, type: config, packager: deb }
   - { src: cmd/packages/needrestart.conf, dst: /etc/needrestart/conf.d/ram.conf, type: config, packager: deb }

@@ -9,7 +9,7 @@ WORKDIR /src
 COPY . .
 ARG VERSION=dev
 RUN CGO_ENABLED=0 go build -trimpath -buildvcs=false -o /out/ \
-    -ldflags "-s -w -X github.com/ramhq/ram/cmd/internal/buildinfo.Version=$VERSION" ./cmd/ramd ./cmd/ramctrl
+    -ldflags "-s -w -X github.com/ramhq/ram/cmd/internal/base/buildinfo.Version=$VERSION" ./cmd/ramd ./cmd/ramctrl
 
 FROM debian:13-slim AS haproxy
 RUN apt-get update \
@@ -39,7 +39,7 @@ RUN groupadd --gid 999 postgres \
  && install -d -m 0700 -o postgres -g postgres /var/lib/ram /var/lib/ram-key
 COPY --from=build /out/ /usr/bin/
 # ramd is not root here, and cannot install the extension itself.
-COPY --from=build /src/cmd/internal/pgraft/pgraft* /usr/share/postgresql/17/extension/
+COPY --from=build /src/pg/pgraft/pgraft* /usr/share/postgresql/17/extension/
 USER postgres
 ENV RAMD_DATA_DIR=/var/lib/ram \
     RAMD_KEY_FILE=/var/lib/ram-key/cluster.key \

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ramhq/ram/cmd/internal/transport"
+	"github.com/ramhq/ram/cmd/internal/base/transport"
 )
 
 // DefaultPort is the port of an address that has none.

@@ -17,7 +17,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/ramhq/ram/cmd/internal/transport"
+	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/reconcile/status"
 )
 

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ramhq/ram/cmd/internal/transport"
+	"github.com/ramhq/ram/cmd/internal/base/transport"
 )
 
 // Errors of Client that callers check with errors.Is.

@@ -15,7 +15,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/ramhq/ram/cmd/internal/patroni"
+	"github.com/ramhq/ram/cmd/internal/server/patroni"
 )
 
 func TestOpenAPIIsUpToDate(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ramhq/ram/cmd/internal/page"
+	"github.com/ramhq/ram/cmd/internal/server/page"
 )
 
 // addPage adds the live page for browsers.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ramhq/ram/cmd/internal/page"
+	"github.com/ramhq/ram/cmd/internal/server/page"
 )
 
 // askPage sends a request without a token. It has come in clear text from another host if clear is set.
@@ -78,7 +78,7 @@ var references = regexp.MustCompile(`(?:src|href)="([^"]*)"|from "\./([^"]*)"`)
 var outside = regexp.MustCompile(`https?://[^$]|@import|\burl\(|innerHTML|eval\(|<style|\sstyle=|\son[a-z]+=|<script[^>]*>[^<]`)
 
 func TestFilesOfThePage(t *testing.T) {
-	files := os.DirFS("../page/files")
+	files := os.DirFS("../server/page/files")
 	names, err := fs.Glob(files, "*")
 	if err != nil || len(names) < 5 {
 		t.Fatalf("files: %v, %v", names, err)

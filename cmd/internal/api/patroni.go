@@ -5,7 +5,7 @@ import (
 	"encoding/json"
 	"net/http"
 
-	"github.com/ramhq/ram/cmd/internal/patroni"
+	"github.com/ramhq/ram/cmd/internal/server/patroni"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )

@@ -13,7 +13,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/ramhq/ram/cmd/internal/patroni"
+	"github.com/ramhq/ram/cmd/internal/server/patroni"
 )
 
 var update = flag.Bool("update", false, "rewrite README.md")
@@ -113,7 +113,7 @@ func reference(t *testing.T) string {
 		paths := strings.ReplaceAll(strings.ReplaceAll(c.paths, "{$}", ""), " ", "` `")
 		fmt.Fprintf(&b, "| `%s` | %s | %s |\n", paths, c.when, map[bool]string{true: "yes"}[c.conditions])
 	}
-	b.WriteString("\n## Patroni's other paths\n\nPrograms written for Patroni read them, without a token, with GET. The answers have no envelope. [patroni](../patroni/doc.go) makes them.\n\n| path | answered by | answer |\n|---|---|---|\n")
+	b.WriteString("\n## Patroni's other paths\n\nPrograms written for Patroni read them, without a token, with GET. The answers have no envelope. [patroni](../server/patroni/doc.go) makes them.\n\n| path | answered by | answer |\n|---|---|---|\n")
 	for _, p := range patroniPaths {
 		fmt.Fprintf(&b, "| `%s` | %s | %s |\n", p.path, p.answeredBy, p.what)
 	}

@@ -4,7 +4,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
-	"github.com/ramhq/ram/cmd/internal/devcluster"
+	"github.com/ramhq/ram/cmd/internal/ctl/devcluster"
 )
 
 func devCommand(a *cli.App) *cobra.Command {

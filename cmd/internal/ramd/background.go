@@ -13,7 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ramhq/ram/cmd/internal/daemon"
+	"github.com/ramhq/ram/cmd/internal/ramd/daemon"
 )
 
 // daemonize starts the same command in the background and waits until it runs or has failed.

@@ -13,15 +13,13 @@ import (
 	"os"
 	"slices"
 	"syscall"
-	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/ramhq/ram/cmd/internal/buildinfo"
-	"github.com/ramhq/ram/cmd/internal/memory"
-	"github.com/ramhq/ram/cmd/internal/pooler"
-	"github.com/ramhq/ram/cmd/internal/specfile"
+	"github.com/ramhq/ram/cmd/internal/base/buildinfo"
+	"github.com/ramhq/ram/cmd/internal/node/pooler"
 	"github.com/ramhq/ram/pg/guard"
+	"github.com/ramhq/ram/spec/specfile"
 )
 
 // Exit codes of ramd.
@@ -42,11 +40,9 @@ func (e errUsage) Unwrap() error { return e.error }
 // Main runs ramd with the arguments after its name, and returns the exit code.
 func Main(args []string, stdin io.Reader, stdout, stderr *os.File) int {
 	if len(args) == 1 && args[0] == guardCommand {
-		time.AfterFunc(memory.FirstTrim, func() { _ = memory.Trim() }) // the guard needs little memory
 		return guard.Main(stdin, stdout, stderr)
 	}
 	if len(args) > 0 && args[0] == poolerCommand {
-		time.AfterFunc(memory.FirstTrim, func() { _ = memory.Trim() })
 		return pooler.Main(stdin, stdout, stderr)
 	}
 	if len(args) == 1 && args[0] == evaluateCommand {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ramhq/ram/cmd/internal/logs"
+	"github.com/ramhq/ram/cmd/internal/base/logs"
 )
 
 func logLevelCommand() *cobra.Command {

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"time"
 
-	"github.com/ramhq/ram/cmd/internal/peer"
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/state"

@@ -15,10 +15,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ramhq/ram/cmd/internal/api"
-	"github.com/ramhq/ram/cmd/internal/daemon"
-	"github.com/ramhq/ram/cmd/internal/peer"
-	"github.com/ramhq/ram/cmd/internal/statedir"
-	"github.com/ramhq/ram/cmd/internal/transport"
+	"github.com/ramhq/ram/cmd/internal/base/statedir"
+	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/ramd/daemon"
 )
 
 // localRamd finds the ramd that runs on this host, and sends requests to it.

@@ -12,13 +12,12 @@ import (
 	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
 
-	"github.com/ramhq/ram/cmd/internal/daemon"
-	"github.com/ramhq/ram/cmd/internal/gomaxprocs"
-	"github.com/ramhq/ram/cmd/internal/hostfile"
-	"github.com/ramhq/ram/cmd/internal/logs"
-	"github.com/ramhq/ram/cmd/internal/ramdconf"
-	"github.com/ramhq/ram/cmd/internal/specfile"
-	"github.com/ramhq/ram/cmd/internal/systemd"
+	"github.com/ramhq/ram/cmd/internal/base/logs"
+	"github.com/ramhq/ram/cmd/internal/ramd/daemon"
+	"github.com/ramhq/ram/cmd/internal/ramd/systemd"
+	"github.com/ramhq/ram/spec/hostfile"
+	"github.com/ramhq/ram/spec/ramdconf"
+	"github.com/ramhq/ram/spec/specfile"
 )
 
 type startFlags struct {
@@ -129,10 +128,6 @@ func runStart(cmd *cobra.Command, f startFlags) error {
 	signal.Notify(hup, syscall.SIGHUP)
 	defer signal.Stop(hup)
 	go reloadLog(ctx, hup, log, f.Options)
-	if os.Getenv("GOMAXPROCS") != "" {
-		gomaxprocs.KeepFixed()
-	}
-	gomaxprocs.BeginWork()() // the start is work too; afterwards one CPU is enough
 	ctx, restarts := untilRestart(ctx)
 	reapInherited()
 	err = daemon.Run(ctx, f.Options, log)

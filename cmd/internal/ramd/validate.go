@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ramhq/ram/cmd/internal/daemon"
+	"github.com/ramhq/ram/cmd/internal/ramd/daemon"
 )
 
 func configCommand() *cobra.Command {

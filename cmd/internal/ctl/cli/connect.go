@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
-	"github.com/ramhq/ram/cmd/internal/statedir"
-	"github.com/ramhq/ram/cmd/internal/transport"
+	"github.com/ramhq/ram/cmd/internal/base/statedir"
+	"github.com/ramhq/ram/cmd/internal/base/transport"
 )
 
 const defaultAddr = "127.0.0.1:" + api.DefaultPort

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ramhq/ram/cmd/internal/statedir"
+	"github.com/ramhq/ram/cmd/internal/base/statedir"
 )
 
 func TestOnTheHostOfANodeNothingHasToBeNamed(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/term"
 
-	"github.com/ramhq/ram/cmd/internal/statedir"
+	"github.com/ramhq/ram/cmd/internal/base/statedir"
 )
 
 // System is what the commands use of the machine on which they run.

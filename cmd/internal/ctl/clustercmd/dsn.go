@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/ctl/names"
-	"github.com/ramhq/ram/cmd/internal/transport"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/spec"
 )

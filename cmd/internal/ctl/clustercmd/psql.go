@@ -16,9 +16,9 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/ctl/names"
-	"github.com/ramhq/ram/cmd/internal/hostfile"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/spec"
+	"github.com/ramhq/ram/spec/hostfile"
 )
 
 type psqlFlags struct {

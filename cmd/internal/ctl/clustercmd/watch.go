@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/render"
-	"github.com/ramhq/ram/cmd/internal/transport"
 	"github.com/ramhq/ram/reconcile/status"
 )
 

@@ -7,11 +7,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
-	"github.com/ramhq/ram/cmd/internal/ramdconf"
-	"github.com/ramhq/ram/cmd/internal/specimport"
-	"github.com/ramhq/ram/cmd/internal/transport"
+	"github.com/ramhq/ram/cmd/internal/ctl/specimport"
 	"github.com/ramhq/ram/spec/hclspec"
+	"github.com/ramhq/ram/spec/ramdconf"
 )
 
 // importFlags are the flags of import.

@@ -15,10 +15,10 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
-	"github.com/ramhq/ram/cmd/internal/specfile"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/hclspec"
+	"github.com/ramhq/ram/spec/specfile"
 )
 
 func (a app) specCommand() *cobra.Command {

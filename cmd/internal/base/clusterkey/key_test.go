@@ -1,0 +1,91 @@
+package clusterkey_test
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/base/clusterkey"
+)
+
+func open(t *testing.T, path string) *clusterkey.File {
+	t.Helper()
+	f, err := clusterkey.Open(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return f
+}
+
+func TestAKeyIsReplacedWhileRamdRuns(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "orders.key")
+	if err := clusterkey.Create(path); err != nil {
+		t.Fatal(err)
+	}
+	if err := clusterkey.Create(path); !errors.Is(err, fs.ErrExist) {
+		t.Errorf("the only copy of a key was overwritten: %v", err)
+	}
+	f := open(t, path)
+	first := f.Keys()
+	if len(first) != 1 || len(first[0]) != 64 {
+		t.Fatalf("%d keys", len(first))
+	}
+	for range 2 {
+		if err := clusterkey.Rotate(path); err != nil {
+			t.Fatal(err)
+		}
+	}
+	// The clock of a file system may be slower than this test.
+	if err := os.Chtimes(path, time.Time{}, time.Now().Add(time.Minute)); err != nil {
+		t.Fatal(err)
+	}
+	latest := f.Keys()
+	if len(latest) != 2 || latest[0] == first[0] || latest[1] == first[0] || latest[0] == latest[1] {
+		t.Errorf("after two rotations there are %d keys, or the first one is still valid", len(latest))
+	}
+	if err := clusterkey.DropOld(path); err != nil {
+		t.Fatal(err)
+	}
+	if got := open(t, path).Keys(); len(got) != 1 || got[0] != latest[0] {
+		t.Errorf("without the old key there are %d, or another one", len(got))
+	}
+	if err := os.WriteFile(path, []byte("half a fi"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if got := f.Keys(); len(got) != 2 || got[0] != latest[0] {
+		t.Error("a file that is of no use takes the keys away")
+	}
+	if err := f.Problem(); err == nil || !strings.Contains(err.Error(), "is not the key of a cluster") {
+		t.Errorf("%v", err)
+	}
+}
+
+func TestFilesThatAreNoKey(t *testing.T) {
+	key := strings.Repeat("ab", 32)
+	for _, c := range []struct {
+		text string
+		mode os.FileMode
+		want string
+	}{
+		{"ram-cluster-key-1:" + key, 0o600, ""},
+		{"# comment\n\n  ram-cluster-key-1:" + strings.ToUpper(key) + "\r\n", 0o400, ""},
+		{"ram-cluster-key-1:" + key, 0o640, "chmod 0600"},
+		{"ram-cluster-key-1:" + key[2:], 0o600, "is not the key of a cluster"},
+		{"ram-cluster-key-2:" + key, 0o600, "is not the key of a cluster"},
+		{key, 0o600, "is not the key of a cluster"},
+		{"", 0o600, "is not the key of a cluster"},
+	} {
+		path := filepath.Join(t.TempDir(), "key")
+		if err := os.WriteFile(path, []byte(c.text), c.mode); err != nil {
+			t.Fatal(err)
+		}
+		_, err := clusterkey.Open(path)
+		if c.want == "" && err != nil || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want) || strings.Contains(err.Error(), key[2:])) {
+			t.Errorf("%q with mode %o: %v", c.text, c.mode, err)
+		}
+	}
+}

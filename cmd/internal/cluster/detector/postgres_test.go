@@ -1,0 +1,74 @@
+package detector_test
+
+import (
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/cmd/internal/cluster/detector"
+	"github.com/ramhq/ram/pg/instance/program"
+	"github.com/ramhq/ram/pg/pgtest"
+)
+
+func TestMain(m *testing.M) { pgtest.Main(m) }
+
+// The server has a certificate that libpq accepts, and what ramd asks it again and again is not in its log.
+func TestARealServerWithTLSIsProbedInSilence(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	secret := strings.Repeat("s", 64)
+	replaced, err := transport.NewAuthority([]byte(secret))
+	if err != nil {
+		t.Fatal(err)
+	}
+	authority, err := transport.NewAuthority([]byte(strings.Repeat("t", 64)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	cert, err := authority.IssueServer([]string{"127.0.0.1"}, time.Now(), transport.Replaced{Authority: replaced})
+	if err != nil {
+		t.Fatal(err)
+	}
+	authorities, err := transport.AuthoritiesPEM([]string{secret}) // those of a client that has not heard of the new one
+	if err != nil {
+		t.Fatal(err)
+	}
+	n := pgtest.NewPrimary(t, "ssl = on", "ssl_cert_file = 'server.pem'", "ssl_key_file = 'server.pem'")
+	for name, text := range map[string][]byte{"server.pem": cert.PEM, "ca.crt": authorities} {
+		if err := n.SystemUser().WriteFile(filepath.Join(n.DataDir(), name), text); err != nil {
+			t.Fatal(err)
+		}
+	}
+	n.MustStart(t)
+	logged := func() string {
+		text, err := os.ReadFile(n.LogFile())
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(text)
+	}
+	before := logged()
+	if !detector.PostgresAnswers(t.Context(), transport.Address("127.0.0.1", n.Config.Port)) {
+		t.Error("it does not answer")
+	}
+	if err := transport.VerifyPostgres(t.Context(), "127.0.0.1", n.Config.Port, cert, authorities); err != nil {
+		t.Error(err)
+	}
+	time.Sleep(200 * time.Millisecond) // the server's processes end
+	if after := logged(); after != before {
+		t.Errorf("the server has logged %q", strings.TrimPrefix(after, before))
+	}
+	if !n.Programs.SupportsTLS() {
+		t.Error("the server seems to be built without OpenSSL")
+	}
+	source := "host=127.0.0.1 user=nobody sslmode=verify-full sslrootcert=" + filepath.Join(n.DataDir(), "ca.crt")
+	err = n.Programs.Run(t.Context(), program.Command{Program: "pg_basebackup", Args: []string{"-w", "-D", "-", "-F", "tar", "-X", "none", "-p", strconv.Itoa(n.Config.Port), "-d", source}})
+	if err == nil || !strings.Contains(err.Error(), "no password supplied") {
+		t.Errorf("libpq does not get as far as the password: %v", err)
+	}
+}

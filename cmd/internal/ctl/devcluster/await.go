@@ -1,0 +1,209 @@
+package devcluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/renameio/v2"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/spec"
+)
+
+// pollInterval is the time between two requests while the cluster is forming.
+const pollInterval = 50 * time.Millisecond
+
+// quietTime is how long await waits before it says what it waits for.
+const quietTime = 4 * time.Second
+
+// await waits until the cluster has a leader and every started ramd has reported to it. Nodes
+// that become members only with the next apply are not waited for, and returned.
+func (d *dev) await(ctx context.Context, p *clusterDir, c *spec.Cluster, run []*started, fresh bool) (waiting []string, err error) {
+	told, quiet := "", time.Now().Add(quietTime)
+	for {
+		for _, s := range run {
+			if !s.alive() {
+				return nil, p.exitError(s)
+			}
+		}
+		waiting, why, err := p.notReady(ctx, c, run, fresh)
+		if err != nil || why == "" {
+			return waiting, err
+		}
+		if why != told && time.Now().After(quiet) {
+			d.say("  ... %s", why)
+			told = why
+		}
+		select {
+		case <-ctx.Done():
+			return nil, p.waitError(ctx, run, why)
+		case <-time.After(pollInterval):
+		}
+	}
+}
+
+// waitError says what await was waiting for when it ended.
+func (p *clusterDir) waitError(ctx context.Context, run []*started, why string) error {
+	if errors.Is(ctx.Err(), context.Canceled) {
+		return fmt.Errorf("interrupted while waiting; the ramds keep running (%s)", why)
+	}
+	var tails strings.Builder
+	for _, s := range run {
+		fmt.Fprintf(&tails, "\nThe end of the log of node %s, %s:\n%s", s.node, p.log(s.node), p.tail(s.node, s.from))
+	}
+	return fmt.Errorf("the cluster did not form before --timeout: %s%s", why, tails.String())
+}
+
+// notReady says why the cluster is not ready yet; why is empty when it is.
+func (p *clusterDir) notReady(ctx context.Context, c *spec.Cluster, run []*started, fresh bool) (waiting []string, why string, err error) {
+	if err := p.keepToken(); err != nil {
+		return nil, "", err
+	}
+	if !p.formed() {
+		return nil, "the ramds have not formed a cluster yet", nil
+	}
+	client, err := p.client()
+	if err != nil {
+		return nil, "", err
+	}
+	ask, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	status, err := client.Status(ask)
+	if err != nil {
+		return nil, err.Error(), nil
+	}
+	if status.Raft.Leader == "" || !status.Raft.HasQuorum {
+		return nil, "the ramds have no leader yet", nil
+	}
+	members, err := expected(ask, client, c, status, fresh)
+	if err != nil {
+		return nil, err.Error(), nil
+	}
+	for _, s := range run {
+		if !p.listens(ask, s.node) {
+			return nil, fmt.Sprintf("ramd of node %s does not listen yet", s.node), nil
+		}
+		if !slices.Contains(members, s.node) {
+			waiting = append(waiting, s.node)
+			continue
+		}
+		if !hasReported(status, s.node) || !p.isMember(ask, s.node, s.pid) {
+			return nil, fmt.Sprintf("node %s is not a member yet", s.node), nil
+		}
+	}
+	return waiting, "", nil
+}
+
+// expected returns the nodes that become members without an apply: all nodes of a new cluster,
+// later the voters and the nodes of the applied spec.
+func expected(ctx context.Context, client *api.Client, c *spec.Cluster, status status.Status, fresh bool) ([]string, error) {
+	names := slices.Clone(status.Raft.Voters)
+	if fresh {
+		for _, n := range c.Nodes {
+			names = append(names, n.Name)
+		}
+		return names, nil
+	}
+	if status.Revision == 0 {
+		return names, nil
+	}
+	answer, err := client.Spec(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, n := range answer.Spec.Nodes {
+		names = append(names, n.Name)
+	}
+	return names, nil
+}
+
+// hasReported reports whether a node has reported to the leader, so that a plan does not have
+// to wait for it.
+func hasReported(answer status.Status, node string) bool {
+	return slices.ContainsFunc(answer.Nodes, func(n status.NodeStatus) bool { return n.Name == node && n.LastSeen >= 0 })
+}
+
+// listens reports whether the ramd of a node accepts connections. Its port was free before it
+// was started.
+func (p *clusterDir) listens(ctx context.Context, node string) bool {
+	conn, err := transport.Dial(ctx, p.address(node))
+	if err != nil {
+		return false
+	}
+	conn.Close()
+	return true
+}
+
+// isMember asks the ramd of a node whether it is a member. Only the process that was started
+// counts.
+func (p *clusterDir) isMember(ctx context.Context, node string, pid int) bool {
+	client, err := p.client(p.address(node))
+	if err != nil {
+		return false
+	}
+	info, err := client.Info(ctx)
+	return err == nil && info.PID == pid && info.Phase == "member"
+}
+
+// formed reports whether the cluster has formed: it has an admin token from then on.
+func (p *clusterDir) formed() bool {
+	_, err := os.Stat(p.tokenFile())
+	return err == nil
+}
+
+// keepToken copies the admin token out of the directory of its node, which may be removed.
+func (p *clusterDir) keepToken() error {
+	if p.formed() {
+		return nil
+	}
+	for _, m := range p.Nodes {
+		text, err := os.ReadFile(p.token(m.Name))
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		return renameio.WriteFile(p.tokenFile(), text, 0o600, renameio.IgnoreUmask())
+	}
+	return nil
+}
+
+// client connects to the given addresses, or to all nodes.
+func (p *clusterDir) client(addrs ...string) (*api.Client, error) {
+	if len(addrs) == 0 {
+		addrs = p.addresses()
+	}
+	token, err := os.ReadFile(p.tokenFile())
+	if err != nil {
+		return nil, err
+	}
+	return api.NewClient(api.ClientConfig{
+		Addrs: addrs, Token: strings.TrimSpace(string(token)), AttemptTimeout: 2 * time.Second,
+	})
+}
+
+func (p *clusterDir) address(node string) string {
+	for _, m := range p.Nodes {
+		if m.Name == node {
+			return m.Address
+		}
+	}
+	return ""
+}
+
+func (p *clusterDir) addresses() []string {
+	var addrs []string
+	for _, m := range p.Nodes {
+		addrs = append(addrs, m.Address)
+	}
+	return addrs
+}

@@ -1,0 +1,84 @@
+package devcluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+
+	"github.com/rs/zerolog"
+
+	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/spec"
+	"github.com/ramhq/ram/spec/hclspec"
+	"github.com/ramhq/ram/spec/specfile"
+)
+
+// load reads a spec. A spec with errors is refused, and the errors are written to standard error.
+func (d *dev) load(ctx context.Context, path string, f upFlags) (*spec.Cluster, error) {
+	if path == specfile.Stdin {
+		return nil, errors.New("the ramds cannot read the spec from standard input: write it to a file")
+	}
+	loaded, findings, err := specfile.Load(ctx, []string{path}, specfile.Options{Vars: f.vars, VarFiles: f.varFiles, LookupEnv: d.LookupEnv})
+	if err != nil {
+		return nil, err
+	}
+	// ramctrl plan shows the warnings.
+	if findings.HasErrors() {
+		if err := findings.Render(d.Stderr, hclspec.RenderOptions{Color: d.Style().Color}); err != nil {
+			return nil, err
+		}
+		fmt.Fprintln(d.Stderr)
+		return nil, errors.New("the spec has errors, so nothing was started: correct them, they are shown above")
+	}
+	return loaded.Spec, nil
+}
+
+// checkHere makes sure that all nodes of a spec can run on this machine, in that directory. The
+// error names everything that prevents it.
+func checkHere(c *spec.Cluster, dir string) error {
+	var problems []error
+	for _, n := range c.Nodes {
+		if !transport.IsLoopback(n.Host) {
+			problems = append(problems, fmt.Errorf("node %s has host %s, but a dev cluster can only use loopback addresses: use an address such as 127.0.0.%d in a copy of the spec", n.Name, n.Host, 10+n.ID))
+		}
+		if n.DataDir != "" {
+			problems = append(problems, fmt.Errorf("node %s has data_dir %s, but a dev cluster keeps its data in %s, so that dev down can delete it: leave data_dir out", n.Name, n.DataDir, dir))
+		}
+	}
+	if len(problems) > 0 {
+		return errors.Join(problems...)
+	}
+	if err := checkAccess(dir, c.Postgres.User); err != nil {
+		return err
+	}
+	for _, n := range c.Nodes {
+		if err := checkLength(dir, n.Name, n.Ports.Postgres); err != nil {
+			return err
+		}
+	}
+	return checkPostgres(c, dir)
+}
+
+// checkPostgres looks for the programs and the system user of PostgreSQL. Without this check,
+// only the first apply would find out that they are missing.
+func checkPostgres(c *spec.Cluster, dir string) error {
+	for _, n := range c.Nodes {
+		if n.Witness {
+			continue
+		}
+		state := filepath.Join(dir, n.Name)
+		inst, err := instance.Open(instance.Config{
+			Cluster: c.Name, Name: n.Name, Major: c.Postgres.Version, BinDir: c.Postgres.BinDir, User: c.Postgres.User,
+			DataDir: filepath.Join(state, "postgres"), StateDir: state, Host: n.Host, Port: n.Ports.Postgres,
+			Logger: zerolog.Nop(),
+		})
+		if err != nil {
+			return err
+		}
+		inst.Close()
+		return nil // the others have the same
+	}
+	return nil
+}

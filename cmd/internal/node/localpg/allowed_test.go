@@ -1,0 +1,57 @@
+package localpg
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/ramhq/ram/pg/instance/program"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec/hostfile"
+)
+
+func TestWhatPostgresUsesStaysAllowed(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root")
+	}
+	postgres, err := program.LookUpUser("postgres")
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	m := &Manager{cluster: "demo", node: "a", stateDir: filepath.Join(dir, "state"), allowed: hostfile.New(filepath.Join(dir, "none.hcl"), filepath.Join(dir, "state"))}
+	server := state.Server{DataDir: filepath.Join(dir, "data"), BinDir: filepath.Join(dir, "bin")}
+	check := func(claim string, programs, dataDir bool) {
+		t.Helper()
+		r := m.refusedOf(server)
+		if (r.programs == nil) != programs || (r.dataDir == nil) != dataDir {
+			t.Errorf("%s: programs %v, data directory %v", claim, r.programs, r.dataDir)
+		}
+	}
+	must := func(errs ...error) {
+		t.Helper()
+		for _, err := range errs {
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+
+	started := filepath.Join(server.BinDir, "postgres")
+	must(os.Chmod(filepath.Dir(dir), 0o755)) // PostgreSQL's user must be able to enter it
+	must(os.Mkdir(m.stateDir, 0o755), os.Mkdir(server.BinDir, 0o755), os.WriteFile(started, nil, 0o755), os.Chown(started, 65534, 65534))
+	check("somebody's programs, and a directory of root's", false, false)
+	must(os.Mkdir(server.DataDir, 0o700), os.Chown(server.DataDir, int(postgres.UID), int(postgres.GID)))
+	check("a directory that is PostgreSQL's already", false, true)
+	options := filepath.Join(server.DataDir, "postmaster.opts")
+	must(os.WriteFile(options, []byte(started+` "-D" "x"`+"\n"), 0o600), os.Chown(options, int(postgres.UID), int(postgres.GID)))
+	check("the programs that an earlier ramd has started", true, true)
+	must(os.Rename(server.DataDir, server.DataDir+".ram-aside-1"))
+	check("while the directory is being replaced", false, true)
+
+	m.rememberUsed(server)
+	must(os.RemoveAll(server.DataDir + ".ram-aside-1"))
+	check("after the disk was lost", true, true)
+	server.DataDir += "-other"
+	check("another directory", true, false)
+}

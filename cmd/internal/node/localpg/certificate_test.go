@@ -1,0 +1,50 @@
+package localpg
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/nodeplan"
+	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// What a server says of where it listens, and the file with its certificate, are in the hands of SQL superusers.
+func TestSuperusersDoNotChooseTheNamesInACertificate(t *testing.T) {
+	authority := func(letter string) *transport.Authority {
+		a, err := transport.NewAuthority([]byte(strings.Repeat(letter, 64)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return a
+	}
+	ours, before, theirs := authority("a"), authority("b"), authority("c")
+	for _, c := range []struct {
+		rule     string
+		listens  string
+		signer   *transport.Authority // of the certificate that the server has
+		contains []string
+		want     []string
+	}{
+		{"the host and the node", "10.0.0.1", ours, []string{"10.0.0.1", "a"}, []string{"10.0.0.1", "a"}},
+		{"the former address, while the node moves", "10.0.0.9", ours, []string{"10.0.0.9", "a"}, []string{"10.0.0.1", "a", "10.0.0.9"}},
+		{"also while the authority is replaced", "10.0.0.9", before, []string{"10.0.0.9", "a"}, []string{"10.0.0.1", "a", "10.0.0.9"}},
+		{"not that of another node", "10.0.0.2", ours, []string{"10.0.0.1", "a"}, []string{"10.0.0.1", "a"}},
+		{"not with a certificate that somebody has made", "10.0.0.2", theirs, []string{"10.0.0.2", "a"}, []string{"10.0.0.1", "a"}},
+	} {
+		current, err := c.signer.IssueServer(c.contains, time.Now(), transport.Replaced{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		m := &Manager{node: "a", lastObserved: nodeplan.HostState{Server: pg.Server{Settings: map[string]string{pgconf.ListenSetting: c.listens}}}}
+		m.certificateFile.names = current.NamesSignedBy(ours, before)
+		if diff := cmp.Diff(c.want, m.certificateNames(state.Assignment{Server: state.Server{Host: "10.0.0.1"}})); diff != "" {
+			t.Errorf("%s (-want +got):\n%s", c.rule, diff)
+		}
+	}
+}

@@ -1,0 +1,192 @@
+package localpg
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/datadir"
+	"github.com/ramhq/ram/pg/instance/program"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+	"github.com/ramhq/ram/spec/hostfile"
+)
+
+// repositoryTrialTimeout is how long a repository may take in a host check.
+const repositoryTrialTimeout = 4 * time.Second
+
+// CheckHost tries on this host what a spec asks for: the system user, PostgreSQL's programs, the place of
+// the data directory, the port, the files that the spec names, and access to the repositories. It leaves
+// nothing behind.
+func (m *Manager) CheckHost(ctx context.Context, c *spec.Cluster) state.HostCheck {
+	n, known := c.Node(m.node)
+	if !known || n.Witness {
+		return state.HostCheck{}
+	}
+	repositories, keys := make([][]state.HostFinding, len(c.Repositories)), make([][]string, len(c.Repositories))
+	var trials sync.WaitGroup
+	for i, r := range c.Repositories {
+		trials.Go(func() { repositories[i], keys[i] = m.tryRepository(ctx, c, r) })
+	}
+	var found hostCheck
+	found.tryServer(ctx, m, c, n)
+	trials.Wait()
+	found.Findings = append(found.Findings, slices.Concat(repositories...)...)
+	found.Keys = map[string][]string{}
+	for i, r := range c.Repositories {
+		if len(keys[i]) > 0 {
+			found.Keys[r.Name] = keys[i]
+		}
+	}
+	return found.HostCheck
+}
+
+// hostCheck is a HostCheck while it is made.
+type hostCheck struct{ state.HostCheck }
+
+// add adds an error, if there is one, as a finding about attributes of an object.
+func (h *hostCheck) add(err error, object string, attributes ...string) {
+	if err != nil {
+		h.Findings = append(h.Findings, state.HostFinding{Object: object, Attributes: attributes, Text: err.Error()})
+	}
+}
+
+func (h *hostCheck) tryServer(ctx context.Context, m *Manager, c *spec.Cluster, n spec.Node) {
+	node := "node " + n.Name
+	var programs program.Runner
+	var err error
+	if programs.User, err = program.LookUpUser(c.Postgres.User); err != nil {
+		h.add(err, "postgres", "user")
+		return
+	}
+	refused := m.refusedOf(state.ServerOf(c, n))
+	h.add(refused.user, "postgres", "user")
+	h.add(refused.programs, "postgres", "bin_dir")
+	h.add(refused.dataDir, node, "data_dir")
+	if refused.any() != nil {
+		return
+	}
+	programs.Binaries, err = m.findPrograms(state.ServerOf(c, n), programs.User)
+	h.add(err, "postgres", "bin_dir", "version")
+	h.add(tryFiles(c, n, programs.User), "postgres", fileAttributes()...)
+	if authorities := c.Postgres.TLSCAFile; authorities != "" && c.ManagesTLS() {
+		_, err := readOwnCertificate(programs.User, c.Parameter(n, "ssl_cert_file"), authorities, n.Host)
+		h.add(err, "postgres", "tls_ca_file", "parameters.ssl_cert_file")
+	}
+
+	h.DataDir = m.dataDirOf(state.ServerOf(c, n))
+	path, err := datadir.Resolve(h.DataDir)
+	if err != nil {
+		h.add(err, node, "data_dir")
+		return
+	}
+	dir := datadir.New(datadir.Config{Cluster: c.Name, Node: n.Name, Path: path, StateDir: m.stateDir, Major: c.Postgres.Version, Runner: programs})
+	h.add(dir.CheckStatePlace(), "postgres", "user")
+	if h.Data, err = dir.Read(ctx); err != nil {
+		h.add(err, node, "data_dir")
+		return
+	}
+	h.FreeSpace = freeSpace(path)
+	if rec := m.repositories.Record(); rec.SystemID == 0 || rec.Assignments[n.Name].Role == "" { // afterwards the server is ram's, and the spec may still say that it exists
+		h.tryTakeOver(ctx, m, c, programs.User, dir)
+	}
+	if h.Data.State == pg.DirAbsent {
+		h.add(dir.TryPlace(), node, "data_dir")
+	}
+	if !instance.KeepsPort(m.stateDir) {
+		h.add(instance.CheckPort(n.Host, n.Ports.Postgres, m.dataDir(), path), node, "ports.postgres", "host")
+	}
+}
+
+// findPrograms is program.Find. Every plan asks for it, so programs that are in use already are not run again.
+func (m *Manager) findPrograms(want state.Server, as program.User) (program.Binaries, error) {
+	m.mu.Lock()
+	inst, opened := m.inst, m.instServer
+	m.mu.Unlock()
+	if inst != nil && opened == want && inst.Binaries().CheckFiles() == nil {
+		return inst.Binaries(), nil
+	}
+	return program.Find(want.BinDir, want.Version, as)
+}
+
+// fileSettings are PostgreSQL's settings that name a file without which it does not start with SSL.
+var fileSettings = []string{"ssl_ca_file", "ssl_cert_file", "ssl_crl_file", "ssl_dh_params_file", "ssl_key_file"}
+
+func fileAttributes() []string {
+	attributes := []string{"parameters.ssl"}
+	for _, name := range fileSettings {
+		attributes = append(attributes, "parameters."+name)
+	}
+	return attributes
+}
+
+// tryFiles looks for the files that PostgreSQL's settings name. Relative names are left out: they are in the
+// data directory, which a clone brings.
+func tryFiles(c *spec.Cluster, n spec.Node, as program.User) error {
+	var problems []error
+	for _, name := range fileSettings {
+		path := c.Parameter(n, name)
+		if !filepath.IsAbs(path) {
+			continue
+		}
+		if _, err := os.Stat(path); err != nil {
+			problems = append(problems, fmt.Errorf("%s: %w; put the file there, or correct the parameter", name, err))
+			continue
+		}
+		if err := as.CheckReach(filepath.Dir(path)); err != nil {
+			problems = append(problems, fmt.Errorf("%s: %w", name, err))
+		}
+	}
+	return errors.Join(problems...)
+}
+
+// tryRepository reads the key file of a repository, and writes to it unless it belongs to another cluster. keys are
+// those of HostCheck.
+func (m *Manager) tryRepository(ctx context.Context, c *spec.Cluster, r spec.Repository) (findings []state.HostFinding, keys []string) {
+	ctx, cancel := context.WithTimeoutCause(ctx, repositoryTrialTimeout, fmt.Errorf("no answer within %s", repositoryTrialTimeout))
+	defer cancel()
+	var h hostCheck
+	object := "repository " + r.Name
+	config := backup.Config{URL: r.URL, Compression: r.Compression}
+	if r.Encryption != nil {
+		config.KeyFile = r.Encryption.KeyFile
+	}
+	if err := hostfile.CheckRegular(config.KeyFile); err != nil {
+		h.add(err, object, "encryption.key_file")
+		return h.Findings, nil
+	}
+	repository, err := backup.Open(ctx, config)
+	if err != nil {
+		h.add(fmt.Errorf("repository %s: %w", r.Name, err), object, "url", "encryption.key_file")
+		return h.Findings, nil
+	}
+	defer repository.Close()
+	keys = repository.KeyPrints()
+	if !isWritten(c, r.Name) {
+		return h.Findings, keys
+	}
+	switch owner, err := repository.Owner(ctx); {
+	case errors.Is(err, backup.ErrNotFound) && m.allowed.CheckRepository(r) != nil:
+		h.add(fmt.Errorf("repository %s: %w", r.Name, m.allowed.CheckRepository(r)), object, "url", "encryption.key_file")
+	case err != nil && !errors.Is(err, backup.ErrNotFound):
+		h.add(err, object, "url", "encryption.key_file")
+	case err != nil || owner.ClusterID == m.repositories.Owner().ClusterID:
+		h.add(repository.TryWrite(ctx), object, "url")
+	}
+	return h.Findings, keys
+}
+
+// isWritten reports whether the cluster stores anything in a repository. One from which it only restores may
+// be read-only.
+func isWritten(c *spec.Cluster, repository string) bool {
+	return c.Archive != nil && c.Archive.Repository == repository ||
+		slices.ContainsFunc(c.Backups, func(b spec.Backup) bool { return b.Repository == repository })
+}

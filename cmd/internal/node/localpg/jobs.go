@@ -1,0 +1,242 @@
+package localpg
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/node/repositories"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/backup/ident"
+	"github.com/ramhq/ram/pg/backup/take"
+	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// JobRunner runs the backup jobs that the leader gives to this node. It implements
+// agent.JobRunner. There is one job at a time in the whole cluster.
+type JobRunner struct {
+	manager      *Manager
+	repositories repositories.Set
+}
+
+// NewJobRunner returns a JobRunner that uses the given PostgreSQL server and repositories.
+func NewJobRunner(m *Manager, r repositories.Set) JobRunner {
+	return JobRunner{manager: m, repositories: r}
+}
+
+// jobProgress tells what a job does at the moment, and how much of it is done. A total of zero
+// means that this is not known.
+type jobProgress func(phase string, done, total pg.Bytes)
+
+func (p jobProgress) in(phase string) func(done, total pg.Bytes) {
+	return func(done, total pg.Bytes) { p(phase, done, total) }
+}
+
+// outageLimit is how long a job waits for an object store that is unavailable.
+const outageLimit = 15 * time.Minute
+
+// phaseWaiting is the phase of a job during an outage of the object store.
+const phaseWaiting = "waiting for the repository"
+
+// RunJob implements agent.JobRunner.
+func (r JobRunner) RunJob(ctx context.Context, job state.Job, progress func(phase string, done, total pg.Bytes)) (state.JobResult, error) {
+	// A job needs much more memory than ramd needs otherwise.
+	defer debug.FreeOSMemory()
+	r.repositories.Retry = backup.Retry{For: outageLimit, Notify: func(err error) {
+		r.manager.log.Warn().Err(err).Str("repository", job.Repository).Msg("the repository is unavailable; retrying")
+		progress(phaseWaiting, 0, 0)
+	}}
+	switch job.Kind {
+	case state.JobBackup:
+		return r.backUp(ctx, job, progress)
+	case state.JobVerify:
+		return r.verify(ctx, job, progress)
+	case state.JobPrune:
+		return r.prune(ctx, job, progress)
+	case state.JobRestorePoint:
+		return r.createRestorePoint(ctx, job)
+	}
+	return state.JobResult{}, fmt.Errorf("this version of ramd does not know the job %q: upgrade ramd on this node", job.Kind)
+}
+
+func (r JobRunner) backUp(ctx context.Context, job state.Job, progress jobProgress) (state.JobResult, error) {
+	var result state.JobResult
+	secrets, ok := r.manager.secrets()
+	if !ok {
+		return result, errNoSecrets
+	}
+	repository, err := r.repositories.OpenForWriting(ctx, job.Repository)
+	if err != nil {
+		return result, err
+	}
+	defer repository.Close()
+	if err := r.deleteIncomplete(ctx, repository); err != nil {
+		return result, err
+	}
+	backups, err := repository.Backups(ctx)
+	if err != nil {
+		return result, err
+	}
+	user, err := r.manager.postgresUser()
+	if err != nil {
+		return result, err
+	}
+	if err := wal.AuthenticateHistories(ctx, repository, user, r.manager.walDir()); err != nil {
+		return result, fmt.Errorf("timeline history files in the repository: %w", err)
+	}
+	entry, exists := backupOfJob(backups, job)
+	if !exists {
+		entry, err = r.takeBackup(ctx, repository, secrets, job, progress)
+	}
+	if err == nil {
+		err = r.checkOwner(ctx, repository, entry.ID)
+	}
+	if err != nil {
+		return result, err
+	}
+	if err := wal.ReencryptHistories(ctx, repository); err != nil {
+		r.manager.log.Warn().Err(err).Str("repository", job.Repository).
+			Msg("could not re-encrypt the timeline history files of the repository with the new key; keep the old key file, because restores need it")
+	}
+	result = state.JobResult{
+		Backup: entry.ID, LSN: entry.StopLSN, Timeline: entry.Timeline, Size: pg.Bytes(entry.Size), Stored: pg.Bytes(entry.Stored),
+		Text: fmt.Sprintf("%s, %s stored as %s", entry.ID, pg.Bytes(entry.Size).Human(), pg.Bytes(entry.Stored).Human()),
+	}
+	result.Catalog, err = repositories.CatalogOf(ctx, repository)
+	return result, err
+}
+
+// backupOfJob returns the backup that an earlier ramd took for this job, if it was killed
+// before it could report the backup. An older backup may have the same job number, because a
+// recovered cluster may count its jobs anew.
+func backupOfJob(backups []backup.Entry, job state.Job) (backup.Entry, bool) {
+	i := slices.IndexFunc(backups, func(e backup.Entry) bool {
+		return e.Job == job.ID && e.Name == job.Name && e.Damaged == "" && !e.Unauthenticated && e.Started.After(job.Started.Add(-time.Minute))
+	})
+	if i < 0 {
+		return backup.Entry{}, false
+	}
+	return backups[i], true
+}
+
+func (r JobRunner) takeBackup(ctx context.Context, repository *backup.Repository, secrets state.Secrets, job state.Job, progress jobProgress) (backup.Entry, error) {
+	id, err := ident.NewID(time.Now(), job.Name)
+	if err != nil {
+		return backup.Entry{}, err
+	}
+	if err := r.manager.awaitRestartpoint(ctx); err != nil {
+		return backup.Entry{}, fmt.Errorf("prepare the server for a backup: %w", err)
+	}
+	source := r.manager.backupSource()
+	source["application_name"] = "ramd backup"
+	rec := r.repositories.Record()
+	return take.Take(ctx, take.Options{
+		Repository: repository, ID: id, Cluster: rec.Cluster, Node: r.manager.node, By: job.By, Job: job.ID, SystemID: rec.SystemID,
+		Conninfo: source, Password: secrets.Replication, MaxRate: job.MaxRate,
+		Progress: progress.in("backing up"),
+		Logger:   r.manager.log, Now: time.Now,
+	})
+}
+
+// awaitRestartpoint makes sure that a backup of a standby begins on the timeline on which it ends.
+func (m *Manager) awaitRestartpoint(ctx context.Context) error {
+	m.mu.Lock()
+	a := m.assignment
+	m.mu.Unlock()
+	if a.Role != state.RoleStandby || a.Upstream == nil {
+		return nil
+	}
+	inst, err := m.instance(ctx, state.Server{})
+	if err != nil {
+		return err
+	}
+	return inst.AwaitRestartpoint(ctx, m.primaryConninfo(a))
+}
+
+// backupSource returns how to connect to the local server for a backup. If other hosts need TLS, the socket is open to the
+// replication role, and saves the work of encryption.
+func (m *Manager) backupSource() pg.Conninfo {
+	server := m.server()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.inst != nil && m.assignment.TLS >= state.TLSRequired && m.lastObserved.LoadedSerial == m.assignment.Serial {
+		server.Host = m.inst.SocketDir()
+	}
+	return pg.NodeConninfo(server.Host, server.Port, state.ReplicationRole)
+}
+
+// checkOwner makes sure that a new backup is in the repository of this cluster. If the file
+// system of the repository was unmounted meanwhile, the backup is below its mount point and
+// would disappear with the next mount.
+func (r JobRunner) checkOwner(ctx context.Context, repository *backup.Repository, id string) error {
+	owner, err := repository.Owner(ctx)
+	switch {
+	case errors.Is(err, backup.ErrNotFound):
+		return errors.New("the repository disappeared while the backup was taken: check that its file system is mounted")
+	case err != nil:
+		return err
+	case owner.ClusterID != r.repositories.Owner().ClusterID:
+		return errors.Join(fmt.Errorf("%w: that cluster took it over while the backup was taken", backup.ErrForeign), repository.DeleteBackup(ctx, id))
+	}
+	return nil
+}
+
+// deleteIncomplete deletes what interrupted backups have left in the repository. None of them
+// can still be in progress, because there is one job at a time.
+func (r JobRunner) deleteIncomplete(ctx context.Context, repository *backup.Repository) error {
+	incomplete, err := repository.IncompleteBackups(ctx)
+	if err != nil {
+		return err
+	}
+	for _, id := range incomplete {
+		r.manager.log.Info().Str("backup", id).Msg("deleting an incomplete backup")
+		if err := repository.DeleteBackup(ctx, id); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// prune deletes the backups of the job, and then the WAL that no remaining backup needs.
+func (r JobRunner) prune(ctx context.Context, job state.Job, progress jobProgress) (state.JobResult, error) {
+	var result state.JobResult
+	repository, err := r.repositories.OpenForWriting(ctx, job.Repository)
+	if err != nil {
+		return result, err
+	}
+	defer repository.Close()
+	for i, id := range job.Delete {
+		progress(fmt.Sprintf("deleting %d of %d backups", i+1, len(job.Delete)), 0, 0)
+		// If the backup does not exist, it was deleted by hand or by a job that was killed
+		// before it could report.
+		if err := repository.DeleteBackup(ctx, id); err != nil && !errors.Is(err, backup.ErrNotFound) {
+			return result, err
+		}
+		result.Deleted = append(result.Deleted, id)
+	}
+	if err := r.deleteIncomplete(ctx, repository); err != nil {
+		return result, err
+	}
+	progress("deleting WAL", 0, 0)
+	remaining, err := repository.Backups(ctx)
+	if err != nil {
+		return result, err
+	}
+	expired, err := wal.Expire(ctx, repository, remaining)
+	if err != nil {
+		return result, err
+	}
+	result.Segments = expired.Objects
+	result.Text = fmt.Sprintf("%s, and %d files of WAL that only they needed", strings.Join(result.Deleted, ", "), expired.Objects)
+	if expired.Unreadable != "" {
+		result.Text += fmt.Sprintf("; WAL of a timeline stays until all older backups have expired, because its history cannot be read (%s)", expired.Unreadable)
+	}
+	result.Catalog, err = repositories.CatalogOf(ctx, repository)
+	return result, err
+}

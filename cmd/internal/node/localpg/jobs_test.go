@@ -1,0 +1,61 @@
+package localpg
+
+import (
+	"testing"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/node/repositories"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+func TestPruneContinuesAfterAKilledOne(t *testing.T) {
+	place := spec.NewRepository("main")
+	place.URL = "file://" + t.TempDir()
+	rec := &state.Record{Cluster: "test", ClusterID: "c1", SystemID: 7, Spec: &spec.Cluster{Repositories: []spec.Repository{place}}}
+	r := NewJobRunner(&Manager{}, repositories.New(func() *state.Record { return rec }, t.TempDir()))
+	repository, err := r.repositories.OpenForWriting(t.Context(), "main")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer repository.Close()
+	const deleted, expired, kept = "20261120T020000Z-nightly", "20261121T020000Z-nightly", "20261122T020000Z-nightly"
+	for _, id := range []string{expired, kept} {
+		if err := repository.Publish(t.Context(), backup.Entry{ID: id, Timeline: 1, StartLSN: 0x100, SegmentSize: 1 << 20, Finished: time.Now()}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	job := state.Job{Kind: state.JobPrune, Repository: "main", Delete: []string{deleted, expired}}
+	result, err := r.RunJob(t.Context(), job, func(string, pg.Bytes, pg.Bytes) {})
+	if err != nil || result.Catalog == nil || len(result.Catalog.Backups) != 1 || result.Catalog.Backups[0].ID != kept {
+		t.Errorf("result %+v, %v", result, err)
+	}
+}
+
+func TestBackupOfAKilledRamdIsUsed(t *testing.T) {
+	begun := time.Date(2026, 12, 1, 2, 0, 0, 0, time.UTC)
+	job := state.Job{ID: 7, Kind: state.JobBackup, Name: "nightly", Started: begun}
+	whole := backup.Entry{ID: "20261201T020001Z-nightly", Job: 7, Name: "nightly", Started: begun.Add(time.Second)}
+	for name, test := range map[string]struct {
+		change func(*backup.Entry)
+		found  bool
+	}{
+		"the same job":                           {func(*backup.Entry) {}, true},
+		"a clock that is a little behind":        {func(e *backup.Entry) { e.Started = begun.Add(-time.Second) }, true},
+		"another job":                            {func(e *backup.Entry) { e.Job = 6 }, false},
+		"another name":                           {func(e *backup.Entry) { e.Name = "weekly" }, false},
+		"damaged":                                {func(e *backup.Entry) { e.Damaged = "cut off" }, false},
+		"a job before the cluster was recovered": {func(e *backup.Entry) { e.Started = begun.AddDate(0, -1, 0) }, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			e := whole
+			test.change(&e)
+			got, found := backupOfJob([]backup.Entry{{ID: "20261130T020000Z-nightly", Job: 5, Name: "nightly"}, e}, job)
+			if found != test.found || found && got.ID != whole.ID {
+				t.Errorf("found %q, %t; want %t", got.ID, found, test.found)
+			}
+		})
+	}
+}

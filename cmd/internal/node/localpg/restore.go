@@ -1,0 +1,317 @@
+package localpg
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/node/repositories"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/backup/restore"
+	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/recovery"
+	"github.com/ramhq/ram/pg/instance/standby"
+	"github.com/ramhq/ram/reconcile/agent"
+	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// restore makes the data directory from a backup and recovers it to the target of the assignment.
+func (m *Manager) restore(ctx context.Context, inst *instance.Instance, a state.Assignment, progress func(done, total pg.Bytes)) error {
+	secrets, ok := m.secrets()
+	if !ok {
+		return errNoSecrets
+	}
+	if err := writePasswordFile(inst, secrets); err != nil {
+		return err
+	}
+	repository, err := m.repositories.Open(ctx, a.Restore.Repository)
+	if err != nil {
+		return err
+	}
+	defer repository.Close()
+	entry, err := chooseBackup(ctx, repository, a)
+	if err != nil {
+		return err
+	}
+	if err := awaitArchivedWAL(ctx, repository, entry, *a.Restore); err != nil {
+		return err
+	}
+	target, window, err := m.recoveryTarget(ctx, repository, entry, *a.Restore)
+	if err != nil {
+		return err
+	}
+	attempt := restoreAttempt{serial: a.Serial, backup: entry.ID, walEnd: window.To}
+	if m.lastFailedRestore.restoreAttempt == attempt && time.Since(m.lastFailedRestore.at) < retryRestoreAfter {
+		m.log.Info().Msg("did not repeat the restore: it cannot reach its target, because the repository has no more WAL than at the last try")
+		return m.lastFailedRestore.err
+	}
+	source, err := m.newRecoverySource(ctx, a.Restore.Repository, neededSegments(ctx, repository, entry, window, target))
+	if err != nil {
+		return err
+	}
+	defer source.close()
+	retain, diverged := m.whyRetain(a)
+	recovered, err := inst.Restore(ctx, recovery.RestoreOptions{
+		Generation: a.Generation, SystemID: a.SystemID, Standby: a.Role == state.RoleStandby, Files: m.initialConfig(inst, a), Retain: retain, Diverged: diverged,
+		Fetch: m.fetchBackup(inst, repository, entry, tablespacesFor(inst, a.Generation), progress),
+		RecoveryOptions: recovery.RecoveryOptions{
+			Target: target, RestoreCommand: source.restoreCommand, MinTimeline: a.Timeline, BackupEnded: entry.Finished,
+			AtLeast: minRecoveredLSN(target, entry, window),
+			Progress: func(p recovery.RecoveryProgress) {
+				m.log.Debug().Str("phase", p.Phase).Stringer("lsn", p.LSN).Msg("restoring PostgreSQL from a backup")
+			},
+		},
+	})
+	err = source.explain(err)
+	if errors.Is(err, recovery.ErrTarget) {
+		m.lastFailedRestore = failedRestore{attempt, time.Now(), err}
+	}
+	if err != nil {
+		return err
+	}
+	m.log.Info().Str("backup", entry.ID).Stringer("lsn", recovered.LSN).Uint32("timeline", uint32(recovered.Timeline)).
+		Time("last_commit", recovered.Time).Msg("restored PostgreSQL from a backup")
+	return nil
+}
+
+// neededSegments returns a function that reports whether a recovery must get a segment from the archive. PostgreSQL
+// reads ahead, so it also requests segments after its target. The function is only called for damaged segments; the
+// first call reads the WAL to find the target.
+func neededSegments(ctx context.Context, r *backup.Repository, e backup.Entry, window wal.RecoveryWindow,
+	target recovery.Target,
+) func(pg.WALFile) bool {
+	neededUpTo := sync.OnceValue(func() pg.LSN {
+		if goal := (wal.Target{LSN: target.LSN, Time: target.Time}); goal != (wal.Target{}) {
+			if chain, err := wal.VerifyChain(ctx, r, e, window, goal, 0); err == nil && chain.Reached {
+				return chain.To
+			}
+		}
+		return window.To
+	})
+	return func(segment pg.WALFile) bool {
+		end := segment.StartLSN(e.SegmentSize) + pg.LSN(e.SegmentSize)
+		return end > e.StopLSN && end <= window.To && end <= neededUpTo()
+	}
+}
+
+// chooseBackup returns the backup that the assignment names, or the newest one from which the
+// target can be reached.
+func chooseBackup(ctx context.Context, repository *backup.Repository, a state.Assignment) (backup.Entry, error) {
+	entries, err := repository.Backups(ctx)
+	if err != nil {
+		return backup.Entry{}, err
+	}
+	history, err := wal.ReadClusterHistory(ctx, repository, 0)
+	if err != nil && !repositories.IsBackupID(a.Restore.Backup) {
+		return backup.Entry{}, err
+	}
+	entry, err := repositories.ChooseBackup(entries, a.Restore.Backup, a.Restore.Target, history)
+	if err != nil {
+		return backup.Entry{}, err
+	}
+	if entry.Version != a.Server.Version {
+		return backup.Entry{}, fmt.Errorf("backup %s is of PostgreSQL %d, but the spec has version %d: set version = %d in the spec, or choose another backup",
+			entry.ID, entry.Version, a.Server.Version, entry.Version)
+	}
+	return entry, nil
+}
+
+// restoreAttempt identifies a restore. If its target was not in the WAL of the repository, the
+// same attempt would fail again after fetching the whole backup again. When an operator asks
+// for a restore again, the serial is another one.
+type restoreAttempt struct {
+	serial uint64
+	backup string
+	walEnd pg.LSN // the end of the WAL in the repository
+}
+
+type failedRestore struct {
+	restoreAttempt
+	at  time.Time
+	err error
+}
+
+// retryRestoreAfter is when a failed restore is tried again although the repository has no more
+// WAL: a damaged file may have been replaced.
+const retryRestoreAfter = 30 * time.Minute
+
+// archiveTimeout is how long a restore waits for a former primary to archive its last WAL.
+const archiveTimeout = time.Minute
+
+// awaitArchivedWAL waits until the repository has the WAL that the primary had written when the
+// restore was requested. Meanwhile that primary is being stopped, perhaps on another node.
+// After archiveTimeout the restore goes on with the WAL that there is.
+func awaitArchivedWAL(ctx context.Context, repository *backup.Repository, entry backup.Entry, source state.RestoreSource) error {
+	if source.Target.Immediate || source.ArchivedUpTo == 0 {
+		return nil
+	}
+	for deadline := time.Now().Add(archiveTimeout); time.Now().Before(deadline); {
+		window, err := wal.FindRecoveryWindow(ctx, repository, entry)
+		if err != nil || window.To >= source.ArchivedUpTo || len(window.Gaps) > 0 {
+			return err
+		}
+		if !clock.Sleep(ctx, 500*time.Millisecond) {
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// recoveryTarget returns the target for PostgreSQL and the range of WAL that is available for
+// it. The timeline is the one of the restore source, or the latest that descends from the
+// backup. PostgreSQL cannot find the latest one itself: it stops at the first missing number,
+// and numbers that were reserved but not used are missing.
+func (m *Manager) recoveryTarget(ctx context.Context, repository *backup.Repository, entry backup.Entry, source state.RestoreSource) (recovery.Target, wal.RecoveryWindow, error) {
+	target := targetOf(source.Target)
+	if source.Target.Immediate {
+		return target, wal.RecoveryWindow{}, nil
+	}
+	window, err := wal.FindRecoveryWindowOn(ctx, repository, entry, source.Timeline)
+	if err != nil {
+		return target, window, fmt.Errorf("find out how far the WAL in the repository reaches: %w", err)
+	}
+	if point, known := m.repositories.Record().FindRestorePoint(source.Target.RestorePoint); known {
+		// Given the name, PostgreSQL would stop at the first restore point of that name.
+		target = recovery.Target{Kind: recovery.TargetLSN, LSN: point.LSN}
+	}
+	target.Timeline = window.Timeline
+	m.log.Info().Stringer("to", window.To).Uint32("timeline", uint32(window.Timeline)).Msg("found the end of the WAL in the repository")
+	return target, window, nil
+}
+
+// minRecoveredLSN returns the position that recovery to the latest time must reach, or zero for
+// other targets. The last segment does not count, because it may end in the middle of a record.
+func minRecoveredLSN(target recovery.Target, entry backup.Entry, window wal.RecoveryWindow) pg.LSN {
+	if segment := pg.LSN(entry.SegmentSize); target.Kind == recovery.TargetLatest && window.To > entry.StopLSN+segment {
+		return window.To - segment
+	}
+	return 0
+}
+
+func targetOf(t state.RecoveryTarget) recovery.Target {
+	switch {
+	case !t.Time.IsZero():
+		return recovery.Target{Kind: recovery.TargetTime, Time: t.Time, Inclusive: true}
+	case t.LSN != 0:
+		return recovery.Target{Kind: recovery.TargetLSN, LSN: t.LSN, Inclusive: true}
+	case t.RestorePoint != "":
+		return recovery.Target{Kind: recovery.TargetName, Name: t.RestorePoint}
+	case t.Immediate:
+		return recovery.Target{Kind: recovery.TargetImmediate}
+	}
+	return recovery.Target{Kind: recovery.TargetLatest}
+}
+
+// placeTablespaces returns, for a new data directory, the function that gives each tablespace
+// its directory.
+type placeTablespaces func(dataDir string) func(backup.Tablespace) string
+
+// tablespacesFor puts tablespaces where they were, or beside that place if the old data
+// directory is kept and still uses it.
+func tablespacesFor(inst *instance.Instance, generation uint64) placeTablespaces {
+	return func(string) func(backup.Tablespace) string {
+		place := inst.PlaceTablespaces(generation)
+		return func(t backup.Tablespace) string { return place(t.Location) }
+	}
+}
+
+// scratchTablespaces puts tablespaces beside a temporary data directory, away from those in use.
+func scratchTablespaces(dataDir string) func(backup.Tablespace) string {
+	return func(t backup.Tablespace) string {
+		return filepath.Join(filepath.Dir(dataDir), "tablespaces", strconv.FormatUint(uint64(t.OID), 10))
+	}
+}
+
+// fetchBackup returns a function that writes the files of a backup into a directory.
+func (m *Manager) fetchBackup(inst *instance.Instance, r *backup.Repository, e backup.Entry, tablespaces placeTablespaces, progress func(done, total pg.Bytes)) func(context.Context, string, int, int) error {
+	return func(ctx context.Context, dir string, _, _ int) error {
+		return restore.Fetch(ctx, restore.Options{
+			Repository: r, Entry: e, Dir: dir, User: inst.SystemUser(), Tablespace: tablespaces(dir), MakeTablespace: inst.MakeTablespace,
+			Progress: progress, Logger: m.log,
+		})
+	}
+}
+
+// CheckRestore returns the reason why this node could not restore its data from the backup that an assignment
+// names, or an empty string. It changes nothing, so that a server is stopped only for a backup that can be used.
+func (m *Manager) CheckRestore(ctx context.Context, a state.Assignment) (whyNot string) {
+	err := m.checkRestore(ctx, a)
+	if err == nil || ctx.Err() != nil {
+		return "" // it is not known that the restore would fail
+	}
+	return err.Error()
+}
+
+func (m *Manager) checkRestore(ctx context.Context, a state.Assignment) error {
+	repository, err := m.repositories.Open(ctx, a.Restore.Repository)
+	if err != nil {
+		return err
+	}
+	defer repository.Close()
+	entry, err := chooseBackup(ctx, repository, a)
+	if err != nil {
+		return err
+	}
+	if a.SystemID != 0 && entry.SystemID != a.SystemID {
+		return fmt.Errorf("backup %s is of another PostgreSQL cluster (system identifier %s, this cluster has %s)", entry.ID, entry.SystemID, a.SystemID)
+	}
+	if err := restore.Check(ctx, repository, entry); err != nil {
+		return err
+	}
+	needed, dir := restore.DataDirSize(entry), m.dataDirOf(a.Server)
+	if free := freeSpace(dir); needed > free {
+		return fmt.Errorf("backup %s needs %s beside the present data in %s, and %s are free: free some space", entry.ID, needed.Human(), dir, free.Human())
+	}
+	return nil
+}
+
+func (m *Manager) rewind(ctx context.Context, inst *instance.Instance, a state.Assignment, progress func(done, total pg.Bytes)) error {
+	secrets, ok := m.secrets()
+	if !ok {
+		return errNoSecrets
+	}
+	restoreWAL, disableRestore := m.enableRestoreCommand()
+	defer disableRestore()
+	o := m.rewindOptions(a, secrets)
+	o.KeepWAL, o.RestoreWAL, o.Progress = m.whyKeepWAL(ctx, a), restoreWAL, progress
+	err := inst.Rewind(ctx, o)
+	if errors.Is(err, standby.ErrRewindImpossible) {
+		return fmt.Errorf("%w: %w", agent.ErrImpossible, err)
+	}
+	return err
+}
+
+// useCopy makes a data directory this node's standby that somebody has copied to this host.
+func (m *Manager) useCopy(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
+	secrets, ok := m.secrets()
+	if !ok {
+		return errNoSecrets
+	}
+	if err := m.writeSecretFiles(inst, a); err != nil {
+		return err
+	}
+	err := inst.UseCopy(ctx, m.rewindOptions(a, secrets))
+	if errors.Is(err, standby.ErrCopyUnusable) {
+		return fmt.Errorf("%w: %w", agent.ErrImpossible, err)
+	}
+	return err
+}
+
+func (m *Manager) rewindOptions(a state.Assignment, secrets state.Secrets) standby.RewindOptions {
+	return standby.RewindOptions{Source: m.primaryConninfo(a), Password: secrets.Superuser, Generation: a.Generation, Term: a.Term}
+}
+
+// primaryConninfo returns how the ramd of a standby logs in to the primary as superuser.
+func (m *Manager) primaryConninfo(a state.Assignment) pg.Conninfo {
+	c := pgconf.UpstreamConninfo(a, pg.OwnSuperuser, m.authoritiesFile())
+	c["application_name"], c["connect_timeout"] = "ramd", "5"
+	return c
+}

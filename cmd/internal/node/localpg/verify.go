@@ -1,0 +1,183 @@
+package localpg
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/node/repositories"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/backup/restore"
+	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/instance/recovery"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// verify restores a backup into a temporary directory and checks the result. A quick job only
+// reads the stored files.
+func (r JobRunner) verify(ctx context.Context, job state.Job, progress jobProgress) (state.JobResult, error) {
+	result := state.JobResult{Backup: job.Backup}
+	repository, err := r.repositories.OpenForWriting(ctx, job.Repository)
+	if err != nil {
+		return result, err
+	}
+	defer repository.Close()
+	entry, err := repository.Backup(ctx, job.Backup)
+	if err != nil {
+		return result, err
+	}
+	if job.Quick {
+		return r.checkStored(ctx, repository, entry, progress)
+	}
+	started := time.Now()
+	checked, err := r.testRestore(ctx, repository, entry, progress)
+	if ctx.Err() != nil || err != nil && !isBackupFault(err) {
+		return result, err
+	}
+	result.LSN, result.Timeline, result.Size = checked.LSN, checked.Timeline, pg.Bytes(entry.Size)
+	result.Text = describeChecks(checked)
+	return r.saveVerification(ctx, repository, result, backup.Verification{
+		Took: time.Since(started), RestoredLSN: checked.LSN, Timeline: checked.Timeline,
+		Pages: checked.Pages, Indexes: checked.Indexes, AmcheckDatabases: checked.Databases,
+	}, err)
+}
+
+// checkStored reads the stored files of a backup. Only damage is saved as a result: intact
+// files do not prove that the backup restores.
+func (r JobRunner) checkStored(ctx context.Context, repository *backup.Repository, entry backup.Entry, progress jobProgress) (state.JobResult, error) {
+	result := state.JobResult{Backup: entry.ID}
+	started := time.Now()
+	err := restore.CheckStored(ctx, repository, entry, progress.in("reading"))
+	if err == nil {
+		result.Text = fmt.Sprintf("all %d stored parts are as they were written", len(entry.Parts))
+	}
+	if err == nil || ctx.Err() != nil || !isBackupFault(err) {
+		return result, err
+	}
+	return r.saveVerification(ctx, repository, result, backup.Verification{Took: time.Since(started)}, err)
+}
+
+func (r JobRunner) testRestore(ctx context.Context, repository *backup.Repository, entry backup.Entry, progress jobProgress) (recovery.Checked, error) {
+	inst, err := r.manager.instance(ctx, state.Server{})
+	if err != nil {
+		return recovery.Checked{}, err
+	}
+	return inst.Verify(ctx, recovery.VerifyOptions{
+		SystemID: entry.SystemID,
+		Fetch:    r.manager.fetchBackup(inst, repository, entry, scratchTablespaces, progress.in("restoring")),
+		RecoveryOptions: recovery.RecoveryOptions{Progress: func(p recovery.RecoveryProgress) {
+			if p.Phase != recovery.PhaseFetch {
+				progress(p.Phase, pg.Bytes(p.Done), pg.Bytes(p.Total))
+			}
+		}},
+	})
+}
+
+// saveVerification stores the result of a verification with the backup. fault is nil if the
+// backup is good.
+func (r JobRunner) saveVerification(ctx context.Context, repository *backup.Repository, result state.JobResult, v backup.Verification, fault error) (state.JobResult, error) {
+	v.At, v.Node, v.OK = time.Now().UTC(), r.manager.node, fault == nil
+	if fault != nil {
+		v.Error = fault.Error()
+	}
+	if err := repository.SaveVerification(ctx, result.Backup, v); err != nil {
+		return result, errors.Join(fault, err)
+	}
+	catalog, err := repositories.CatalogOf(ctx, repository)
+	result.Catalog = catalog
+	return result, errors.Join(fault, err)
+}
+
+// isBackupFault reports whether an error is caused by the backup, and not by the host that was
+// to restore it.
+func isBackupFault(err error) bool {
+	return errors.Is(err, backup.ErrDamaged) || errors.Is(err, backup.ErrNotFound) || errors.Is(err, recovery.ErrCorrupt) || errors.Is(err, recovery.ErrTarget)
+}
+
+func describeChecks(c recovery.Checked) string {
+	pages := "pages were not checked, since the cluster has no checksums"
+	if c.Checksums {
+		pages = fmt.Sprintf("%d pages", c.Pages)
+	}
+	return fmt.Sprintf("restored to LSN %s, checked %s and %d indexes", c.LSN, pages, c.Indexes)
+}
+
+const (
+	// tryBackupInterval is how often a backup is tried again although nothing has changed, and tryBackupTimeout how
+	// long that may take.
+	tryBackupInterval = time.Hour
+	tryBackupTimeout  = time.Minute
+	// retryBackupAfter is when a backup is tried again whose repository did not answer.
+	retryBackupAfter = time.Minute
+)
+
+// triedBackup is what this node found when it tried to read the newest backup in a repository.
+type triedBackup struct {
+	what    string // the backup, the repository and its key
+	problem state.UnusableBackup
+	next    time.Time // when it is tried again
+}
+
+// WatchBackups tries until ctx ends whether this node can still read the newest backup in each repository. Somebody may
+// have changed the key, and nobody would notice before a restore. It reads some kilobytes when something has changed, and
+// every hour.
+func (m *Manager) WatchBackups(ctx context.Context) error {
+	tried := map[string]triedBackup{}
+	for clock.Sleep(ctx, specCheckInterval) {
+		rec := m.repositories.Record()
+		if rec.Spec == nil || rec.Job != nil {
+			continue // a job may add or delete backups
+		}
+		problems := map[string]state.UnusableBackup{}
+		for _, r := range rec.Spec.Repositories {
+			newest, ok := rec.Catalogs[r.Name].Newest()
+			if !ok {
+				continue
+			}
+			now := m.tryBackup(ctx, r, newest.ID, tried[r.Name])
+			tried[r.Name] = now
+			if now.problem.Reason != "" {
+				problems[r.Name] = now.problem
+			}
+		}
+		m.mu.Lock()
+		m.unusableBackups = problems
+		m.mu.Unlock()
+	}
+	return nil
+}
+
+// tryBackup tries a backup, unless that was done before and is not due again.
+func (m *Manager) tryBackup(ctx context.Context, r spec.Repository, id string, before triedBackup) triedBackup {
+	now := triedBackup{what: fmt.Sprint(id, r.URL, r.Encryption != nil, keyFileVersion(r)), next: time.Now().Add(tryBackupInterval)}
+	if now.what == before.what && time.Now().Before(before.next) {
+		return before
+	}
+	ctx, cancel := context.WithTimeout(ctx, tryBackupTimeout)
+	defer cancel()
+	err := m.readBackup(ctx, r.Name, id)
+	switch {
+	case err == nil:
+	case errors.Is(err, backup.ErrKey), errors.Is(err, backup.ErrUnauthenticated), errors.Is(err, backup.ErrDamaged), errors.Is(err, backup.ErrNotFound):
+		now.problem = state.UnusableBackup{Reason: err.Error(), Unauthenticated: errors.Is(err, backup.ErrUnauthenticated)}
+	default:
+		m.log.Debug().Err(err).Str("backup", id).Msg("could not find out whether this node can read the newest backup; trying again")
+		now.next = time.Now().Add(retryBackupAfter)
+		if now.what == before.what {
+			now.problem = before.problem
+		}
+	}
+	return now
+}
+
+func (m *Manager) readBackup(ctx context.Context, repository, id string) error {
+	from, err := m.repositories.Open(ctx, repository)
+	if err != nil {
+		return err
+	}
+	defer from.Close()
+	return restore.TryKey(ctx, from, id)
+}

@@ -1,0 +1,263 @@
+package localpg
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"reflect"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ramhq/ram/cmd/internal/node/repositories"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/reconcile/nodeplan"
+	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// walService moves WAL between the local PostgreSQL and the repository of the spec's archive
+// block. PostgreSQL starts "ramd wal" as its archive_command and restore_command, which asks
+// the walService through a socket.
+type walService struct {
+	manager      *Manager
+	user         sysuser.User
+	repositories repositories.Set
+	archiver     *wal.Archiver
+	fetcher      *wal.Fetcher
+	restore      wal.RestoreSwitch
+	// observed is signalled after each observation of the host; it holds one signal at most.
+	observed chan struct{}
+	// lastFetch is when PostgreSQL last got a WAL segment from the repository, in nanoseconds since
+	// 1970, or zero. A standby that gets only timeline history files makes no progress.
+	lastFetch atomic.Int64
+	// rewinding is set while pg_rewind asks for WAL.
+	rewinding atomic.Bool
+	// histories caches a wal.ClusterHistory for each pg.Timeline.
+	histories sync.Map
+}
+
+// newWALService returns a service that the caller runs, for a server that runs as the given user. The directory for its
+// socket has to exist.
+func newWALService(m *Manager, user sysuser.User) (*walService, error) {
+	s := &walService{
+		manager: m, user: user, repositories: m.repositories,
+		restore:  wal.NewRestoreSwitch(user, filepath.Join(m.runDir(), restoreSwitch)),
+		observed: make(chan struct{}, 1),
+	}
+	log := m.archiveLog
+	var err error
+	s.archiver, err = wal.NewArchiver(wal.ArchiverConfig{
+		Open: func(ctx context.Context) (*backup.Repository, error) {
+			return s.repositories.OpenForWriting(ctx, s.repository())
+		},
+		Dir: m.walDir, Role: m.archiveRole, MarkerDir: filepath.Join(m.runDir(), archivedMarkers), User: user, Logger: log,
+	})
+	if err != nil {
+		return nil, err
+	}
+	s.fetcher, err = wal.NewFetcher(wal.FetcherConfig{
+		Open:  func(ctx context.Context) (*backup.Repository, error) { return s.repositories.Open(ctx, s.repository()) },
+		Spool: filepath.Join(m.stateDir, "wal-spool"), Logger: log,
+	})
+	if err != nil {
+		return nil, err
+	}
+	return s, s.restore.Disable()
+}
+
+// repository returns the name of the repository that WAL is archived to, or an empty string.
+func (s *walService) repository() string {
+	c := s.repositories.Record().Spec
+	if c == nil || c.Archive == nil {
+		return ""
+	}
+	return c.Archive.Repository
+}
+
+// run serves PostgreSQL's commands until ctx ends or the repository changes.
+func (s *walService) run(ctx context.Context) error {
+	service, err := wal.Listen(wal.ServiceConfig{
+		Socket: filepath.Join(s.manager.runDir(), walSocket), User: s.user,
+		Push: s.push, Fetch: s.fetch, Logger: s.manager.archiveLog,
+	})
+	if err != nil {
+		return fmt.Errorf("listen for PostgreSQL's archive_command: %w", err)
+	}
+	group, ctx := errgroup.WithContext(ctx)
+	group.Go(func() error { return service.Serve(ctx) })
+	group.Go(func() error { return s.archiver.Run(ctx) })
+	group.Go(func() error { return s.fetcher.Run(ctx) })
+	group.Go(func() error { return s.awaitRepositoryChange(ctx) })
+	return group.Wait()
+}
+
+// errRepositoryChanged ends a walService that has to begin anew. Most often its repository in the spec has changed: what
+// was archived to the old one may be missing in the new one. Or somebody has deleted its socket.
+var errRepositoryChanged = errors.New("the repository of the archive has changed")
+
+// specCheckInterval is how often the repository is compared with the spec while the host is not
+// observed, for example during a restore.
+const specCheckInterval = 5 * time.Second
+
+func (s *walService) awaitRepositoryChange(ctx context.Context) error {
+	name := s.repository()
+	initial, _ := s.repositories.Find(name)
+	keyVersion := keyFileVersion(initial)
+	ticker := time.NewTicker(specCheckInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-s.observed:
+		case <-ticker.C:
+		}
+		currentName := s.repository()
+		if current, _ := s.repositories.Find(currentName); currentName != name || !reflect.DeepEqual(current, initial) || keyFileVersion(current) != keyVersion {
+			return errRepositoryChanged
+		}
+		if _, err := os.Lstat(filepath.Join(s.manager.runDir(), walSocket)); errors.Is(err, fs.ErrNotExist) {
+			return errRepositoryChanged
+		}
+	}
+}
+
+// keyFileVersion changes when the key file of a repository is replaced. WAL that is encrypted
+// with the old key would be lost with it.
+func keyFileVersion(r spec.Repository) string {
+	if r.Encryption == nil {
+		return ""
+	}
+	info, err := os.Stat(r.Encryption.KeyFile)
+	if err != nil {
+		return err.Error()
+	}
+	return fmt.Sprint(info.ModTime().UnixNano(), info.Size())
+}
+
+func (s *walService) push(ctx context.Context, name string) error {
+	return s.archiver.Push(ctx, name)
+}
+
+func (s *walService) fetch(ctx context.Context, name string) (*os.File, error) {
+	file, err := s.fetcher.Open(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	if s.isAbandoned(ctx, name, file) {
+		file.Close()
+		return nil, fmt.Errorf("%w: %s belongs to a timeline that the cluster has abandoned", wal.ErrNotFound, name)
+	}
+	if f, err := pg.ParseWALFile(name); err == nil && f.Kind == pg.WALSegment {
+		s.lastFetch.Store(time.Now().UnixNano())
+	}
+	return file, nil
+}
+
+// isAbandoned reports whether a segment is not part of the history of the current timeline. A
+// standby that replayed it would diverge from the primary, and it may ask the repository before
+// it has connected to the primary and learned of the new timeline. pg_rewind needs such
+// segments, so they are not withheld from it.
+func (s *walService) isAbandoned(ctx context.Context, name string, file *os.File) bool {
+	info, err := file.Stat()
+	if err != nil || s.rewinding.Load() {
+		return false
+	}
+	for t := s.repositories.Record().Timeline; t > 1; t-- {
+		if history, known := s.historyOf(ctx, t); known {
+			return history.IsAbandoned(name, info.Size())
+		}
+	}
+	return false
+}
+
+// historyOf returns the history of a timeline, if the repository has it. It never changes.
+func (s *walService) historyOf(ctx context.Context, t pg.Timeline) (wal.ClusterHistory, bool) {
+	if history, ok := s.histories.Load(t); ok {
+		return history.(wal.ClusterHistory), true
+	}
+	file, err := s.fetcher.Open(ctx, fmt.Sprintf("%08X.history", uint32(t)))
+	if err != nil {
+		return wal.ClusterHistory{}, false
+	}
+	defer file.Close()
+	text, err := io.ReadAll(file)
+	if err != nil {
+		return wal.ClusterHistory{}, false
+	}
+	history, known, err := wal.ParseClusterHistory(t, string(text))
+	if err != nil || !known {
+		return wal.ClusterHistory{}, false
+	}
+	s.histories.Store(t, history)
+	return history, true
+}
+
+// sinceFetch returns the time since PostgreSQL last got a WAL segment from the repository, or zero if
+// it never has.
+func (s *walService) sinceFetch() time.Duration {
+	if at := s.lastFetch.Load(); at != 0 {
+		return max(time.Since(time.Unix(0, at)), 1)
+	}
+	return 0
+}
+
+// report returns the state of archiving on a primary, and nil on other nodes.
+func (s *walService) report(r *state.Report) *state.ArchiveReport {
+	if r.Server.State != pg.ServerRunning || r.Server.Recovery {
+		return nil
+	}
+	if s.repository() == "" {
+		return s.reportOfOther()
+	}
+	archived := s.archiver.State()
+	report := &state.ArchiveReport{
+		Backlog: archived.Backlog, Bytes: archived.Bytes, Oldest: archived.Oldest, Last: archived.Last, LastAt: archived.LastAt,
+		Failure: archived.Error,
+	}
+	if archived.Error != "" && !archived.ErrorSince.IsZero() {
+		report.Failing = time.Since(archived.ErrorSince)
+	}
+	return report
+}
+
+// reportOfOther returns how far another program has archived the WAL. It is nil if the spec has none do that.
+func (s *walService) reportOfOther() *state.ArchiveReport {
+	if !pgconf.ArchivedByOther(s.repositories.Record().Assignments[s.manager.node]) {
+		return nil
+	}
+	waiting := s.archiver.State()
+	return state.BacklogReport(waiting.Backlog, waiting.Bytes, waiting.Oldest)
+}
+
+// update enables restore_command while the repository may have WAL that the server needs. It is
+// disabled otherwise, because each unnecessary request delays a failover by milliseconds.
+func (s *walService) update(a state.Assignment, observed nodeplan.HostState, notStreamingFor time.Duration) {
+	select {
+	case s.observed <- struct{}{}:
+	default:
+	}
+	s.rewinding.Store(observed.Data.Rewinding)
+	enable := s.repository() != "" && nodeplan.MayFetchWAL(a, observed, notStreamingFor)
+	if enable != s.restore.Disabled() {
+		return // it is as it should be
+	}
+	change, what := s.restore.Disable, "disable"
+	if enable {
+		change, what = s.restore.Enable, "enable"
+	}
+	if err := change(); err != nil {
+		s.manager.log.Warn().Err(err).Msgf("could not %s the restore_command of PostgreSQL; trying again", what)
+	}
+}

@@ -1,0 +1,113 @@
+package pooler
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"os/exec"
+	"path/filepath"
+	"slices"
+
+	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/session"
+	"github.com/ramhq/ram/reconcile/pooling"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// settings returns what the process has to know that leads clients to the primary.
+func (n *Node) settings(ctx context.Context, rec *state.Record, inst *instance.Instance) (Settings, error) {
+	own, poolerSpec := rec.Assignments[n.cfg.Node], *rec.Spec.Pooler
+	program, err := n.programs(poolerSpec.Hook)
+	if err != nil {
+		return Settings{}, err
+	}
+	hook := poolerSpec.Hook
+	poolerSpec.Hook, poolerSpec.HoldTimeoutAction = nil, ""
+	poolerSpec.ReadPort, poolerSpec.MaxLag = 0, 0 // see forReaders
+	s := Settings{
+		Program: program, Hook: hook, Node: n.cfg.Node, Primary: rec.Primary, Password: n.password(ctx, rec, inst),
+		Config: pooling.Config{Host: own.Server.Host, Pooler: poolerSpec, Dir: n.writes.dir},
+	}
+	for _, name := range slices.Sorted(maps.Keys(rec.Assignments)) {
+		if a := rec.Assignments[name]; a.Role == state.RolePrimary || a.Role == state.RoleStandby {
+			s.Servers = append(s.Servers, pooling.Server{Node: name, Host: a.Server.Host, Port: a.Server.Port})
+		}
+	}
+	if len(s.Servers) == 0 || s.Config.Host == "" {
+		return s, errors.New("this node has no PostgreSQL yet")
+	}
+	if own.TLS >= state.TLSOffered {
+		s.Config.RequireTLS = pooling.InsistsOnTLS(rec.Spec.Postgres.HBA)
+		s.Config.Certificate, s.Config.Key = inst.CertificateFile(), inst.CertificateFile()
+		if own.TLSCAFile != "" {
+			s.Config.Certificate, s.Config.Key = inDir(inst.DataDir(), own.Settings["ssl_cert_file"]), inDir(inst.DataDir(), own.Settings["ssl_key_file"])
+		}
+	}
+	if own.TLS >= state.TLSVerified {
+		s.Config.Authorities = cmp.Or(own.TLSCAFile, filepath.Join(n.cfg.DataDir, transport.AuthoritiesFile))
+	}
+	return s, nil
+}
+
+// forReaders returns the settings of the process that leads clients to standbys.
+func (s Settings) forReaders(c *spec.Cluster, node, dir string) Settings {
+	s.Config.Reads, s.Config.Dir, s.Config.Pooler.Port = true, dir, c.Pooler.ReadPort
+	s.Readers = pooling.NewReaders(c, node)
+	return s
+}
+
+func inDir(dir, path string) string {
+	if filepath.IsAbs(path) {
+		return path
+	}
+	return filepath.Join(dir, path)
+}
+
+// password returns the password that pooling.LoginRole has now. While the secrets are replaced, that may be the former one.
+func (n *Node) password(ctx context.Context, rec *state.Record, inst *instance.Instance) string {
+	if rec.Rotation.InProgress() {
+		for _, secrets := range rec.AcceptedSecrets() {
+			if have, err := inst.RoleState(ctx, loginWith(secrets).Role); err == nil && have == session.RoleValid {
+				return secrets.Pooler()
+			}
+		}
+	}
+	return rec.Secrets.Pooler()
+}
+
+// programs returns the path of pgbouncer, or an error if the host does not allow the commands of a hook, which need none.
+func (n *Node) programs(hook *spec.PoolerHook) (pgbouncer string, err error) {
+	if hook == nil {
+		return findProgram()
+	}
+	return "", errors.Join(n.cfg.CheckCommand(hook.Hold[0]), n.cfg.CheckCommand(hook.Resume[0]))
+}
+
+// CheckHost returns what this host has of the PgBouncer that a spec asks for; nil if it asks for none.
+func CheckHost(ctx context.Context, c *spec.Cluster) *state.InstalledPooler {
+	if c.Pooler == nil || c.Pooler.Hook != nil {
+		return nil
+	}
+	var version pooling.Version
+	program, err := findProgram()
+	if err == nil {
+		version, err = versionOf(ctx, program)
+	}
+	if err != nil {
+		return &state.InstalledPooler{Problem: err.Error()}
+	}
+	return &state.InstalledPooler{KeepsPreparedStatements: version.KeepsPreparedStatements()}
+}
+
+// findProgram returns the path of pgbouncer.
+func findProgram() (string, error) {
+	for _, name := range []string{"pgbouncer", "/usr/sbin/pgbouncer", "/usr/bin/pgbouncer"} {
+		if path, err := exec.LookPath(name); err == nil {
+			return filepath.Abs(path)
+		}
+	}
+	return "", errors.New("PgBouncer is not installed: install the package pgbouncer")
+}

@@ -1,0 +1,183 @@
+package daemon
+
+import (
+	"bufio"
+	"cmp"
+	"compress/gzip"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+const (
+	// maxAuditRead is how many bytes are read of a file, from its end.
+	maxAuditRead = 32 << 20
+	// auditTimeout is how long another node may take to read its log.
+	auditTimeout = 5 * time.Second
+)
+
+// auditLogs reads the audit logs of the members, each on its own node. This also works without a leader.
+func (m *membership) auditLogs(ctx context.Context, r api.AuditRequest) (api.AuditAnswer, error) {
+	members := m.store.Record().Members
+	if _, ok := members[r.Node]; !ok && r.Node != "" {
+		return api.AuditAnswer{}, api.Errorf(http.StatusNotFound, "there is no node %q: see ramctrl nodes", r.Node)
+	}
+	ctx, cancel := context.WithTimeout(ctx, auditTimeout)
+	defer cancel()
+	var mu sync.Mutex // guards answer
+	answer := api.AuditAnswer{Entries: []api.AuditEntry{}, Missing: map[string]string{}, Latest: map[string]time.Time{}}
+	var reading sync.WaitGroup
+	for name, member := range members {
+		if r.Node != "" && r.Node != name {
+			continue
+		}
+		reading.Go(func() {
+			since := r.Since
+			after, known := r.After[name]
+			if known {
+				since = after.Add(1)
+			}
+			entries, err := m.auditLogOf(ctx, member, api.AuditRequest{Since: since, Limit: r.Limit})
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				answer.Missing[name] = err.Error()
+			}
+			switch {
+			case len(entries) > 0:
+				answer.Latest[name] = entries[len(entries)-1].At
+			case known:
+				answer.Latest[name] = after
+			case err != nil:
+				answer.Latest[name] = time.Now().UTC() // what it has from before is missing, and does not come later
+			}
+			for _, e := range entries {
+				e.Node = name
+				answer.Entries = append(answer.Entries, e)
+			}
+		})
+	}
+	reading.Wait()
+	slices.SortStableFunc(answer.Entries, func(a, b api.AuditEntry) int {
+		return cmp.Or(a.At.Compare(b.At), strings.Compare(a.Node, b.Node))
+	})
+	if more := len(answer.Entries) - r.Limit; more > 0 {
+		answer.Entries, answer.More = answer.Entries[more:], true
+	}
+	return answer, nil
+}
+
+// auditLogOf returns one entry more than the limit if there are more.
+func (m *membership) auditLogOf(ctx context.Context, member state.Member, r api.AuditRequest) (entries []api.AuditEntry, err error) {
+	if member.Name == m.start.Node.Name {
+		return m.readAudit(ctx, r)
+	}
+	err = m.askOther(ctx, member, peer.PathAudit, r, &entries)
+	return entries, err
+}
+
+// askOther calls another member for an operator, who reads the error.
+func (m *membership) askOther(ctx context.Context, member state.Member, path string, in, out any) error {
+	if m.store.Record().Format < state.TokensFormat {
+		return errors.New("ramd has to be upgraded on all nodes first")
+	}
+	err := m.client.CallNode(ctx, ramdOf(member), path, in, out)
+	var request *url.Error
+	switch {
+	case errors.Is(err, context.DeadlineExceeded):
+		return errors.New("no answer in time")
+	case errors.As(err, &request):
+		return request.Err
+	}
+	return err
+}
+
+// readAudit answers another node that asks for this node's log.
+func (m *membership) readAudit(_ context.Context, r api.AuditRequest) ([]api.AuditEntry, error) {
+	return readAuditFiles(filepath.Join(m.dataDir, auditFile), r.Since, r.Limit+1)
+}
+
+// readAuditFiles returns the latest entries of an audit log since a time, oldest first. It goes on with the files that
+// logrotate has made of it, such as audit.log.1 and audit.log.2.gz.
+func readAuditFiles(path string, since time.Time, limit int) ([]api.AuditEntry, error) {
+	type file struct {
+		path    string
+		written time.Time
+	}
+	var files []file
+	names, err := filepath.Glob(path + "*")
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range names {
+		if info, err := os.Lstat(name); err == nil && info.Mode().IsRegular() {
+			files = append(files, file{name, info.ModTime()})
+		}
+	}
+	slices.SortFunc(files, func(a, b file) int {
+		return cmp.Or(b.written.Compare(a.written), cmp.Compare(len(a.path), len(b.path)), strings.Compare(a.path, b.path))
+	})
+	entries := []api.AuditEntry{}
+	for _, f := range files {
+		if f.written.Before(since) || len(entries) >= limit {
+			break
+		}
+		older, err := readAuditFile(f.path, since, limit-len(entries))
+		if errors.Is(err, fs.ErrNotExist) {
+			continue // it was rotated just now
+		}
+		if err != nil {
+			return nil, fmt.Errorf("read %s: %w", f.path, err)
+		}
+		entries = append(older, entries...)
+	}
+	return entries, nil
+}
+
+// readAuditFile returns the last entries of one file since a time. Lines that are damaged are left out.
+func readAuditFile(path string, since time.Time, limit int) ([]api.AuditEntry, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	var text io.Reader = f
+	if strings.HasSuffix(path, ".gz") {
+		if text, err = gzip.NewReader(f); err != nil {
+			return nil, err
+		}
+	} else if info, err := f.Stat(); err == nil && info.Size() > maxAuditRead {
+		if _, err := f.Seek(-maxAuditRead, io.SeekEnd); err != nil {
+			return nil, err
+		}
+	}
+	var entries []api.AuditEntry
+	lines := bufio.NewScanner(text)
+	lines.Buffer(nil, 1<<20)
+	for lines.Scan() {
+		var e api.AuditEntry
+		if json.Unmarshal(lines.Bytes(), &e) != nil || e.At.IsZero() || e.At.Before(since) {
+			continue
+		}
+		entries = append(entries, e)
+		if len(entries) >= 2*limit { // so that a long file needs little memory
+			entries = append(entries[:0], entries[len(entries)-limit:]...)
+		}
+	}
+	return entries[max(0, len(entries)-limit):], lines.Err()
+}

@@ -1,0 +1,227 @@
+package daemon
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/google/renameio/v2"
+	"github.com/rs/zerolog"
+
+	"github.com/ramhq/ram/cmd/internal/base/buildinfo"
+	"github.com/ramhq/ram/cmd/internal/base/statedir"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
+	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/raftstore"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec/hclspec"
+	"github.com/ramhq/ram/spec/specfile"
+)
+
+// Begin returns the spec that ramd starts with, this node in it, and the cluster's key.
+func (o Options) Begin(ctx context.Context) (Start, error) {
+	s, err := o.chooseSpec(ctx)
+	if err != nil {
+		return s, err
+	}
+	return o.findKey(s)
+}
+
+// chooseSpec returns the spec that ramd starts with. That is the spec file. If it cannot be used, the
+// spec in force takes its place, as far as this node knows it: ramd must not stay down, and with it a primary, because
+// somebody has made a mistake in a file.
+func (o Options) chooseSpec(ctx context.Context) (Start, error) {
+	s, err := o.Read(ctx)
+	why := err
+	if err == nil && o.Watch {
+		why = o.contradiction(s)
+	}
+	if why == nil || ctx.Err() != nil || o.SpecPath == "" {
+		return s, err
+	}
+	inForce, revision, readErr := o.readRecord()
+	if readErr != nil {
+		return s, err
+	}
+	inForce.problem = fmt.Sprintf("spec file %s on node %s could not be used, so ramd has started with revision %d: %s", o.SpecPath, inForce.Node.Name, revision, firstLine(why))
+	return inForce, nil
+}
+
+// contradiction returns an error if a valid spec would take this node out of its cluster. A plan refuses such a spec, but
+// the file has it.
+func (o Options) contradiction(s Start) error {
+	dir, err := o.existingDataDir()
+	if err != nil {
+		return nil // the node has been in no cluster yet
+	}
+	if cluster, err := raftstore.ClusterOf(filepath.Join(dir, "raft")); err == nil && cluster != s.Spec.Name {
+		return fmt.Errorf("it is the spec of cluster %q, and this node belongs to cluster %q", s.Spec.Name, cluster)
+	}
+	if !s.Node.Witness {
+		return nil
+	}
+	if inForce, _, err := o.readRecord(); err == nil && !inForce.Node.Witness {
+		return fmt.Errorf("it makes node %s a witness, and the node holds data", s.Node.Name)
+	}
+	return nil
+}
+
+// fileInterval is how often ramd looks whether a spec file that was of no use is in order again.
+const fileInterval = 10 * time.Second
+
+// awaitFile takes the problem out of the status when the spec file is in order again. A watched file has specwatch for that.
+func (m *membership) awaitFile(ctx context.Context) error {
+	for clock.Sleep(ctx, fileInterval) {
+		if _, err := m.opts.Read(ctx); err == nil {
+			m.agent.SetSpecFileProblem("")
+			return nil
+		}
+	}
+	return nil
+}
+
+// firstLine returns an error as one line. Of an invalid spec it is the first finding.
+func firstLine(err error) string {
+	if found, ok := errors.AsType[hclspec.Diagnostics](err); ok {
+		return found.First()
+	}
+	return err.Error()
+}
+
+var errNoSpecInForce = errors.New("this node knows of no spec in force")
+
+// readRecord returns the spec in force as the Raft log of this node has it.
+func (o Options) readRecord() (s Start, revision uint64, err error) {
+	dir, err := o.existingDataDir()
+	if err != nil {
+		return s, 0, err
+	}
+	machine := statestore.NewFSM()
+	log, err := raftstore.OpenForRecovery(filepath.Join(dir, "raft"), buildinfo.Version, machine, zerolog.Nop())
+	if err != nil {
+		return s, 0, err
+	}
+	defer log.Close()
+	rec := machine.Record()
+	if o.Node != "" && log.Self.Name != o.Node || rec.Spec == nil {
+		return s, 0, errNoSpecInForce
+	}
+	o.Node = log.Self.Name
+	source := hclspec.Source{Name: o.SpecPath, Text: hclspec.Encode(rec.Spec)}
+	s, err = o.find(Start{Spec: rec.Spec, loaded: specfile.Loaded{Spec: rec.Spec, Sources: []hclspec.Source{source}}})
+	return s, rec.Revision, err
+}
+
+// existingDataDir returns ramd's directory without the help of the spec: without --data-dir, the one of a node with this
+// name, or of any node if --node is missing too, that was started with the same spec file.
+func (o Options) existingDataDir() (string, error) {
+	if o.DataDir != "" {
+		return filepath.Abs(o.DataDir)
+	}
+	usual, err := statedir.Default()
+	if err != nil {
+		return "", err
+	}
+	return o.existingDataDirIn(usual)
+}
+
+func (o Options) existingDataDirIn(usual string) (string, error) {
+	found, _ := filepath.Glob(filepath.Join(usual, "*", cmp.Or(o.Node, "*"), "raft"))
+	found = slices.DeleteFunc(found, func(dir string) bool {
+		path, err := os.ReadFile(filepath.Join(filepath.Dir(dir), specPathFile))
+		return err == nil && string(path) != o.absoluteSpecPath() // an earlier version of ramd has written none
+	})
+	if len(found) != 1 {
+		return "", errNoSpecInForce
+	}
+	return filepath.Dir(found[0]), nil
+}
+
+// specPathFile names the spec file with which ramd was started on a directory.
+const specPathFile = "spec-path"
+
+func (o Options) absoluteSpecPath() string {
+	path, err := filepath.Abs(o.SpecPath)
+	if err != nil {
+		return o.SpecPath
+	}
+	return path
+}
+
+// noteSpecPath writes specPathFile, unless it is right.
+func (o Options) noteSpecPath(dataDir string) error {
+	if path, err := os.ReadFile(filepath.Join(dataDir, specPathFile)); err == nil && string(path) == o.absoluteSpecPath() {
+		return nil
+	}
+	return renameio.WriteFile(filepath.Join(dataDir, specPathFile), []byte(o.absoluteSpecPath()), 0o600)
+}
+
+// FindDataDir returns ramd's directory, also while the spec file cannot be used.
+func (o Options) FindDataDir(ctx context.Context) (string, error) {
+	if o.DataDir != "" {
+		return filepath.Abs(o.DataDir)
+	}
+	s, err := o.Read(ctx)
+	if err == nil {
+		return o.ChooseDataDir(s)
+	}
+	if dir, findErr := o.existingDataDir(); findErr == nil {
+		return dir, nil
+	}
+	return "", err
+}
+
+// Validate is Begin without the spec in force as a substitute for a spec file that cannot be used.
+func (o Options) Validate(ctx context.Context) (Start, error) {
+	s, err := o.Read(ctx)
+	if err != nil {
+		return s, err
+	}
+	return o.findKey(s)
+}
+
+// removal is the note that ramd keeps about its removal from a cluster, until it is a member again.
+type removal struct {
+	Cluster string        `json:"cluster"`
+	At      time.Time     `json:"at"`
+	Remains state.Remains `json:"remains"`
+}
+
+func removalPath(dataDir string) string { return filepath.Join(dataDir, "removed.json") }
+
+func (r removal) save(dataDir string) error {
+	text, err := json.Marshal(r)
+	if err != nil {
+		return err
+	}
+	return renameio.WriteFile(removalPath(dataDir), append(text, '\n'), 0o600)
+}
+
+// describeRemoval says that this node was removed and what it has left on this host. It is empty for a node
+// that was not removed.
+func describeRemoval(dataDir, host string) string {
+	text, err := os.ReadFile(removalPath(dataDir))
+	if errors.Is(err, os.ErrNotExist) {
+		return ""
+	}
+	var r removal
+	if err != nil || json.Unmarshal(text, &r) != nil {
+		return "this node was removed from its cluster"
+	}
+	return fmt.Sprintf("this node was removed from cluster %s at %s; %s", r.Cluster, r.At.UTC().Format(time.RFC3339), r.Remains.Describe(host))
+}
+
+// forgetRemoval deletes the note, because this node is a member again.
+func forgetRemoval(dataDir string) error {
+	err := os.Remove(removalPath(dataDir))
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	return err
+}

@@ -1,0 +1,47 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+)
+
+// removeKeptPatience is how long an operator waits while a node deletes what it has kept. The node goes on
+// after that.
+const removeKeptPatience = 15 * time.Second
+
+// removeKept is the answer to PathRemoveKept.
+func (m *membership) removeKept(ctx context.Context, paths []string) (done bool, err error) {
+	if m.host == nil {
+		return true, nil
+	}
+	ended := make(chan error, 1)
+	go func() {
+		err := m.host.RemoveKept(context.WithoutCancel(ctx), paths)
+		if err != nil {
+			m.log.Warn().Err(err).Msg("could not delete what was kept")
+		}
+		ended <- err
+	}()
+	select {
+	case err := <-ended:
+		return true, err
+	case <-time.After(removeKeptPatience):
+		return false, nil
+	}
+}
+
+// removeKeptOn has a member do what removeKept does.
+func (m *membership) removeKeptOn(ctx context.Context, node string, paths []string) (done bool, err error) {
+	if node == m.start.Node.Name {
+		return m.removeKept(ctx, paths)
+	}
+	err = m.client.CallNode(ctx, ramdOf(m.store.Record().Members[node]), peer.PathRemoveKept, paths, &done)
+	if peer.HasStatus(err, http.StatusNotFound) {
+		err = errors.New("its ramd is too old for this request: upgrade it")
+	}
+	return done, err
+}

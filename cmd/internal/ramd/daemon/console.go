@@ -1,0 +1,178 @@
+package daemon
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/base/buildinfo"
+	"github.com/ramhq/ram/cmd/internal/base/logs"
+	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/cmd/internal/server/clients"
+	"github.com/ramhq/ram/cmd/internal/server/console"
+	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/sysuser"
+)
+
+// consoleTimeout is how long a request of the SQL console may take. The console has shorter limits for most.
+const consoleTimeout = 30 * time.Second
+
+// serveConsole answers SQL clients until ctx ends. A ramd without the console does everything else, so a problem with its
+// socket does not end ramd.
+func (d *Daemon) serveConsole(ctx context.Context) error {
+	log := d.logs.Component(logs.Console)
+	postgres, err := sysuser.LookUp(d.start.Spec.Postgres.User)
+	if err != nil && !d.start.Node.Witness {
+		log.Warn().Err(err).Msg("only ramd's own user can use the SQL console")
+	}
+	listener, err := console.Listen(d.dataDir, postgres)
+	if err != nil {
+		log.Warn().Err(err).Msg("there is no SQL console, and the functions of the extension pgraft fail on this node")
+		return nil
+	}
+	cluster, err := d.clusterFor(ownRequests{handler: d.requestHandler(), token: d.adminToken, from: "console"})
+	if err != nil {
+		return err
+	}
+	server := console.Server{
+		Cluster: cluster, Version: buildinfo.Short(), Logger: log,
+		Admins: []uint32{0, uint32(os.Geteuid())}, Postgres: postgres.UID,
+	}
+	return server.Serve(ctx, listener)
+}
+
+// clusterFor returns the cluster as the requests of a client of the console show it.
+func (d *Daemon) clusterFor(requests ownRequests) (consoleCluster, error) {
+	client, err := api.NewClient(api.ClientConfig{
+		Addrs: []string{transport.Address(d.start.Node.Host, d.start.Node.Ports.API)}, AttemptTimeout: consoleTimeout, RetryFor: leaderTimeout, Transport: requests,
+	})
+	return consoleCluster{client, d.metricsHandler()}, err
+}
+
+// sqlPortInterval is how often ramd looks whether the spec has another port for SQL clients, and tries again to listen on one.
+const sqlPortInterval = time.Second
+
+// serveSQLPort answers SQL clients with a token on the port that the spec names, while it names one.
+func (d *Daemon) serveSQLPort(ctx context.Context) error {
+	log := d.logs.Component(logs.Console)
+	server := console.Server{Version: buildinfo.Short(), Logger: log}
+	failedOn := 0
+	for clock.Sleep(ctx, sqlPortInterval) {
+		port := d.sqlPort()
+		if port == 0 {
+			continue
+		}
+		listener, err := transport.Listen(transport.Address(d.start.Node.Host, port))
+		if err != nil {
+			if failedOn != port {
+				log.Warn().Err(err).Int("port", port).Msg("SQL clients cannot connect to the port that the spec names; ramd keeps trying")
+			}
+			failedOn = port
+			continue
+		}
+		log.Info().Int("port", port).Msg("SQL clients with a token can connect")
+		serving, stop := context.WithCancel(ctx)
+		go func() {
+			defer stop()
+			for d.sqlPort() == port && clock.Sleep(serving, sqlPortInterval) {
+			}
+		}()
+		err = server.ServeNetwork(serving, listener, console.Network{
+			Encrypt: d.credentials.EncryptForClient, Cluster: d.clusterOf, Changed: clients.NewConnections(d.clientRules).Changed,
+		})
+		stop()
+		if err != nil {
+			log.Warn().Err(err).Msg("no more SQL clients were accepted; ramd listens again")
+		}
+	}
+	return nil
+}
+
+// sqlPort returns the port for SQL clients in the spec in force; zero if it has none.
+func (d *Daemon) sqlPort() int {
+	if inForce := d.record().Spec; inForce != nil {
+		n, _ := inForce.Node(d.start.Node.Name)
+		return n.Ports.SQL
+	}
+	return 0 // nobody has a token yet
+}
+
+// clusterOf returns the cluster for the holder of a token. Each statement makes the requests that ramctrl would make with this
+// token from the same address, so the same limits hold, and it is over as soon as the token is revoked.
+func (d *Daemon) clusterOf(ctx context.Context, conn net.Conn, token string) (console.Cluster, error) {
+	cluster, err := d.clusterFor(ownRequests{
+		handler: d.limits.Handler(d.requestHandler()), token: func() string { return token }, from: conn.RemoteAddr().String(), to: conn.LocalAddr(),
+	})
+	if err == nil {
+		_, err = cluster.Info(ctx)
+	}
+	return cluster, err
+}
+
+// consoleCluster is what the console asks: the cluster, as ramctrl does, and this node for its metrics.
+type consoleCluster struct {
+	*api.Client
+	metrics http.Handler
+}
+
+// Metrics implements console.Cluster.
+func (c consoleCluster) Metrics(ctx context.Context) (string, error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, clients.MetricsPath, nil)
+	if err != nil {
+		return "", err
+	}
+	answer := &ownAnswer{header: http.Header{}}
+	c.metrics.ServeHTTP(answer, request)
+	return answer.body.String(), nil
+}
+
+// adminToken returns the admin token in force; an empty string while this node belongs to no cluster.
+func (d *Daemon) adminToken() string { return d.record().Secrets.AdminToken }
+
+// ownRequests has ramd answer requests of its own as it answers those of ramctrl: the leader answers what only it knows, and
+// changes are in the audit log. They cross the network only on the way to the leader.
+type ownRequests struct {
+	handler http.Handler
+	token   func() string
+	// from is who asks, for the audit log. to is the address at which a client has connected; nil for a Unix socket.
+	from string
+	to   net.Addr
+}
+
+// RoundTrip implements http.RoundTripper.
+func (r ownRequests) RoundTrip(request *http.Request) (*http.Response, error) {
+	ctx := request.Context()
+	if r.to != nil {
+		ctx = context.WithValue(ctx, http.LocalAddrContextKey, r.to)
+	}
+	own := request.Clone(ctx)
+	own.RemoteAddr, own.RequestURI = r.from, request.URL.RequestURI()
+	own.Header.Set("Authorization", "Bearer "+r.token())
+	answer := &ownAnswer{header: http.Header{}, status: http.StatusOK}
+	r.handler.ServeHTTP(answer, own)
+	if err := request.Context().Err(); err != nil {
+		return nil, err
+	}
+	return &http.Response{
+		StatusCode: answer.status, Header: answer.header, Body: io.NopCloser(&answer.body), Request: request,
+		Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
+	}, nil
+}
+
+// ownAnswer is the answer to one of ownRequests. It implements http.ResponseWriter.
+type ownAnswer struct {
+	header http.Header
+	status int
+	body   bytes.Buffer
+}
+
+func (a *ownAnswer) Header() http.Header { return a.header }
+
+func (a *ownAnswer) WriteHeader(status int) { a.status = status }
+
+func (a *ownAnswer) Write(p []byte) (int, error) { return a.body.Write(p) }

@@ -1,0 +1,299 @@
+// Package daemon is ramd, the process that runs on every host. It puts the Raft store, the leader's
+// loop, the agent and the local PostgreSQL together, listens for requests, and makes the host a
+// member of its cluster.
+//
+// A membership lasts from opening the Raft directory until ramd stops or the node is removed from
+// the cluster. A removed node begins a new one, in which it waits to be added again.
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/rs/zerolog"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ramhq/ram/cmd/internal/base/buildinfo"
+	"github.com/ramhq/ram/cmd/internal/base/logs"
+	"github.com/ramhq/ram/cmd/internal/base/statedir"
+	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/server/clients"
+	"github.com/ramhq/ram/cmd/internal/server/metrics"
+	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/raftstore"
+	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// Daemon is one ramd process.
+type Daemon struct {
+	opts      Options
+	start     Start
+	dataDir   string
+	logs      *logs.Log
+	log       zerolog.Logger
+	transport *http.Transport
+	// credentials are for the calls between members.
+	credentials *transport.Credentials
+	// joining are those for ramds that are no members yet; nil if this host has no cluster key.
+	joining   *transport.Credentials
+	identity  atomic.Pointer[peer.IdentityFile] // of the latest membership
+	limits    *clients.Limits
+	started   time.Time
+	audit     *auditLog
+	requests  metrics.Requests
+	failovers *metrics.Failovers
+	sensitive sensitiveCache
+
+	membership  atomic.Pointer[membership]   // nil while there is none
+	interrupted atomic.Pointer[interruption] // the latest one of this node's present membership, or nil
+
+	cancel       context.CancelFunc // ends the process
+	stopOnce     sync.Once
+	stopPostgres atomic.Bool
+}
+
+// Run is ramd start. It returns when ctx ends, or after ramd stop. PostgreSQL goes on under its
+// guard unless it was to be stopped too.
+func Run(ctx context.Context, opts Options, written *logs.Log) (err error) {
+	s, err := opts.Begin(ctx)
+	if err != nil {
+		return err
+	}
+	dataDir, err := opts.ChooseDataDir(s)
+	if err != nil {
+		return err
+	}
+	if !s.Node.Witness {
+		if err := instance.CheckStateDir(dataDir, s.Node.Ports.Postgres); err != nil {
+			return err
+		}
+	}
+	written = written.OfNode(s.Node.Name)
+	log := written.Component(logs.Daemon)
+	release, err := LockDataDir(dataDir, s)
+	if err != nil {
+		return err
+	}
+	defer release()
+	if names := s.loaded.Older.LeftOut(); len(names) > 0 {
+		log.Warn().Strs("settings", names).Msg("these settings in the file of the older ramd have no effect; ramctrl config import says why")
+	}
+	if opts.SpecPath == "" {
+		log.Info().Str("cluster", s.Spec.Name).Msg("there is no spec file, so this node is a cluster of its own for a trial; ramctrl apply sets PostgreSQL up")
+	}
+	if err := opts.noteSpecPath(dataDir); err != nil {
+		log.Warn().Err(err).Msg("could not note which spec file this ramd uses; it is looked for only when that file is of no use")
+	}
+	audit, err := openAudit(filepath.Join(dataDir, auditFile))
+	if err != nil {
+		return err
+	}
+	defer audit.Close()
+
+	identity, err := peer.LoadIdentity(dataDir)
+	if err != nil {
+		return err
+	}
+
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	d := &Daemon{
+		opts: opts, start: s, dataDir: dataDir, logs: written, log: log, transport: transport.New(),
+		started: time.Now(), audit: audit, cancel: cancel,
+		failovers: metrics.NewFailovers(time.Now()),
+	}
+	written.Redact(func() *spec.Redactor { return d.sensitive.of(d.record()).Redactor() })
+	if identity.PeerToken != "" {
+		d.interrupted.Store(&interruption{began: d.started})
+	}
+	self := transport.Member{Cluster: s.Spec.Name, Node: s.Node.Name}
+	d.credentials = transport.NewCredentials(self, d.secrets)
+	d.credentials.ProveToTokens(d.tokenHash)
+	d.credentials.ServeClients(clientNames(s.Node), func() transport.CertificateFiles {
+		rules := d.clientRules()
+		return transport.CertificateFiles{Certificate: rules.TLSCertFile, Key: rules.TLSKeyFile}
+	})
+	if s.key != nil {
+		d.joining = transport.NewJoining(self, d.keys)
+		if err := s.key.Problem(); err != nil {
+			log.Warn().Err(err).Msg("this node goes on without the cluster's key, and lets no other join until the file is back")
+		}
+	}
+	d.limits = clients.NewLimits(d.requestRules)
+	defer d.transport.CloseIdleConnections()
+	if s.problem != "" {
+		log.Warn().Msg(s.problem)
+	}
+	log.Info().Str("version", buildinfo.Short()).Str("cluster", s.Spec.Name).Str("data_dir", dataDir).Msg("ramd starts")
+	defer func() { log.Info().Err(err).Msg("ramd has stopped") }()
+	return d.run(ctx)
+}
+
+func (d *Daemon) run(ctx context.Context) error {
+	n := d.start.Node
+	requests, err := d.opts.Service.Listen("api", transport.Address(n.Host, n.Ports.API), transport.Listen)
+	if err != nil {
+		return cannotListen(n, "api", err)
+	}
+	defer requests.Close()
+	scrapes, err := d.opts.Service.Listen("metrics", transport.Address(n.Host, n.Ports.Metrics), transport.Listen)
+	if err != nil {
+		return cannotListen(n, "metrics", err)
+	}
+	defer scrapes.Close()
+	group, ctx := errgroup.WithContext(ctx)
+	group.Go(func() error {
+		return serve(ctx, d.credentials.WithTLS(requests, d.joining), d.limits.Handler(d.requestHandler()), clients.NewConnections(d.clientRules).Changed)
+	})
+	group.Go(func() error {
+		return serve(ctx, scrapes, d.limits.Handler(d.metricsHandler()), clients.NewConnections(d.clientRules).Changed)
+	})
+	group.Go(func() error { return d.serveConsole(ctx) })
+	group.Go(func() error { return d.serveSQLPort(ctx) })
+	group.Go(func() error { return d.serveHealthPort(ctx) })
+	group.Go(func() error { return d.runMemberships(ctx) })
+	group.Go(func() error { return d.awaitNewAddress(ctx, requests.Addr()) })
+	group.Go(func() error { d.opts.Service.KeepAlive(ctx, d.checkLocks); return nil })
+	d.opts.Service.Ready()
+	context.AfterFunc(ctx, d.opts.Service.Stopping)
+	group.Go(func() error {
+		select {
+		case <-d.opts.StopAll:
+			d.stop(true)
+		case <-ctx.Done():
+		}
+		return nil
+	})
+	return group.Wait()
+}
+
+// clientNames returns the names by which clients reach the API of a node.
+func clientNames(n spec.Node) []string {
+	names := []string{n.Host}
+	if name, err := os.Hostname(); err == nil && name != n.Host {
+		names = append(names, name)
+	}
+	return names
+}
+
+// checkLocks returns if no goroutine of this ramd keeps the others waiting for ever.
+func (d *Daemon) checkLocks() {
+	if m := d.membership.Load(); m != nil {
+		m.store.Record()
+		m.agent.CurrentReport()
+	}
+}
+
+// secrets returns the peer tokens that are valid now.
+func (d *Daemon) secrets() []string {
+	if id := d.identity.Load(); id != nil {
+		return id.Accepted()
+	}
+	return nil
+}
+
+// tokenHash returns the hash of the operator's token to which an authority belongs.
+func (d *Daemon) tokenHash(authority string) string {
+	return d.record().Tokens.SecretOf(authority).Hash
+}
+
+// cannotListen says why ramd cannot listen on one of the node's ports, and which attribute of the spec
+// or which host is the wrong one.
+func cannotListen(n spec.Node, port string, err error) error {
+	if errors.Is(err, syscall.EADDRNOTAVAIL) {
+		return fmt.Errorf("node %s has host %s in the spec, which is not an address of this host: start node %[1]s on the host that has this address, or name the node of this host (--node)", n.Name, n.Host)
+	}
+	return fmt.Errorf("ramd cannot listen on ports.%s of node %s: %w", port, n.Name, err)
+}
+
+// runMemberships runs one membership after the other. A node that was removed begins the next
+// with an empty Raft directory; one whose Raft timeouts have changed goes on with the old one.
+func (d *Daemon) runMemberships(ctx context.Context) error {
+	for ctx.Err() == nil {
+		err := d.runMembership(ctx)
+		if errors.Is(err, errRemoved) {
+			err = d.forgetCluster(ctx)
+		}
+		if err != nil && !errors.Is(err, errOldTimeouts) {
+			return err
+		}
+	}
+	return nil
+}
+
+func (d *Daemon) runMembership(ctx context.Context) error {
+	memberCtx, remove := context.WithCancelCause(ctx)
+	defer remove(nil)
+	m, err := d.openMembership(memberCtx, remove)
+	if err != nil {
+		return err
+	}
+	defer m.close()
+	d.membership.Store(m)
+	err = m.run(memberCtx)
+	if ctx.Err() == nil { // otherwise ramd ends, and this membership answers the requests that have arrived
+		d.endMembership(m, err)
+	}
+	switch {
+	case errors.Is(err, errRemoved):
+		remains := state.Remains{RamdDir: d.dataDir}
+		if m.host != nil {
+			m.stopPooler(ctx)
+			m.host.Retire(ctx, m.identity.Get().SystemID)
+			remains = m.host.Remains()
+		}
+		note := removal{Cluster: d.start.Spec.Name, At: time.Now().UTC(), Remains: remains}
+		if noteErr := note.save(d.dataDir); noteErr != nil {
+			d.log.Warn().Err(noteErr).Msg("could not note that this node was removed; ramd status will not say what it has left")
+		}
+	case m.host == nil:
+	case d.stopPostgres.Load():
+		stopCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Minute)
+		defer cancel()
+		m.stopPooler(stopCtx)
+		if stopErr := m.host.StopServer(stopCtx); stopErr != nil {
+			return errors.Join(err, fmt.Errorf("stop PostgreSQL: %w", stopErr))
+		}
+	case failover.MayRunWithoutLease(m.store.Record(), d.start.Node.Name):
+		m.host.SuspendLease(context.WithoutCancel(ctx))
+	}
+	return err
+}
+
+// forgetCluster removes what a membership has left in ramd's data directory. The Raft directory is
+// renamed and kept.
+func (d *Daemon) forgetCluster(ctx context.Context) error {
+	kept, err := raftstore.RenameRemoved(filepath.Join(d.dataDir, "raft"))
+	if err != nil {
+		return err
+	}
+	for _, name := range []string{peer.IdentityPath(d.dataDir), filepath.Join(d.dataDir, statedir.AdminToken)} {
+		if err := os.Remove(name); err != nil && !errors.Is(err, os.ErrNotExist) {
+			return err
+		}
+	}
+	d.log.Info().Str("kept", kept).Msg("this node waits to be added to the cluster again: apply a spec that has it")
+	clock.Sleep(ctx, time.Second)
+	return nil
+}
+
+// stop ends the process; PostgreSQL is stopped first if postgres is set.
+func (d *Daemon) stop(postgres bool) {
+	d.stopOnce.Do(func() {
+		d.stopPostgres.Store(postgres)
+		// Leave time to answer the request that asked for it.
+		time.AfterFunc(100*time.Millisecond, d.cancel)
+	})
+}

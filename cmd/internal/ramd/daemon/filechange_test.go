@@ -1,0 +1,100 @@
+package daemon
+
+import (
+	"context"
+	"net/http"
+	"testing"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+type auditor struct{ entries []api.AuditEntry }
+
+func (a *auditor) Audit(e api.AuditEntry) { a.entries = append(a.entries, e) }
+
+// formEncrypted makes a the leader of a cluster in which b is a member too.
+func formEncrypted(t *testing.T) (a, b *membership) {
+	t.Helper()
+	a, b = openTwo(t)
+	if err := a.identity.Set(peer.Identity{ClusterID: "id", PeerToken: peer.NewSecret(), Encrypted: true}); err != nil {
+		t.Fatal(err)
+	}
+	form(t, a)
+	if b.joiner.join(t.Context(), a.start.Node, nil); b.identity.Get() != a.identity.Get() {
+		t.Fatal("b has not joined")
+	}
+	return a, b
+}
+
+func TestOnlyNodesThatWatchAFileChangeTheSpec(t *testing.T) {
+	a, b := formEncrypted(t)
+	log := &auditor{}
+	a.audit = log
+	change := func(node string) error {
+		return b.client.CallNode(t.Context(), ramdIn(a.start.Node), peer.PathSpecFile, peer.SpecFileChange{Node: node, Apply: api.ApplyRequest{Spec: &spec.Cluster{}}}, nil)
+	}
+	if err := change("a"); !peer.HasStatus(err, http.StatusForbidden) {
+		t.Errorf("b in the name of a: %v", err)
+	}
+	if err := change("b"); !peer.HasStatus(err, http.StatusServiceUnavailable) {
+		t.Errorf("before b has reported: %v", err)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	ended := make(chan error)
+	go func() { ended <- a.leader.Run(ctx) }()
+	defer func() { cancel(); <-ended }()
+	for !a.leader.Report(state.Report{Node: "b", Incarnation: b.raft.Incarnation()}) {
+		time.Sleep(time.Millisecond)
+	}
+	for range 3 {
+		if err := change("b"); !peer.HasStatus(err, http.StatusForbidden) {
+			t.Errorf("a node without --watch: %v", err)
+		}
+	}
+	a.leader.Report(state.Report{Node: "b", Incarnation: b.raft.Incarnation(), WatchesSpec: true})
+	if err := change("b"); err == nil || peer.HasStatus(err, http.StatusForbidden) {
+		t.Errorf("a node with --watch, which sends an invalid spec: %v", err)
+	}
+	var who []string
+	for _, e := range log.entries {
+		who = append(who, e.Who)
+		if e.Path != peer.PathSpecFile || e.Remote == "" || e.Status == http.StatusOK || e.Result == "" {
+			t.Errorf("the audit log has %+v", e)
+		}
+	}
+	if len(who) != 3 || who[0] != "watch on a" || who[1] != "watch on b" {
+		t.Errorf("the audit log names %q", who)
+	}
+}
+
+func TestMembersSpeakInTheirOwnNameOnly(t *testing.T) {
+	a, b := formEncrypted(t)
+	to := ramdIn(a.start.Node)
+	for path, call := range map[string]any{peer.PathReport: state.Report{Node: "c"}, peer.PathLease: failover.LeaseRequest{Node: "c"}} {
+		if err := b.client.CallMember(t.Context(), to, path, call, nil); !peer.HasStatus(err, http.StatusForbidden) {
+			t.Errorf("%s in the name of node c: %v", path, err)
+		}
+	}
+	if err := b.client.CallMember(t.Context(), to, peer.PathReport, state.Report{Node: "b"}, nil); peer.HasStatus(err, http.StatusForbidden) {
+		t.Errorf("in its own name: %v", err)
+	}
+}
+
+// Its ramd was not there when the others began to encrypt their calls.
+func TestANodeThatWasRemovedBeforeTheUpgradeLearnsSo(t *testing.T) {
+	a, b := formEncrypted(t)
+	if err := b.identity.Set(peer.Identity{ClusterID: "id", PeerToken: a.identity.Token()}); err != nil {
+		t.Fatal(err)
+	}
+	for incarnation, want := range map[string]int{b.raft.Incarnation(): http.StatusUnauthorized, "an earlier one": http.StatusGone} {
+		report := state.Report{Node: "b", Incarnation: incarnation}
+		if err := b.client.CallMember(t.Context(), ramdIn(a.start.Node), peer.PathReport, report, nil); !peer.HasStatus(err, want) {
+			t.Errorf("a report in clear text from incarnation %s: %v, want status %d", incarnation, err, want)
+		}
+	}
+}

@@ -1,0 +1,379 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/base/buildinfo"
+	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
+	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/raftstore"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// joiner makes this node a member: of the cluster that the other nodes of its spec have formed
+// already, or of a new one. It also answers the other nodes that do the same.
+type joiner struct {
+	start    Start
+	raft     *raftstore.Store
+	store    statestore.Store
+	client   peer.Client
+	identity *peer.IdentityFile
+	log      zerolog.Logger
+	dataDir  string // of ramd
+
+	nonce string // see peer.JoinRequest
+	key   peer.JoinKey
+	// fromRoot makes connections that show that this ramd runs as root, if it does.
+	fromRoot *http.Transport
+	// credentials are for the calls between members.
+	credentials *transport.Credentials
+	// joining are the credentials of this host's cluster key; nil if it has none.
+	joining *transport.Credentials
+	// asked counts the requests to join; see askEachMember.
+	asked int
+	// otherHasKey reports whether the host of another member has a cluster key, as far as this node knows as the leader.
+	otherHasKey func() bool
+	// admissions are those of the leader.
+	admissions admissions
+	// bootstrapFingerprint is the fingerprint of the peer token with which this node bootstraps the
+	// cluster; empty if it does not.
+	bootstrapFingerprint atomicString
+	// waitsFor says why this node is not a member yet; empty once it is one.
+	waitsFor atomicString
+	// wasMember is set once this node has been a member. Before, it cannot have been removed.
+	wasMember atomic.Bool
+}
+
+// nodeInfo returns what this ramd tells anybody who asks.
+func (j *joiner) nodeInfo() peer.NodeInfo {
+	hasState, _ := j.raft.HasState()
+	authority, _ := j.credentials.Authority()
+	var replaced []string
+	if j.raft.HasQuorum() { // who sees it gives up its data, and this node alone may be all that is left of the cluster
+		replaced = j.store.Record().Rotation.Replaced
+	}
+	return peer.NodeInfo{
+		Cluster: j.start.Spec.Name, Node: j.start.Node.Name, Incarnation: j.raft.Incarnation(),
+		HasState: hasState, Formed: j.store.Record().Formed(), HasKey: j.joining != nil, Voters: j.start.Spec.Voters(),
+		RecordFormat: state.RecordFormat, Replaced: replaced, Authority: authority,
+		BootstrapFingerprint: j.bootstrapFingerprint.Load(), JoinFingerprint: peer.Fingerprint(j.nonce), JoinKey: j.key.Public(),
+		WaitsFor: j.waitsFor.Load(),
+	}
+}
+
+const (
+	joinInterval = 300 * time.Millisecond
+	// askEachMember is how often one member is asked before the next: an impostor may have its port.
+	askEachMember = 10
+	// askAnyTimeout is how long to wait for a node that may well be down.
+	askAnyTimeout = time.Second
+)
+
+// run returns when this node is a member.
+func (j *joiner) run(ctx context.Context) error {
+	defer j.fromRoot.CloseIdleConnections()
+	for first := true; !j.raft.IsMember(); first = false {
+		if !first && !clock.Sleep(ctx, joinInterval) {
+			return nil
+		}
+		hasState, err := j.raft.HasState()
+		if err != nil {
+			return err
+		}
+		if hasState {
+			j.wasMember.Store(true)
+			continue // The leader has added this node, which learns it from the log.
+		}
+		reason, err := j.joinOrBootstrap(ctx)
+		if err != nil {
+			return err
+		}
+		if hasState, err = j.raft.HasState(); err != nil {
+			return err
+		}
+		if !hasState { // otherwise the reason is out of date: the node has been added in the meantime
+			j.setWaitsFor(reason)
+		}
+	}
+	j.wasMember.Store(true)
+	if j.waitsFor.Load() != "" {
+		j.log.Info().Msg("this node is a member of the cluster now")
+	}
+	j.setWaitsFor("")
+	if err := forgetRemoval(j.dataDir); err != nil {
+		j.log.Warn().Err(err).Msg("could not delete the note that this node was removed")
+	}
+	return nil
+}
+
+func (j *joiner) setWaitsFor(reason string) {
+	if reason != "" && reason != j.waitsFor.Load() {
+		j.log.Info().Str("reason", reason).Msg("this node is not a member of the cluster yet")
+	}
+	j.waitsFor.Store(reason)
+}
+
+// joinOrBootstrap asks all other nodes once who they are. If one of them belongs to the cluster,
+// this node asks to join. If none does, and all initial voters answer, the first voter bootstraps a
+// new cluster. The reason says what else has to happen before this node is a member.
+func (j *joiner) joinOrBootstrap(ctx context.Context) (reason string, err error) {
+	answers, silent := j.askAll(ctx)
+	if reason := j.missingKey(answers); reason != "" {
+		return reason, nil
+	}
+	members := slices.DeleteFunc(slices.Clone(j.start.Spec.Nodes), func(n spec.Node) bool { return !answers[n.Name].HasState })
+	if len(members) > 0 {
+		n := members[j.asked/askEachMember%len(members)]
+		j.asked++
+		if cluster := answers[n.Name].Cluster; cluster != j.start.Spec.Name {
+			return fmt.Sprintf("%s at %s belongs to cluster %q: correct the spec", n.Name, n.Host, cluster), nil
+		}
+		return j.join(ctx, n, answers), nil
+	}
+	voters := j.start.Spec.Voters()
+	if reason := j.awaited(silent); reason != "" {
+		return reason, nil
+	}
+	for name, info := range answers {
+		if slices.Contains(voters, name) && !slices.Equal(info.Voters, voters) {
+			return fmt.Sprintf("node %s was started with a spec whose voters are %s, here they are %s: start all nodes with the same spec",
+				name, strings.Join(info.Voters, ", "), strings.Join(voters, ", ")), nil
+		}
+	}
+	if founder := voters[0]; founder != j.start.Node.Name {
+		return fmt.Sprintf("waiting for node %s to form the cluster", founder), nil
+	}
+	return j.bootstrap(ctx, answers)
+}
+
+// askAll asks every other node of the spec who it is, all at once. silent says why the other
+// nodes did not answer under their own name.
+func (j *joiner) askAll(ctx context.Context) (answers map[string]peer.NodeInfo, silent map[string]error) {
+	ctx, cancel := context.WithTimeout(ctx, askAnyTimeout)
+	defer cancel()
+	type answer struct {
+		name string
+		info peer.NodeInfo
+		err  error
+	}
+	others := slices.DeleteFunc(slices.Clone(j.start.Spec.Nodes), func(n spec.Node) bool { return n.Name == j.start.Node.Name })
+	results := make(chan answer, len(others))
+	for _, n := range others {
+		go func() {
+			info, err := j.askNode(ctx, n)
+			if err == nil && info.Node != n.Name {
+				err = fmt.Errorf("it is node %s", info.Node)
+			}
+			results <- answer{n.Name, info, err}
+		}()
+	}
+	answers, silent = map[string]peer.NodeInfo{}, map[string]error{}
+	for range others {
+		if a := <-results; a.err == nil {
+			answers[a.name] = a.info
+		} else {
+			silent[a.name] = a.err
+		}
+	}
+	return answers, silent
+}
+
+// bootstrap makes a new Raft group of all initial voters. First it gives each of them the cluster's
+// identity. A voter that already belongs to a cluster, or was started with another spec, refuses.
+func (j *joiner) bootstrap(ctx context.Context, answers map[string]peer.NodeInfo) (reason string, err error) {
+	id := j.identity.Get()
+	if id.ClusterID == "" {
+		id = peer.Identity{ClusterID: peer.NewSecret()[:16], PeerToken: peer.NewSecret()}
+	}
+	id.Encrypted = !slices.ContainsFunc(j.start.Spec.Voters(), func(name string) bool {
+		return name != j.start.Node.Name && answers[name].RecordFormat < state.EncryptedCallsFormat
+	})
+	j.bootstrapFingerprint.Store(peer.Fingerprint(id.PeerToken))
+	voters := j.start.Spec.Voters()
+	var members []raftstore.Member
+	for _, name := range voters {
+		n, _ := j.start.Spec.Node(name)
+		m := raftstore.Member{Name: name, Incarnation: answers[name].Incarnation, Address: transport.Address(n.Host, n.Ports.Raft), Voter: true}
+		if name == j.start.Node.Name {
+			m = j.raft.Self()
+			m.Voter = true
+		} else {
+			given, err := peer.SealIdentity(id, answers[name].JoinKey)
+			if err != nil {
+				return fmt.Sprintf("node %s shows a key that is not valid: %s", name, err), nil
+			}
+			request := peer.BootstrapRequest{Cluster: j.start.Spec.Name, Founder: j.start.Node.Name, Voters: voters, Identity: given.Identity, Sealed: given.Sealed}
+			if err := j.client.Call(ctx, transport.Address(n.Host, n.Ports.API), http.MethodPost, peer.PathBootstrap, request, nil); err != nil {
+				return fmt.Sprintf("node %s does not take part in the new cluster yet: %s", name, err), nil
+			}
+		}
+		members = append(members, m)
+	}
+	if err := j.identity.Set(id); err != nil {
+		return "", err
+	}
+	if err := j.raft.Bootstrap(ctx, members); err != nil && !errors.Is(err, raftstore.ErrHasState) {
+		return "", fmt.Errorf("bootstrap the Raft group: %w", err)
+	}
+	j.log.Info().Strs("voters", voters).Msg("formed the Raft group of a new cluster")
+	return "", nil
+}
+
+// acceptBootstrap takes the identity of a new cluster from the node that bootstraps it.
+func (j *joiner) acceptBootstrap(ctx context.Context, r peer.BootstrapRequest) (struct{}, error) {
+	var none struct{}
+	voters := j.start.Spec.Voters()
+	hasState, err := j.raft.HasState()
+	switch {
+	case err != nil:
+		return none, err
+	case hasState:
+		return none, api.Errorf(http.StatusConflict, "node %s already belongs to a cluster", j.start.Node.Name)
+	case r.Cluster != j.start.Spec.Name || r.Founder != voters[0] || !slices.Equal(r.Voters, voters):
+		return none, api.Errorf(http.StatusConflict, "node %s was started with another spec", j.start.Node.Name)
+	}
+	id, err := j.key.Open(peer.JoinAnswer{Identity: r.Identity, Sealed: r.Sealed})
+	if err != nil {
+		return none, api.Errorf(http.StatusConflict, "%s", err)
+	}
+	founder, _ := j.start.Spec.Node(r.Founder)
+	info, err := j.askNode(ctx, founder)
+	if err != nil || info.Node != r.Founder || info.BootstrapFingerprint != peer.Fingerprint(id.PeerToken) {
+		return none, api.Errorf(http.StatusForbidden, "node %s does not confirm that it forms the cluster", r.Founder)
+	}
+	return none, j.identity.Set(id)
+}
+
+// join asks a member to add this node to its cluster. The other nodes' answers must fit.
+func (j *joiner) join(ctx context.Context, member spec.Node, answers map[string]peer.NodeInfo) (reason string) {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	var answer peer.JoinAnswer
+	r := peer.JoinRequest{Cluster: j.start.Spec.Name, Node: j.start.Node.Name, Incarnation: j.raft.Incarnation(), Nonce: j.nonce}
+	r.Prove(j.identity.Token())
+	client := peer.Client{HTTP: &http.Client{Transport: j.fromRoot}}
+	err := client.Call(ctx, transport.Address(member.Host, member.Ports.API), http.MethodPost, peer.PathJoin, r, &answer)
+	if peer.HasStatus(err, http.StatusServiceUnavailable) || peer.HasStatus(err, http.StatusMisdirectedRequest) {
+		return "the cluster has no leader yet"
+	}
+	if removed := describeRemoval(j.dataDir, j.start.Node.Host); removed != "" && peer.HasStatus(err, http.StatusForbidden) {
+		return fmt.Sprintf("waiting to be admitted again: %s", removed)
+	}
+	if err != nil {
+		return fmt.Sprintf("waiting to be admitted: %s", err)
+	}
+	id, err := j.key.Open(answer)
+	if err != nil {
+		return err.Error()
+	}
+	authority, err := transport.AuthorityOf(id.PeerToken)
+	if err != nil || !isAuthorityOfMost(authority, answers) || j.joining != nil && authority != answers[member.Name].Authority {
+		return fmt.Sprintf("%s at %s gives another identity of the cluster than other nodes show: look whether ramd listens on ports.api of each node", member.Name, member.Host)
+	}
+	if err := j.identity.Set(id); err != nil {
+		return err.Error()
+	}
+	j.log.Info().Msg("admitted to the cluster")
+	return "waiting for the leader to send the Raft log"
+}
+
+// addMember is the leader's answer to a JoinRequest. The node must be in the spec, and the ramd
+// at the node's address must confirm that it made the request.
+func (j *joiner) addMember(ctx context.Context, r peer.JoinRequest) (answer peer.JoinAnswer, err error) {
+	rec, id := j.store.Record(), j.identity.Get()
+	if !rec.Formed() {
+		return answer, peer.ErrStarting
+	}
+	n, ok := j.specInForce().Node(r.Node)
+	if !ok || r.Cluster != rec.Cluster {
+		return answer, api.Errorf(http.StatusForbidden, "node %s is not in revision %d of the spec of cluster %q: apply a spec that has it", r.Node, rec.Revision, rec.Cluster)
+	}
+	if j.joining == nil && j.otherHasKey() {
+		return answer, api.Errorf(http.StatusForbidden, "the host of the Raft leader, node %s, has no cluster key, and others have one: copy it there, and start its ramd again", j.start.Node.Name)
+	}
+	addr := transport.Address(n.Host, n.Ports.API)
+	info, err := j.askNode(ctx, n)
+	if isUnproven(err) {
+		return answer, api.Errorf(http.StatusForbidden, "%s", refusedKey(j.start.Node.Name, r.Node, rec.Cluster))
+	}
+	if err != nil {
+		return answer, api.Errorf(http.StatusForbidden, "the leader gets no answer from %s, the address of node %s in the spec (%s): if this does not pass, check host and ports.api of the node, and the firewall", addr, r.Node, err)
+	}
+	if info.Node != r.Node || info.Incarnation != r.Incarnation || info.HasState || info.JoinFingerprint != peer.Fingerprint(r.Nonce) {
+		return answer, api.Errorf(http.StatusForbidden, "the ramd at %s, the address of node %s in the spec, does not confirm that it asks to join: if this does not pass, check host and ports.api of the node", addr, r.Node)
+	}
+	if known := max(1, info.RecordFormat); known < rec.Format || id.Encrypted && known < state.EncryptedCallsFormat {
+		return answer, api.Errorf(http.StatusConflict, "the ramd of node %s is too old for this cluster: install version %s on it", r.Node, buildinfo.Short())
+	}
+	if _, isMember := rec.Members[n.Name]; isMember && id.Encrypted && j.joining == nil {
+		if err := j.admissions.check(ctx, r, n, j.identity.Accepted()); err != nil {
+			return answer, err
+		}
+	}
+	j.admissions.admit(n.Name, info.JoinFingerprint) // it asks again if this answer is lost
+	m := raftstore.Member{Name: n.Name, Incarnation: r.Incarnation, Address: transport.Address(n.Host, n.Ports.Raft)}
+	if err := j.raft.AddNonvoter(ctx, m); err != nil {
+		return answer, err
+	}
+	now := time.Now().UTC()
+	cmd := state.Command{At: now, By: j.start.Node.Name, AddMember: &state.AddMember{Member: MemberOf(n, r.Incarnation, now)}}
+	if err := j.store.Propose(ctx, cmd); err != nil {
+		return answer, err
+	}
+	return peer.SealIdentity(j.identity.Get(), info.JoinKey)
+}
+
+// MemberOf returns a node of the spec as a member of the cluster.
+func MemberOf(n spec.Node, incarnation string, at time.Time) state.Member {
+	return state.Member{
+		Name: n.Name, Incarnation: incarnation, Host: n.Host,
+		APIPort: n.Ports.API, RaftPort: n.Ports.Raft, JoinedAt: at,
+	}
+}
+
+// commonFormat returns the newest format of the record that all initial members know. One that does not
+// answer may be of an older version.
+func (j *joiner) commonFormat(ctx context.Context) int {
+	answers, _ := j.askAll(ctx)
+	format := state.RecordFormat
+	for _, m := range j.raft.Members() {
+		if m.Name != j.start.Node.Name {
+			format = min(format, max(1, answers[m.Name].RecordFormat))
+		}
+	}
+	return format
+}
+
+// createRecord makes the first record of a new cluster. The first leader does it, because the node
+// that bootstrapped the Raft group may have failed in the meantime.
+func (j *joiner) createRecord(ctx context.Context) error {
+	if j.store.Record().Formed() {
+		return nil
+	}
+	id, now := j.identity.Get(), time.Now().UTC()
+	first := state.Bootstrap{
+		Format: j.commonFormat(ctx), Cluster: j.start.Spec.Name, ClusterID: id.ClusterID,
+		Secrets: state.Secrets{
+			AdminToken: peer.NewSecret(), PeerToken: id.PeerToken, Superuser: peer.NewSecret(), Replication: peer.NewSecret(),
+		},
+	}
+	for _, m := range j.raft.Members() {
+		if n, ok := j.start.Spec.Node(m.Name); ok {
+			first.Members = append(first.Members, MemberOf(n, m.Incarnation, now))
+		}
+	}
+	return j.store.Propose(ctx, state.Command{At: now, By: j.start.Node.Name, Bootstrap: &first})
+}

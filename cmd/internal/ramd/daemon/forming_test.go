@@ -1,0 +1,309 @@
+package daemon
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/base/clusterkey"
+	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/raftstore"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// openTwo opens memberships for the witnesses a and b. Both answer requests; neither belongs to a
+// Raft group, and neither runs. keyFiles are those of their hosts; without them they have no cluster key.
+func openTwo(t testing.TB, keyFiles ...string) (a, b *membership) {
+	t.Helper()
+	c := spec.NewCluster("demo")
+	daemons := make([]*Daemon, 2)
+	for i, name := range []string{"a", "b"} {
+		d := &Daemon{dataDir: t.TempDir(), log: zerolog.Nop(), transport: transport.New()}
+		self := transport.Member{Cluster: "demo", Node: name}
+		d.credentials = transport.NewCredentials(self, d.secrets)
+		if i < len(keyFiles) && keyFiles[i] != "" {
+			var err error
+			if d.start.key, err = clusterkey.Open(keyFiles[i]); err != nil {
+				t.Fatal(err)
+			}
+			d.joining = transport.NewJoining(self, d.keys)
+		}
+		server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { d.requestHandler().ServeHTTP(w, r) }))
+		server.Listener, server.Config.ConnContext = d.credentials.WithTLS(server.Listener, d.joining), transport.WithConn
+		server.Start()
+		t.Cleanup(server.Close)
+		t.Cleanup(d.transport.CloseIdleConnections)
+		at := netip.MustParseAddrPort(server.Listener.Addr().String())
+		d.start.Node = spec.Node{Name: name, Host: at.Addr().String(), Witness: true, Ports: spec.Ports{API: int(at.Port()), Raft: pgtest.FreePort(t)}}
+		c.Nodes = append(c.Nodes, d.start.Node)
+		daemons[i] = d
+	}
+	for _, d := range daemons {
+		d.start.Spec = c
+		ctx, remove := context.WithCancelCause(context.Background())
+		m, err := d.openMembership(ctx, remove)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { remove(nil); m.close() })
+		d.membership.Store(m)
+	}
+	return daemons[0].membership.Load(), daemons[1].membership.Load()
+}
+
+func apiAddress(m *membership) string {
+	return transport.Address(m.start.Node.Host, m.start.Node.Ports.API)
+}
+
+// form makes a node the only member, and the leader, of a cluster.
+func form(t testing.TB, m *membership) {
+	t.Helper()
+	if m.identity.Token() == "" {
+		if err := m.identity.Set(peer.Identity{ClusterID: "id", PeerToken: peer.NewSecret()}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := m.raft.Bootstrap(t.Context(), []raftstore.Member{m.raft.Self()}); err != nil {
+		t.Fatal(err)
+	}
+	for deadline := time.Now().Add(time.Minute); !m.store.Record().Formed(); time.Sleep(10 * time.Millisecond) {
+		if err := m.joiner.createRecord(t.Context()); err != nil && (!errors.Is(err, raftstore.ErrNotLeader) || time.Now().After(deadline)) {
+			t.Fatal(err)
+		}
+	}
+	m.leader.active.Store(true)
+}
+
+func TestOnlyTheNodeThatAskedToJoinIsGivenThePeerToken(t *testing.T) {
+	a, b := openTwo(t)
+	form(t, a)
+	for name, nonce := range map[string]string{"without a nonce": "", "with a nonce of its own": peer.NewSecret(), "with the fingerprint that b shows": peer.Fingerprint(b.joiner.nonce)} {
+		t.Run(name, func(t *testing.T) {
+			shown, err := b.client.NodeInfo(t.Context(), apiAddress(b))
+			if err != nil {
+				t.Fatal(err)
+			}
+			var id peer.Identity
+			r := peer.JoinRequest{Cluster: "demo", Node: "b", Incarnation: shown.Incarnation, Nonce: nonce}
+			if err := b.client.Call(t.Context(), apiAddress(a), http.MethodPost, peer.PathJoin, r, &id); !peer.HasStatus(err, http.StatusForbidden) || id != (peer.Identity{}) {
+				t.Errorf("somebody who asks in the name of b gets %v, %v", id.ClusterID, err)
+			}
+		})
+	}
+	b.joiner.join(t.Context(), a.start.Node, nil)
+	if b.identity.Get() != a.identity.Get() {
+		t.Error("b itself is not given the identity")
+	}
+	if _, ok := a.store.Record().Members["b"]; !ok {
+		t.Error("b is not a member")
+	}
+}
+
+func TestOnlyTheFounderCanGiveAVoterItsPeerToken(t *testing.T) {
+	a, b := openTwo(t)
+	id := peer.Identity{ClusterID: "id", PeerToken: peer.NewSecret()}
+	a.joiner.bootstrapFingerprint.Store(peer.Fingerprint(id.PeerToken))
+	offer := func(id peer.Identity) error {
+		r := peer.BootstrapRequest{Cluster: "demo", Founder: "a", Voters: b.start.Spec.Voters(), Identity: id}
+		return a.client.Call(t.Context(), apiAddress(b), http.MethodPost, peer.PathBootstrap, r, nil)
+	}
+	if err := offer(peer.Identity{ClusterID: id.ClusterID, PeerToken: peer.NewSecret()}); !peer.HasStatus(err, http.StatusForbidden) || b.identity.Token() != "" {
+		t.Errorf("somebody who bootstraps in the name of a gets %v", err)
+	}
+	if err := offer(id); err != nil || b.identity.Get() != id {
+		t.Errorf("a itself gets %v", err)
+	}
+}
+
+// recorder keeps what is sent.
+type recorder struct {
+	http.RoundTripper
+	sent strings.Builder
+}
+
+func (r *recorder) RoundTrip(request *http.Request) (*http.Response, error) {
+	if request.Body != nil {
+		text, err := io.ReadAll(request.Body)
+		if err != nil {
+			return nil, err
+		}
+		r.sent.Write(text)
+		request.Body = io.NopCloser(bytes.NewReader(text))
+	}
+	return r.RoundTripper.RoundTrip(request)
+}
+
+func TestPeerTokenOfANewClusterIsSealed(t *testing.T) {
+	a, b := openTwo(t)
+	info, err := a.client.NodeInfo(t.Context(), apiAddress(b))
+	if err != nil {
+		t.Fatal(err)
+	}
+	network := &recorder{RoundTripper: a.joiner.client.HTTP.Transport}
+	a.joiner.client.HTTP = &http.Client{Transport: network}
+	if reason, err := a.joiner.bootstrap(t.Context(), map[string]peer.NodeInfo{"b": info}); reason != "" || err != nil {
+		t.Fatalf("%s, %v", reason, err)
+	}
+	token := a.identity.Token()
+	if token == "" || b.identity.Token() != token || network.sent.Len() == 0 || strings.Contains(network.sent.String(), token) {
+		t.Errorf("a has %q, b has %q, and this was sent: %s", token, b.identity.Token(), network.sent.String())
+	}
+}
+
+func TestForwardedRequestSaysWhereItCameFrom(t *testing.T) {
+	a, _ := openTwo(t)
+	form(t, a)
+	var client string
+	leader := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { client = r.Header.Get(api.ClientHeader) }))
+	defer leader.Close()
+	at := netip.MustParseAddrPort(leader.Listener.Addr().String())
+	rec := *a.store.Record()
+	rec.Members = map[string]state.Member{"a": {Name: "a", Host: at.Addr().String(), APIPort: int(at.Port())}}
+	a.store.Set(&rec)
+	r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/api/v1/pause", nil)
+	r.RemoteAddr = "10.0.0.99:4711"
+	r.Header.Set(api.ClientHeader, "somebody else")
+	if !a.link.Forward(httptest.NewRecorder(), r) || client != r.RemoteAddr {
+		t.Errorf("the leader is told that the client is %q", client)
+	}
+}
+
+// The host of the leader is lost, and its connections stay open without an answer.
+func TestAReadThatALostLeaderHasGoesToTheNextOne(t *testing.T) {
+	a, b := openTwo(t)
+	form(t, a)
+	b.joiner.join(t.Context(), a.start.Node, nil)
+	asked := make(chan struct{})
+	lost := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		close(asked)
+		<-r.Context().Done()
+	}))
+	defer lost.Close()
+	next := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "from the next one") }))
+	defer next.Close()
+	if err := a.raft.Promote(t.Context(), "b"); err != nil {
+		t.Fatal(err)
+	}
+	// What b has yet to learn would replace the record that it gets here.
+	for deadline := time.Now().Add(time.Minute); !reflect.DeepEqual(a.store.Record(), b.store.Record()); time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatal("b does not have the record")
+		}
+	}
+	rec := *b.store.Record()
+	rec.Members = map[string]state.Member{}
+	for name, server := range map[string]*httptest.Server{"a": lost, "b": next} {
+		at := netip.MustParseAddrPort(server.Listener.Addr().String())
+		rec.Members[name] = state.Member{Name: name, Host: at.Addr().String(), APIPort: int(at.Port())}
+	}
+	b.store.Set(&rec)
+	b.leader.active.Store(true) // as soon as it is elected
+	answer := httptest.NewRecorder()
+	done := make(chan bool)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	go func() {
+		done <- b.link.Forward(answer, httptest.NewRequestWithContext(ctx, http.MethodGet, "/api/v1/status", nil))
+	}()
+	<-asked
+	for !b.raft.IsLeader() { // a may be elected again, on a busy machine
+		if err := a.raft.TransferLeadership(t.Context(), "b"); err != nil {
+			t.Logf("trying again: %v", err)
+		}
+		time.Sleep(10 * time.Millisecond)
+	}
+	if !<-done || answer.Body.String() != "from the next one" {
+		t.Errorf("HTTP %d: %s", answer.Code, answer.Body)
+	}
+}
+
+// raftstore's advice for a damaged Raft directory is to move it away. The identity stays then.
+func TestNodeWhoseRaftDirectoryWasMovedAwayDoesNotCountAsRemoved(t *testing.T) {
+	a, b := openTwo(t)
+	form(t, a)
+	if err := b.identity.Set(a.identity.Get()); err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancelCause(t.Context())
+	b.remove = cancel
+	_, err := b.sendReport(t.Context(), state.Report{Node: "b", Incarnation: b.raft.Incarnation()})
+	if !peer.HasStatus(err, http.StatusGone) || context.Cause(ctx) != nil {
+		t.Errorf("its report gets %v, and it would remove its PostgreSQL: %v", err, context.Cause(ctx))
+	}
+	b.joiner.join(t.Context(), a.start.Node, nil)
+	if m := a.store.Record().Members["b"]; m.Incarnation != b.raft.Incarnation() {
+		t.Errorf("it does not join again: %+v", m)
+	}
+	b.joiner.wasMember.Store(true)
+	// A report is broken off when the node hears of another leader, and b has just joined.
+	for err = context.Canceled; errors.Is(err, context.Canceled); {
+		_, err = b.sendReport(t.Context(), state.Report{Node: "b", Incarnation: "an earlier one"})
+	}
+	if !peer.HasStatus(err, http.StatusGone) || !errors.Is(context.Cause(ctx), errRemoved) {
+		t.Errorf("a member that was removed does not learn so: %v, %v", err, context.Cause(ctx))
+	}
+}
+
+// The cluster replaced its tokens after the node was removed, while its ramd did not run.
+func TestANodeLearnsThatItWasRemovedAlthoughItsTokenIsRefused(t *testing.T) {
+	a, b := openTwo(t)
+	form(t, a)
+	if err := b.identity.Set(a.identity.Get()); err != nil {
+		t.Fatal(err)
+	}
+	b.joiner.wasMember.Store(true)
+	ctx, cancel := context.WithCancelCause(t.Context())
+	b.remove = cancel
+	next := state.Secrets{AdminToken: "x", PeerToken: peer.NewSecret(), Superuser: "x", Replication: "x"}
+	for _, cmd := range []state.Command{
+		{RotateSecrets: &state.RotateSecrets{Next: next}},
+		{BeginStep: &state.BeginStep{Change: state.StateChange{SecretsVersion: 1}}},
+		{BeginStep: &state.BeginStep{Change: state.StateChange{SecretsVersion: 2}}},
+	} {
+		if b.missedRotation(t.Context(), apiAddress(a)) {
+			t.Error("it believes that it was removed while its token is valid")
+		}
+		if err := a.store.Propose(t.Context(), cmd); err != nil {
+			t.Fatal(err)
+		}
+		if err := a.saveIdentity(a.store.Record()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	_, err := b.sendReport(t.Context(), state.Report{Node: "b", Incarnation: b.raft.Incarnation()})
+	if !peer.HasStatus(err, http.StatusUnauthorized) {
+		t.Errorf("its report gets %v", err)
+	}
+	if a.identity.Token() != next.PeerToken || len(a.identity.Accepted()) != 1 {
+		t.Error("the member has not changed to the new token alone")
+	}
+	if !errors.Is(context.Cause(ctx), errRemoved) {
+		t.Errorf("it does not learn that it was removed: %v", context.Cause(ctx))
+	}
+}
+
+func TestNodeWithoutAMembershipAnswersHealthChecksOnly(t *testing.T) {
+	d := &Daemon{log: zerolog.Nop()}
+	d.start.Node.Name, d.start.Spec = "a", spec.NewCluster("shop")
+	for path, want := range map[string]int{"/liveness": http.StatusOK, "/api/v1/health": http.StatusOK, "/api/v1/node/health": http.StatusOK, "/health": http.StatusServiceUnavailable, "/api/v1/status": http.StatusServiceUnavailable, peer.PathNodeInfo: http.StatusServiceUnavailable} {
+		w := httptest.NewRecorder()
+		d.requestHandler().ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, path, nil))
+		if w.Code != want {
+			t.Errorf("%s: %d, want %d", path, w.Code, want)
+		}
+	}
+}

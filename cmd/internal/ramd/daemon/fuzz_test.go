@@ -1,0 +1,83 @@
+package daemon
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/rs/zerolog"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+)
+
+// FuzzRequestsWithoutAToken sends requests that strangers may send to the API port of a member. None of them may
+// succeed but those that are for everybody, change the record, show a secret, or cost more than it has sent.
+func FuzzRequestsWithoutAToken(f *testing.F) {
+	member, _ := openTwo(f)
+	form(f, member)
+	audit, err := openAudit(filepath.Join(f.TempDir(), "audit.log"))
+	if err != nil {
+		f.Fatal(err)
+	}
+	d := &Daemon{log: zerolog.Nop(), audit: audit}
+	d.start = member.start
+	access := localBackend{Backend: member.operator, membership: member, daemon: d}
+	member.apiHandler = (&api.Server{Backend: access, Access: access, Forward: member.link, Audit: audit}).Handler()
+	d.membership.Store(member)
+	handler, rec := d.requestHandler(), member.store.Record()
+
+	f.Add("GET", "/api/v1/status", "Bearer x", "")
+	f.Add("HEAD", "/api/v1/backups/"+strings.Repeat("<", 3000), "Basic YTpi", "")
+	f.Add("POST", "/api/v1/apply", "", `{"spec":{"name":"demo"}}`)
+	f.Add("GET", "/replica?lag=16MB&tag_x=%zz", "", "")
+	f.Add("GET", peer.PathNodeInfo, "", "")
+	f.Add("POST", peer.PathJoin, "", `{"cluster":"demo","node":"b","incarnation":"x","key":"y"}`)
+	f.Add("POST", peer.PathBootstrap, "", `{"cluster":"demo","founder":"a","voters":["a","b"],"identity":{"cluster_id":"x","peer_token":"y"}}`)
+	f.Add("POST", peer.PathReport, "Bearer ", `{"node":"b"}`)
+	f.Add("POST", "/internal/v1/../v1//report", "", "{}")
+	f.Fuzz(func(t *testing.T, method, target, authorization, body string) {
+		r, err := http.NewRequestWithContext(t.Context(), method, "http://127.0.0.1:8080", strings.NewReader(body))
+		if err != nil || !strings.HasPrefix(target, "/") {
+			return
+		}
+		if r.URL, err = r.URL.Parse(target); err != nil || r.URL.Host != "127.0.0.1:8080" {
+			return
+		}
+		r.Header.Set("Authorization", authorization)
+		before := size(t, audit.path)
+		w := httptest.NewRecorder()
+		handler.ServeHTTP(w, r)
+		answer := w.Body.String()
+		isPublic := r.URL.Path == peer.PathNodeInfo || !strings.HasPrefix(r.URL.Path, api.Prefix) && !strings.HasPrefix(r.URL.Path, peer.Prefix)
+		if w.Code == http.StatusOK && !isPublic {
+			t.Errorf("%s %q succeeds: %s", method, target, answer)
+		}
+		for _, secret := range []string{rec.Secrets.AdminToken, rec.Secrets.PeerToken, rec.Secrets.Superuser, rec.Secrets.Replication} {
+			if strings.Contains(answer, secret) {
+				t.Errorf("%s %q is told a secret", method, target)
+			}
+		}
+		if sent := len(method) + len(target) + len(body); len(answer) > 6*sent+4000 {
+			t.Errorf("%s %q: %d bytes are answered", method, target, len(answer))
+		}
+		if grown := size(t, audit.path) - before; grown > 4096 {
+			t.Errorf("%s %q: audit.log grows by %d bytes", method, target, grown)
+		}
+		if member.store.Record() != rec {
+			t.Errorf("%s %q changes the record", method, target)
+		}
+	})
+}
+
+func size(t *testing.T, path string) int64 {
+	t.Helper()
+	info, err := os.Stat(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return info.Size()
+}

@@ -1,0 +1,182 @@
+package daemon
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/node/pooler"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+	"github.com/ramhq/ram/spec/hostfile"
+)
+
+// hostChecksTimeout is how long a plan waits for what the hosts say of the spec.
+const hostChecksTimeout = 6 * time.Second
+
+// checkHosts has every member that answers try on its host what a spec asks for, all at once. The result is
+// never nil. Nodes whose ramd does not answer, or is too old for it, are left out.
+func (m *membership) checkHosts(ctx context.Context, c *spec.Cluster) map[string]state.HostCheck {
+	ctx, cancel := context.WithTimeout(ctx, hostChecksTimeout)
+	defer cancel()
+	var calls sync.WaitGroup
+	var mu sync.Mutex // guards checks
+	checks := map[string]state.HostCheck{}
+	for name, view := range m.leader.Observed().Nodes {
+		if _, wanted := c.Node(name); !wanted || !view.Reachable {
+			continue
+		}
+		calls.Go(func() {
+			check, ok := m.checkHostOf(ctx, name, c)
+			if !ok {
+				return
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			checks[name] = check
+		})
+	}
+	calls.Wait()
+	return checks
+}
+
+func (m *membership) checkHostOf(ctx context.Context, node string, c *spec.Cluster) (check state.HostCheck, ok bool) {
+	if node == m.start.Node.Name {
+		check, _ = m.checkHost(ctx, c)
+		return check, true
+	}
+	member, ok := m.store.Record().Members[node]
+	if !ok {
+		return check, false
+	}
+	err := m.client.CallNode(ctx, ramdOf(member), peer.PathCheckHost, c, &check)
+	switch {
+	case peer.HasStatus(err, http.StatusNotFound):
+		return check, false
+	case ctx.Err() != nil:
+		check.Untried = fmt.Sprintf("no answer within %s", hostChecksTimeout)
+	case err != nil:
+		check.Untried = err.Error()
+	}
+	return check, true
+}
+
+// checkHost is the answer to PathCheckHost.
+func (m *membership) checkHost(ctx context.Context, c *spec.Cluster) (check state.HostCheck, err error) {
+	if m.host != nil {
+		check = m.host.CheckHost(ctx, c)
+		check.Findings = append(check.Findings, m.checkHook(c)...)
+		check.PgBouncer = pooler.CheckHost(ctx, c)
+	}
+	if !slices.Contains(c.Voters(), m.start.Node.Name) {
+		return check, nil // it never leads, so it never tells anybody anything
+	}
+	for _, n := range c.Notify {
+		if err := m.sender.Check(n); err != nil {
+			check.Findings = append(check.Findings, state.HostFinding{
+				Object: "notify " + n.Name, Attributes: []string{"url_file", "command[0]"}, Text: fmt.Sprintf("notify %s: %s", n.Name, err),
+			})
+		}
+	}
+	return check, nil
+}
+
+// checkHook finds what is wrong on this host with the commands for poolers that ramd does not run.
+func (m *membership) checkHook(c *spec.Cluster) (findings []state.HostFinding) {
+	if c.Pooler == nil || c.Pooler.Hook == nil {
+		return nil
+	}
+	for _, command := range [][]string{c.Pooler.Hook.Hold, c.Pooler.Hook.Resume} {
+		err := m.sender.Host.CheckCommand(command[0], false)
+		if err == nil {
+			_, err = os.Stat(command[0])
+		}
+		if err != nil {
+			findings = append(findings, state.HostFinding{Object: "pooler", Attributes: []string{"hook.hold[0]", "hook.resume[0]"}, Text: "pooler hook: " + err.Error()})
+		}
+	}
+	return findings
+}
+
+// commandUser returns a function that finds the system user for the commands of notify blocks: the one that runs PostgreSQL, or would.
+func (m *membership) commandUser(host hostfile.Host) func() (sysuser.User, error) {
+	if m.host != nil {
+		return m.host.User
+	}
+	return func() (sysuser.User, error) {
+		name := m.start.Spec.Postgres.User
+		if c := m.store.Record().Spec; c != nil {
+			name = c.Postgres.User
+		}
+		if err := host.CheckUser(name, false); err != nil {
+			return sysuser.User{}, err
+		}
+		return sysuser.LookUp(name)
+	}
+}
+
+// checkRestoreTimeout is how long a node may take to look at a backup. A repository may have many.
+const checkRestoreTimeout = 8 * time.Second
+
+// askToCheckRestore has the node of an assignment do what checkRestore does. A node that does not answer, or is too
+// old, gives no reason.
+func (m *membership) askToCheckRestore(ctx context.Context, a state.Assignment) (whyNot string) {
+	ctx, cancel := context.WithTimeout(ctx, checkRestoreTimeout)
+	defer cancel()
+	if a.Node == m.start.Node.Name {
+		whyNot, _ = m.checkRestore(ctx, a)
+		return whyNot
+	}
+	err := m.client.CallNode(ctx, ramdOf(m.store.Record().Members[a.Node]), peer.PathCheckRestore, a, &whyNot)
+	if err != nil {
+		m.log.Debug().Err(err).Str("of", a.Node).Msg("could not find out whether a node can restore a backup; its restore shows it")
+	}
+	return whyNot
+}
+
+// checkRestore is the answer to PathCheckRestore.
+func (m *membership) checkRestore(ctx context.Context, a state.Assignment) (whyNot string, err error) {
+	if m.host == nil || a.Restore == nil {
+		return "", nil
+	}
+	return m.host.CheckRestore(ctx, a), nil
+}
+
+// askPrimaryTimeout is a little more than what the primary's ramd takes at most.
+const askPrimaryTimeout = 3 * time.Second
+
+// askPrimary asks the ramd of the primary what its standbys have not.
+func (m *membership) askPrimary(ctx context.Context, primary string) (found pg.PrimaryOnly) {
+	if primary == m.start.Node.Name {
+		found, _ = m.primaryOnly(ctx)
+		return found
+	}
+	ctx, cancel := context.WithTimeout(ctx, askPrimaryTimeout)
+	defer cancel()
+	member := m.store.Record().Members[primary]
+	err := m.client.CallNode(ctx, ramdOf(member), peer.PathPrimaryOnly, struct{}{}, &found)
+	switch {
+	case peer.HasStatus(err, http.StatusNotFound):
+		found.Problem = fmt.Sprintf("ramd on %s is too old to tell", primary)
+	case ctx.Err() != nil:
+		found.Problem = fmt.Sprintf("ramd on %s did not answer within %s", primary, askPrimaryTimeout)
+	case err != nil:
+		found.Problem = err.Error()
+	}
+	return found
+}
+
+// primaryOnly is the answer to PathPrimaryOnly.
+func (m *membership) primaryOnly(ctx context.Context) (pg.PrimaryOnly, error) {
+	if m.host == nil {
+		return pg.PrimaryOnly{}, nil
+	}
+	return m.host.PrimaryOnly(ctx), nil
+}

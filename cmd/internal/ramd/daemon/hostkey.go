@@ -1,0 +1,181 @@
+package daemon
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/base/clusterkey"
+	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// findKey adds the cluster's key to a Start. Without --key-file, a host may have none.
+func (o Options) findKey(s Start) (Start, error) {
+	path, missing := o.KeyFile, error(nil)
+	if path == "" {
+		path = clusterkey.DefaultPath(s.Spec.Name)
+		if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
+			if missing = o.withoutKey(s.Node, path); missing == nil {
+				return s, nil
+			}
+		}
+	}
+	key, err := clusterkey.Open(path)
+	if err != nil && !o.isMember(s) {
+		return s, cmp.Or(missing, err)
+	}
+	s.key = key
+	return s, nil
+}
+
+// isMember reports whether this node belongs to its cluster already. It needs the key only to let others in then, and must not
+// stay down without it, and with it a primary. Until the file can be read, it lets nobody in.
+func (o Options) isMember(s Start) bool {
+	dataDir, err := o.ChooseDataDir(s)
+	if err != nil {
+		return false
+	}
+	id, err := peer.LoadIdentity(dataDir)
+	return err == nil && id.PeerToken != ""
+}
+
+// withoutKey returns an error if ramd must not run without the cluster's key: on every address but those of loopback,
+// somebody else could take part in forming the cluster.
+func (o Options) withoutKey(n spec.Node, path string) error {
+	if o.Insecure || transport.IsLoopback(n.Host) {
+		return nil
+	}
+	return fmt.Errorf("node %s has host %s, which others can reach, and this host has no cluster key: run ramctrl keygen %s on one host and copy the file to every other (--insecure starts without a key, for trials)", n.Name, n.Host, path)
+}
+
+// keys returns the cluster keys that this ramd accepts.
+func (d *Daemon) keys() []string {
+	return acceptedKeys(d.start.key.Keys(), func(id string) bool {
+		m := d.membership.Load()
+		return m != nil && m.leader.Leads() && m.leader.Observed().HaveKey(m.store.Record(), id)
+	})
+}
+
+// acceptedKeys leaves out the key before the latest one as soon as every member has the latest. Only the leader, which
+// admits nodes, knows whether they have.
+func acceptedKeys(keys []string, everyMemberHas func(id string) bool) []string {
+	if len(keys) > 1 {
+		if latest, err := transport.AuthorityOf(keys[0]); err == nil && everyMemberHas(latest) {
+			return keys[:1]
+		}
+	}
+	return keys
+}
+
+// keyIDs returns a function that identifies the latest key in the file of this host, and the one before it if it is still
+// there. They are empty for keys that there are not.
+func (d *Daemon) keyIDs() func() [2]string {
+	var known []string
+	var ids [2]string
+	return func() [2]string {
+		keys := d.start.key.Keys()
+		if slices.Equal(keys, known) {
+			return ids
+		}
+		known, ids = keys, [2]string{}
+		for i, key := range keys[:min(len(keys), len(ids))] {
+			ids[i], _ = transport.AuthorityOf(key)
+		}
+		return ids
+	}
+}
+
+// askNode asks the ramd of a node who it is. If this host has the cluster's key, the other has to prove that it has it too.
+func (j *joiner) askNode(ctx context.Context, n spec.Node) (peer.NodeInfo, error) {
+	if j.joining == nil {
+		return j.client.NodeInfo(ctx, ramdIn(n).Addr)
+	}
+	return peer.ProvenNodeInfo(ctx, ramdIn(n), j.joining)
+}
+
+// missingKey says that this host needs the key that others have; empty if it does not.
+func (j *joiner) missingKey(answers map[string]peer.NodeInfo) string {
+	for _, n := range j.start.Spec.Nodes {
+		if j.joining == nil && answers[n.Name].HasKey {
+			return fmt.Sprintf("this host has no cluster key, and that of node %s has one: copy the file from there, usually %s, and start ramd again", n.Name, clusterkey.DefaultPath(j.start.Spec.Name))
+		}
+	}
+	return ""
+}
+
+// awaited says which voters' ramds have to answer before the cluster can be formed; empty if all have.
+func (j *joiner) awaited(silent map[string]error) string {
+	var missing []string
+	for _, name := range j.start.Spec.Voters() {
+		if silent[name] == nil {
+			continue
+		}
+		missing = append(missing, name)
+		if isUnproven(silent[name]) {
+			return unprovenKey(name, j.start.Spec.Name)
+		}
+	}
+	if len(missing) == 0 {
+		return ""
+	}
+	return "waiting for ramd on " + strings.Join(missing, ", ")
+}
+
+func isUnproven(err error) bool {
+	_, is := errors.AsType[*transport.UnprovenError](err)
+	return is
+}
+
+// unprovenKey is what a host that is no member yet says about another one, which may be.
+func unprovenKey(node, cluster string) string {
+	return fmt.Sprintf("the ramd of node %s does not prove that it has the same cluster key: copy the file, usually %s, from a host that belongs to the cluster to the other one, in either direction if the cluster is new, and start ramd there again",
+		node, clusterkey.DefaultPath(cluster))
+}
+
+// refusedKey is what a member tells a node that asks to join with another key, or none.
+func refusedKey(member, node, cluster string) string {
+	return fmt.Sprintf("the ramd of node %[1]s does not prove that it has the same cluster key as the members: copy the file of node %[2]s, usually %[3]s, to the host of %[1]s, and start ramd there again",
+		node, member, clusterkey.DefaultPath(cluster))
+}
+
+// filesInterval is how often watchFiles looks at the files.
+const filesInterval = time.Second
+
+// watchFiles looks at the cluster key and at the certificate of the api block until ctx ends. It does so apart from the reports,
+// because a file system may hang: the agent makes reports with its lock held, and a primary needs that lock for its lease.
+func (m *membership) watchFiles(ctx context.Context) error {
+	for {
+		ids := m.keyIDs()
+		m.reportedKeyIDs.Store(&ids)
+		problem := ""
+		if err := m.credentials.ClientCertificateProblem(); err != nil {
+			problem = err.Error()
+		}
+		m.certificateProblem.Store(problem)
+		if inUse := certificatesInUse(m.credentials, time.Now()); inUse != nil {
+			m.certificates.Store(&inUse)
+		}
+		if !clock.Sleep(ctx, filesInterval) {
+			return nil
+		}
+	}
+}
+
+// certificatesInUse returns the certificates of this ramd; nil before it belongs to a cluster.
+func certificatesInUse(c *transport.Credentials, now time.Time) []state.Certificate {
+	e, err := c.Expiry()
+	if err != nil {
+		return nil
+	}
+	return []state.Certificate{state.NewCertificate(state.ForMembers, "", e.Members, now), state.NewCertificate(state.ForClients, e.File, e.Clients, now)}
+}

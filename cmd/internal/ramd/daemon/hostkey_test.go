@@ -1,0 +1,157 @@
+package daemon
+
+import (
+	"net/http"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/base/clusterkey"
+	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/spec"
+)
+
+// newKeyFile returns the path of a new cluster key.
+func newKeyFile(t *testing.T) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "demo.key")
+	if err := clusterkey.Create(path); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+// TestOnlyHostsWithTheClusterKeyTakePart has two nodes form a cluster, and one join the other's.
+func TestOnlyHostsWithTheClusterKeyTakePart(t *testing.T) {
+	key, other := newKeyFile(t), newKeyFile(t)
+	for _, c := range []struct {
+		rule, a, b string
+		// together says what keeps the two from forming a cluster, and join what keeps b from joining a's; empty for nothing.
+		together, join string
+	}{
+		{"both have the key", key, key, "", ""},
+		{"neither has a key", "", "", "", ""},
+		{"two keys", key, other, "does not prove that it has the same cluster key", "from a host that belongs to the cluster to the other one"},
+		{"only a has a key", key, "", "does not prove that it has the same cluster key", "this host has no cluster key, and that of node a has one"},
+		{"only b has a key", "", key, "this host has no cluster key, and that of node b has one", "does not prove that it has the same cluster key"},
+	} {
+		t.Run(c.rule, func(t *testing.T) {
+			a, _ := openTwo(t, c.a, c.b)
+			reason, err := joinWithin(t, a)
+			if err != nil || !contains(reason, c.together) {
+				t.Errorf("they form a cluster: %q, %v", reason, err)
+			}
+			a, b := openTwo(t, c.a, c.b)
+			form(t, a)
+			reason, err = joinWithin(t, b)
+			if err != nil || !contains(reason, c.join) {
+				t.Errorf("b joins: %q, %v", reason, err)
+			}
+			if joined := b.identity.Token() != ""; joined != (c.join == "") {
+				t.Errorf("b was given the identity of the cluster: %v; %s", joined, reason)
+			}
+		})
+	}
+}
+
+// joinWithin repeats an attempt of a node to join or to form a cluster, as ramd does, while one of the nodes does not answer in time.
+func joinWithin(t *testing.T, m *membership) (reason string, err error) {
+	t.Helper()
+	for range 20 {
+		reason, err = m.joiner.joinOrBootstrap(t.Context())
+		unanswered := strings.HasPrefix(reason, "waiting for ramd") || reason == "the cluster has no leader yet" ||
+			strings.HasPrefix(reason, "waiting to be admitted") && !strings.Contains(reason, "key") // the leader asks back
+		if err != nil || !unanswered {
+			break
+		}
+		time.Sleep(100 * time.Millisecond)
+	}
+	return reason, err
+}
+
+func contains(text, want string) bool {
+	return want != "" && strings.Contains(text, want) || want == "" && !strings.Contains(text, "key")
+}
+
+func TestAMemberTellsWhoseKeyIsWrong(t *testing.T) {
+	a, b := openTwo(t, newKeyFile(t), newKeyFile(t))
+	form(t, a)
+	_, err := a.joiner.addMember(t.Context(), peer.JoinRequest{Cluster: "demo", Node: "b", Incarnation: b.raft.Incarnation(), Nonce: b.joiner.nonce})
+	if err == nil || !strings.Contains(err.Error(), "copy the file of node a, usually /etc/ram/demo.key, to the host of b") {
+		t.Errorf("it says: %v", err)
+	}
+}
+
+// TestWithTheKeyANodeThatHasLostItsDiskJoinsAgain needs no operator: only root of its host can read the key.
+func TestWithTheKeyANodeThatHasLostItsDiskJoinsAgain(t *testing.T) {
+	key := newKeyFile(t)
+	a, b := openTwo(t, key, key)
+	form(t, a)
+	if err := a.identity.Update(func(id *peer.Identity) { id.Encrypted = true }); err != nil {
+		t.Fatal(err)
+	}
+	for range 2 {
+		request := peer.JoinRequest{Cluster: "demo", Node: "b", Incarnation: b.raft.Incarnation(), Nonce: b.joiner.nonce}
+		if err := b.client.Call(t.Context(), apiAddress(a), http.MethodPost, peer.PathJoin, request, nil); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+func TestAddressesThatOthersReachNeedAKey(t *testing.T) {
+	c := spec.NewCluster("demo")
+	c.Nodes = []spec.Node{{Name: "a", Host: "192.0.2.1"}, {Name: "b", Host: "127.0.0.1"}}
+	for _, o := range []Options{{Node: "a"}, {Node: "a", Insecure: true}, {Node: "b"}, {Node: "a", KeyFile: newKeyFile(t)}, {Node: "b", KeyFile: "/nonexistent/key"}} {
+		_, err := o.findKey(Start{Spec: c, Node: c.Nodes[strings.Index("ab", o.Node)]})
+		wantError := o.Node == "a" && !o.Insecure && o.KeyFile == "" || o.KeyFile == "/nonexistent/key"
+		if (err != nil) != wantError {
+			t.Errorf("%+v: %v", o, err)
+		}
+		if wantError && o.KeyFile == "" && !strings.Contains(err.Error(), "run ramctrl keygen /etc/ram/demo.key") {
+			t.Errorf("it does not say what to do: %v", err)
+		}
+	}
+}
+
+func TestAMemberStartsWithoutItsKey(t *testing.T) {
+	c := spec.NewCluster("demo")
+	c.Nodes = []spec.Node{{Name: "a", Host: "192.0.2.1"}}
+	o, start := Options{Node: "a", DataDir: t.TempDir(), KeyFile: filepath.Join(t.TempDir(), "demo.key")}, Start{Spec: c, Node: c.Nodes[0]}
+	if _, err := o.findKey(start); err == nil {
+		t.Error("so does a host that belongs to no cluster")
+	}
+	if err := (peer.Identity{PeerToken: "token"}).Save(o.DataDir); err != nil {
+		t.Fatal(err)
+	}
+	s, err := o.findKey(start)
+	if err != nil || s.key == nil {
+		t.Fatalf("it does not start: %v", err)
+	}
+	if _, err := transport.NewJoining(transport.Member{Cluster: "demo", Node: "a"}, s.key.Keys).Authority(); err == nil {
+		t.Error("it proves itself without the key")
+	}
+	if err := clusterkey.Create(o.KeyFile); err != nil {
+		t.Fatal(err)
+	}
+	if len(s.key.Keys()) != 1 {
+		t.Error("it does not see that the file is back")
+	}
+}
+
+func TestAnOldKeyIsRefusedOnceEveryMemberHasTheLatest(t *testing.T) {
+	latest, old := strings.Repeat("a", 64), strings.Repeat("b", 64)
+	id, err := transport.AuthorityOf(latest)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		members string
+		want    int
+	}{{id, 1}, {"of another key", 2}} {
+		if got := acceptedKeys([]string{latest, old}, func(key string) bool { return key == c.members }); len(got) != c.want || got[0] != latest {
+			t.Errorf("when the members have the key %s, %d keys are valid", c.members, len(got))
+		}
+	}
+}

@@ -1,0 +1,163 @@
+package daemon
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/google/renameio/v2"
+
+	"github.com/ramhq/ram/cmd/internal/base/statedir"
+	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// saveSecrets writes the tokens and PostgreSQL's system identifier to the data directory as soon as they are
+// known, and whenever they change.
+func (m *membership) saveSecrets(ctx context.Context) error {
+	type content struct {
+		secrets  state.Secrets
+		version  uint64
+		format   int
+		systemID pg.SystemID
+	}
+	var saved content
+	again := time.NewTicker(secretsInterval)
+	defer again.Stop()
+	for {
+		changed := m.store.Changed()
+		rec := m.store.Record()
+		if now := (content{rec.Secrets, rec.Rotation.Version, rec.Format, rec.SystemID}); rec.Formed() && now != saved {
+			if err := m.saveIdentity(rec); err != nil {
+				m.log.Warn().Err(err).Msg("could not save the tokens of the cluster; trying again")
+			}
+			saved = now
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
+		case <-again.C:
+			saved = content{}
+		}
+	}
+}
+
+// saveIdentity writes what a record says of the cluster's tokens and of its data.
+func (m *membership) saveIdentity(rec *state.Record) error {
+	id := m.identity.Get()
+	if rec.Rotation.Version < id.SecretsVersion {
+		return nil // this node has just started, and applies the log of Raft again
+	}
+	// The version of the secrets in this node's reports says that it trusts their authorities already.
+	if err := m.saveAuthorities(rec); err != nil {
+		return err
+	}
+	changed := identityIn(rec, id) != id
+	if err := m.identity.Update(func(id *peer.Identity) { *id = identityIn(rec, *id) }); err != nil {
+		return err
+	}
+	// The token names the authority that follows from the identity.
+	if err := m.saveAdminToken(rec); err != nil {
+		return err
+	}
+	if changed {
+		m.agent.ReportNow()
+	}
+	return nil
+}
+
+// restoreIdentity takes the identity from the record if its file was lost or is damaged. Without it no other member would
+// listen to this one.
+func (m *membership) restoreIdentity(rec *state.Record) error {
+	if m.identity.Token() != "" || !rec.Formed() {
+		return nil
+	}
+	m.log.Warn().Str("file", peer.IdentityPath(m.dataDir)).Msg("the file with the identity of the cluster was lost or damaged, and is written again from the log of Raft")
+	return m.identity.Update(func(id *peer.Identity) { *id = identityIn(rec, peer.Identity{}) })
+}
+
+// checkIdentity returns an error if this node belongs to a cluster, and neither a file nor its record says to which.
+func (m *membership) checkIdentity() error {
+	hasState, err := m.raft.HasState()
+	if err != nil || !hasState || m.identity.Token() != "" {
+		return err
+	}
+	return fmt.Errorf("%s was lost or is damaged, and %s does not have what was in it: rename that directory and start ramd again, and the node joins its cluster as a new member",
+		peer.IdentityPath(m.dataDir), filepath.Join(m.dataDir, "raft"))
+}
+
+// identityIn returns the identity of a member whose record is rec and whose identity was id. Without a peer token all of
+// it is taken from the record.
+func identityIn(rec *state.Record, id peer.Identity) peer.Identity {
+	if rec.SystemID != 0 {
+		id.SystemID = rec.SystemID
+	}
+	lost := id.PeerToken == ""
+	if lost {
+		id.ClusterID, id.Encrypted = rec.ClusterID, rec.Format >= state.EncryptedCallsFormat
+	}
+	if lost || rec.Rotation.Version > id.SecretsVersion {
+		id.SecretsVersion, id.PeerToken, id.OtherToken = rec.Rotation.Version, rec.Secrets.PeerToken, ""
+		if accepted := rec.AcceptedSecrets(); len(accepted) > 1 {
+			id.OtherToken = accepted[1].PeerToken
+		}
+	}
+	return id
+}
+
+// saveAuthorities writes the certificates by which clients and standbys know the servers of the cluster.
+func (m *membership) saveAuthorities(rec *state.Record) error {
+	var secrets []string
+	for _, s := range rec.AcceptedSecrets() {
+		secrets = append(secrets, s.PeerToken)
+	}
+	text, err := transport.AuthoritiesPEM(secrets)
+	if err != nil {
+		return err
+	}
+	path := filepath.Join(m.dataDir, transport.AuthoritiesFile)
+	if have, err := os.ReadFile(path); err == nil && bytes.Equal(have, text) {
+		return nil
+	}
+	return renameio.WriteFile(path, text, 0o644, renameio.IgnoreUmask())
+}
+
+// saveAdminToken writes the token for operators. It names the authority of the cluster once all ramds
+// understand TLS.
+func (m *membership) saveAdminToken(rec *state.Record) error {
+	token := rec.Secrets.AdminToken
+	if authority, err := m.credentials.Authority(); err == nil && rec.Format >= state.EncryptedCallsFormat {
+		token = transport.JoinToken(token, authority)
+	}
+	return writeSecret(filepath.Join(m.dataDir, statedir.AdminToken), token)
+}
+
+// encryptCalls has the calls between members encrypted from when all of them understand that.
+func (m *membership) encryptCalls(ctx context.Context) error {
+	for {
+		changed := m.store.Changed()
+		if m.store.Record().Format >= state.EncryptedCallsFormat {
+			return m.identity.Update(func(id *peer.Identity) { id.Encrypted = true })
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
+		}
+	}
+}
+
+// writeSecret writes a file that only its owner can read. It leaves a file with the same content
+// alone.
+func writeSecret(path, secret string) error {
+	if b, err := os.ReadFile(path); err == nil && string(b) == secret+"\n" {
+		return nil
+	}
+	return renameio.WriteFile(path, []byte(secret+"\n"), 0o600, renameio.IgnoreUmask())
+}

@@ -1,0 +1,105 @@
+package daemon
+
+import (
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
+	"github.com/ramhq/ram/cmd/internal/server/operator"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// inForce returns a membership whose record has a spec with an api block. It answers every request of a client with status 200.
+func inForce() *membership {
+	s := spec.NewCluster("demo")
+	s.API = &spec.API{Allow: []string{"10.0.0.0/8"}}
+	fsm := statestore.NewFSM()
+	fsm.Set(&state.Record{Spec: s})
+	return &membership{
+		store: statestore.New(fsm, nil), ended: make(chan struct{}),
+		apiHandler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}),
+	}
+}
+
+func TestRequestsAfterARestartWaitForTheRulesInForce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := &Daemon{}
+		d.start.Spec = spec.NewCluster("demo") // an older file, without an api block
+		d.interrupted.Store(&interruption{began: time.Now()})
+		time.AfterFunc(time.Second, func() { d.membership.Store(inForce()) })
+		if got := d.requestRules(t.Context()).Allow; len(got) != 1 {
+			t.Errorf("the first request meets the rules %v", got)
+		}
+		d.membership.Store(nil)
+		d.interrupted.Store(nil)
+		begin := time.Now()
+		if d.requestRules(t.Context()); time.Since(begin) != 0 {
+			t.Error("a ramd that is new waits for a cluster")
+		}
+	})
+}
+
+func TestRequestsWhileTheMembershipIsReplaced(t *testing.T) {
+	const check, status = "/primary", "/api/v1/status"
+	for name, test := range map[string]struct {
+		end        error
+		opened     time.Duration // the time until the next membership
+		path       string
+		want       int
+		text       string
+		after      time.Duration
+		knowsRules bool
+	}{
+		"a health check waits while Raft is opened again":            {errOldTimeouts, time.Second, check, 200, "", time.Second, true},
+		"a request with a token waits too":                           {errOldTimeouts, time.Second, status, 200, "", time.Second, true},
+		"a health check does not wait for ever":                      {errOldTimeouts, time.Minute, check, 503, "", interruptionTimeout, true},
+		"a request that has waited long does not hear of no cluster": {errOldTimeouts, time.Minute, status, 503, "this ramd is starting", interruptionTimeout, true},
+		"a node that was removed answers health checks at once":      {errRemoved, time.Minute, check, 503, "", 0, false},
+		"a node that was removed has no cluster":                     {errRemoved, time.Minute, status, 503, "has not been formed", 0, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				d := &Daemon{}
+				d.start.Spec = spec.NewCluster("demo")
+				m := inForce()
+				d.membership.Store(m)
+				d.endMembership(m, test.end)
+				begin := time.Now()
+				opened := time.AfterFunc(test.opened, func() { d.membership.Store(inForce()) })
+				defer opened.Stop()
+				if hasRules := len(d.clientRules().Allow) == 1; hasRules != test.knowsRules {
+					t.Errorf("the rules in force are known: %v", hasRules)
+				}
+				answer := httptest.NewRecorder()
+				d.requestHandler().ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodGet, test.path, nil))
+				if answer.Code != test.want || !strings.Contains(answer.Body.String(), test.text) {
+					t.Errorf("%s is answered with %d, %s", test.path, answer.Code, answer.Body)
+				}
+				if took := time.Since(begin).Round(100 * time.Millisecond); took != test.after {
+					t.Errorf("the answer comes after %v, want %v", took, test.after)
+				}
+			})
+		})
+	}
+}
+
+// An earlier membership hears of no further event.
+func TestWaitingForEventsEndsWithTheMembership(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, m := &Daemon{}, inForce()
+		d.membership.Store(m)
+		time.AfterFunc(time.Second, func() { d.endMembership(m, errOldTimeouts) })
+		begin := time.Now()
+		b := localBackend{Backend: &operator.Backend{Store: m.store}, membership: m, daemon: d}
+		if _, err := b.Events(t.Context(), 0, 0, time.Minute); !errors.Is(err, peer.ErrStarting) || time.Since(begin) != time.Second {
+			t.Errorf("the answer after %v is %v", time.Since(begin), err)
+		}
+	})
+}

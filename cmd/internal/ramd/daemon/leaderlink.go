@@ -1,0 +1,193 @@
+package daemon
+
+import (
+	"context"
+	"net/http"
+	"net/http/httputil"
+	"net/url"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
+	"github.com/ramhq/ram/raftstore"
+	"github.com/ramhq/ram/reconcile/leader"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// leading is the leader's loop, and whether it runs on this node.
+type leading struct {
+	*leader.Leader
+	active atomic.Bool
+}
+
+// Leads reports whether this node is the Raft leader and has applied all earlier decisions.
+func (l *leading) Leads() bool { return l.active.Load() }
+
+// leaderLink finds the Raft leader and forwards requests to it. It implements api.Forwarder for
+// the calls of other ramds.
+type leaderLink struct {
+	start    Start
+	store    statestore.Store
+	raft     *raftstore.Store
+	leader   *leading
+	client   peer.Client
+	identity *peer.IdentityFile
+
+	asked atomic.Uint32 // counts the calls of otherNode
+}
+
+// Leads implements api.Forwarder.
+func (l *leaderLink) Leads() bool { return l.leader.Leads() }
+
+// StillLeads implements api.Forwarder.
+func (l *leaderLink) StillLeads() bool { return l.leader.Leads() && l.leader.Runs() }
+
+// ramdOf returns the ramd of a member, for calls.
+func ramdOf(m state.Member) peer.Node {
+	return peer.Node{Name: m.Name, Addr: transport.Address(m.Host, m.APIPort)}
+}
+
+// ramdIn returns the ramd of a node in the spec.
+func ramdIn(n spec.Node) peer.Node {
+	return peer.Node{Name: n.Name, Addr: transport.Address(n.Host, n.Ports.API)}
+}
+
+// ramd returns the leader's ramd; false while no leader is known.
+func (l *leaderLink) ramd() (peer.Node, bool) {
+	name, _, ok := l.raft.Leader()
+	if !ok {
+		return peer.Node{}, false
+	}
+	if m, ok := l.store.Record().Members[name]; ok {
+		return ramdOf(m), true
+	}
+	if n, ok := l.start.Spec.Node(name); ok {
+		return ramdIn(n), true
+	}
+	return peer.Node{}, false
+}
+
+const (
+	leaderTimeout      = 3 * time.Second
+	leaderPollInterval = 50 * time.Millisecond
+)
+
+// await waits for a leader for up to leaderTimeout: there is none for a moment while
+// leadership changes.
+func (l *leaderLink) await(ctx context.Context) (peer.Node, bool) {
+	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
+	defer cancel()
+	for {
+		changed := l.raft.Changed()
+		name, _, known := l.raft.Leader()
+		if ramd, ok := l.ramd(); ok && known && (name != l.start.Node.Name || l.Leads()) {
+			return ramd, true
+		}
+		select {
+		case <-changed:
+		case <-time.After(leaderPollInterval):
+		case <-ctx.Done():
+			return peer.Node{}, false
+		}
+	}
+}
+
+// otherNode returns the ramd of another node, each time the next one. A node that was
+// removed from the Raft group hears of no leader any more; the others forward its report, and
+// it learns from the answer that it was removed.
+func (l *leaderLink) otherNode() (peer.Node, bool) {
+	if l.identity.Token() == "" {
+		return peer.Node{}, false // this node has not joined the cluster yet
+	}
+	var others []peer.Node
+	for _, n := range l.start.Spec.Nodes {
+		if n.Name != l.start.Node.Name {
+			others = append(others, ramdIn(n))
+		}
+	}
+	for _, m := range l.store.Record().Members {
+		if ramd := ramdOf(m); m.Name != l.start.Node.Name && !slices.Contains(others, ramd) {
+			others = append(others, ramd)
+		}
+	}
+	if len(others) == 0 {
+		return peer.Node{}, false
+	}
+	return others[int(l.asked.Add(1))%len(others)], true
+}
+
+// whileLeader returns a context that ends when another node than name is known to lead, so that
+// nobody waits for the answer of a leader that was lost.
+func (l *leaderLink) whileLeader(ctx context.Context, name string) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	go func() {
+		for {
+			changed := l.raft.Changed()
+			if now, _, ok := l.raft.Leader(); ok && now != name {
+				cancel()
+				return
+			}
+			select {
+			case <-ctx.Done():
+				return
+			case <-changed:
+			}
+		}
+	}()
+	return ctx, cancel
+}
+
+// Forward implements api.Forwarder. A request that only reads goes to the next leader when the one that has it is replaced.
+func (l *leaderLink) Forward(w http.ResponseWriter, r *http.Request) bool {
+	leader, ok := l.await(r.Context())
+	if !ok || r.Header.Get(peer.ForwardedHeader) != "" {
+		return false
+	}
+	ctx := r.Context()
+	if r.Method == http.MethodGet {
+		var cancel context.CancelFunc
+		ctx, cancel = l.whileLeader(ctx, leader.Name)
+		defer cancel()
+	}
+	scheme, transport := l.client.Transport(leader)
+	proxy := httputil.ReverseProxy{
+		Transport: transport,
+		Rewrite: func(p *httputil.ProxyRequest) {
+			p.SetURL(&url.URL{Scheme: scheme, Host: leader.Addr})
+			peer.SetForwarded(p.Out, l.start.Node.Name, p.In)
+		},
+		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
+			isReplaced := ctx.Err() != nil && r.Context().Err() == nil
+			if isReplaced && l.Forward(w, r) {
+				return
+			}
+			api.WriteError(w, api.Errorf(http.StatusServiceUnavailable, "the leader at %s does not answer (%s): try again in a few seconds", leader.Addr, err))
+		},
+	}
+	proxy.ServeHTTP(w, r.WithContext(ctx))
+	return true
+}
+
+// informedLink forwards the requests of operators. A leader that was elected just now first waits
+// a moment for the nodes' reports, without which its answers would be incomplete.
+type informedLink struct{ *leaderLink }
+
+const (
+	informedTimeout      = 2 * time.Second
+	informedPollInterval = 10 * time.Millisecond
+)
+
+// Leads implements api.Forwarder.
+func (l informedLink) Leads() bool {
+	for deadline := time.Now().Add(informedTimeout); l.leader.Leads(); time.Sleep(informedPollInterval) {
+		if l.leader.ReadyToDecide() || time.Now().After(deadline) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,262 @@
+package daemon
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/base/buildinfo"
+	"github.com/ramhq/ram/cmd/internal/base/logs"
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/server/clients"
+	"github.com/ramhq/ram/cmd/internal/server/hostinfo"
+	"github.com/ramhq/ram/cmd/internal/server/operator"
+	"github.com/ramhq/ram/cmd/internal/server/patroni"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/access"
+	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// localBackend implements api.Backend and api.Access for a node with a membership. It adds to
+// operator.Backend what is about this ramd alone.
+type localBackend struct {
+	*operator.Backend
+	membership *membership
+	daemon     *Daemon
+}
+
+// HolderOf implements api.Access.
+func (b localBackend) HolderOf(secret string) (access.Holder, error) {
+	rec := b.Store.Record()
+	if !rec.Formed() {
+		return access.Holder{}, state.ErrNotFormed
+	}
+	return rec.HolderOf(secret, time.Now())
+}
+
+// Plan implements api.Backend.
+func (b localBackend) Plan(ctx context.Context, r api.PlanRequest) (api.PlanAnswer, error) {
+	answer, err := b.Backend.Plan(ctx, r)
+	if err == nil {
+		if warning := clients.Warning(ctx, answer.Spec); warning != "" {
+			answer.Plan.Warnings = append(answer.Plan.Warnings, warning)
+		}
+	}
+	return answer, err
+}
+
+// AuditLog implements api.Backend.
+func (b localBackend) AuditLog(ctx context.Context, r api.AuditRequest) (api.AuditAnswer, error) {
+	return b.membership.auditLogs(ctx, r)
+}
+
+// SetLogLevel implements api.Backend.
+func (b localBackend) SetLogLevel(ctx context.Context, r api.LogLevelRequest) (api.LogLevelAnswer, error) {
+	return b.membership.setLogLevel(ctx, r)
+}
+
+// Events implements api.Backend. A membership that has ended has no news.
+func (b localBackend) Events(ctx context.Context, after uint64, limit int, wait time.Duration) (api.EventsAnswer, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		select {
+		case <-b.membership.ended:
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	answer, err := b.Backend.Events(ctx, after, limit, wait)
+	switch {
+	case err != nil || len(answer.Events) > 0 || b.daemon.membership.Load() == b.membership:
+		return answer, err
+	case b.daemon.interrupted.Load() != nil:
+		return answer, peer.ErrStarting
+	}
+	return answer, api.Errorf(http.StatusServiceUnavailable, "this node has been removed from the cluster: ask another one")
+}
+
+// Info implements api.Backend.
+func (b localBackend) Info(ctx context.Context) (api.Info, error) {
+	m := b.membership
+	info := api.Info{
+		Node: m.start.Node.Name, Cluster: m.start.Spec.Name, Version: buildinfo.Short(), PID: os.Getpid(),
+		Started: b.daemon.started, DataDir: m.dataDir, Spec: m.opts.SpecPath, Watch: m.opts.Watch,
+		Incarnation: m.raft.Incarnation(), Phase: m.phase(), Reason: m.joiner.waitsFor.Load(), RaftState: "follower",
+		Role: b.Health(ctx).Role, Uptime: time.Since(b.daemon.started).Seconds(),
+	}
+	if m.raft.IsLeader() {
+		info.RaftState = "leader"
+	}
+	info.Leader, _, _ = m.raft.Leader()
+	report := m.agent.CurrentReport()
+	info.Report = &report
+	var err error
+	if info.Host, err = hostinfo.Read(os.DirFS("/proc"), report.FileSystems); err != nil {
+		b.daemon.log.Debug().Err(err).Msg("the host does not say how busy it is")
+	}
+	isPrimary := report.Server.State == pg.ServerRunning && !report.Server.Recovery
+	if isPrimary && !failover.MayRunWithoutLease(m.store.Record(), m.start.Node.Name) {
+		info.Lease = m.limits().Lease
+	}
+	return info, nil
+}
+
+// phase says how far this ramd is on its way into the cluster, or out of it.
+func (m *membership) phase() string {
+	switch {
+	case m.raft.IsMember():
+		return "member"
+	case describeRemoval(m.dataDir, m.start.Node.Host) != "":
+		return "removed"
+	}
+	return "joining"
+}
+
+// RamdHealth implements api.Backend.
+func (b localBackend) RamdHealth(context.Context) (api.RamdHealth, error) {
+	m := b.membership
+	h := api.RamdHealth{Node: m.start.Node.Name, Cluster: m.start.Spec.Name, Phase: m.phase()}
+	h.Leader, _, _ = m.raft.Leader()
+	switch {
+	case h.Phase != "member":
+		h.Reason = cmp.Or(m.joiner.waitsFor.Load(), "this ramd is not a member of the cluster")
+	case h.Leader == "":
+		h.Reason = "there is no Raft leader: a majority of the voters must be up"
+	}
+	h.Healthy = h.Reason == ""
+	return h, nil
+}
+
+// Stop implements api.Backend.
+func (b localBackend) Stop(_ context.Context, r api.StopRequest) error {
+	b.daemon.stop(r.Postgres)
+	return nil
+}
+
+// Health implements api.Backend.
+func (b localBackend) Health(context.Context) api.Health {
+	m, rec := b.membership, b.Store.Record()
+	promoted := m.agent.JustPromoted() // first, so that a report from before the promotion is never taken for a later one
+	r := m.agent.CurrentReport()
+	r.Server.Recovery = r.Server.Recovery && !promoted
+	h := unknownHealth(m.start.Node.Name)
+	h.Facts = patroni.Facts{Node: h.Node, Report: r, Record: rec, LeaderSeen: m.lastLeader.lastSeen(time.Now())}
+	if rec.Spec != nil {
+		n, _ := rec.Spec.Node(h.Node)
+		h.Tags = n.Tags
+	}
+	if m.start.Node.Witness {
+		h.Role = state.RoleWitness
+		return h
+	}
+	h.State, h.Running = string(r.Server.State), r.Server.State == pg.ServerRunning
+	if disk, full := r.FullDisk(); full {
+		h.Reason = disk.Name() + " is full"
+	}
+	switch {
+	case h.Running && r.Server.Recovery:
+		h.Role, h.Sync = state.RoleStandby, rec.Sync.Current.K > 0 && slices.Contains(rec.Sync.Current.Members, h.Node)
+		lag, known := m.host.ReplayLag(r.Server.ReplayLSN)
+		h.Lag, h.LagUnknown = lag, !known
+	case h.Running:
+		h.Role = state.RolePrimary
+	}
+	return h
+}
+
+func unknownHealth(node string) api.Health {
+	return api.Health{Node: node, Role: state.RoleUnknown, State: string(pg.ServerStopped), Facts: patroni.Facts{Node: node}}
+}
+
+// noMembership implements api.Backend, api.Access and api.Forwarder while this ramd has no
+// membership. Only health checks reach the Backend then: every other request needs a token,
+// and there is none.
+type noMembership struct {
+	api.Backend   // nil
+	cluster, node string
+	// isMember reports whether the node belongs to its cluster all the same. See interruption.
+	isMember func() bool
+}
+
+// RamdHealth implements api.Backend.
+func (n noMembership) RamdHealth(context.Context) (api.RamdHealth, error) {
+	if n.isMember() {
+		return api.RamdHealth{Node: n.node, Cluster: n.cluster, Phase: "member", Reason: "this ramd is starting"}, nil
+	}
+	return api.RamdHealth{Node: n.node, Cluster: n.cluster, Phase: "forming", Reason: "the cluster has not been formed yet, or this ramd has not joined it"}, nil
+}
+
+// HolderOf implements api.Access.
+func (n noMembership) HolderOf(string) (access.Holder, error) {
+	if n.isMember() {
+		return access.Holder{}, peer.ErrStarting
+	}
+	return access.Holder{}, state.ErrNotFormed
+}
+
+// Health implements api.Backend.
+func (n noMembership) Health(context.Context) api.Health { return unknownHealth(n.node) }
+
+// Leads implements api.Forwarder.
+func (noMembership) Leads() bool { return false }
+
+// StillLeads implements api.Forwarder.
+func (noMembership) StillLeads() bool { return false }
+
+// Forward implements api.Forwarder.
+func (noMembership) Forward(http.ResponseWriter, *http.Request) bool { return false }
+
+// setLogLevel sets the log level on the nodes of a request. This also works without a leader.
+func (m *membership) setLogLevel(ctx context.Context, r api.LogLevelRequest) (api.LogLevelAnswer, error) {
+	if err := logs.Check(r.Component, r.Level); err != nil {
+		return api.LogLevelAnswer{}, api.Errorf(http.StatusBadRequest, "%s", err)
+	}
+	members := m.store.Record().Members
+	if _, ok := members[r.Node]; !ok && r.Node != "" {
+		return api.LogLevelAnswer{}, api.Errorf(http.StatusNotFound, "there is no node %q: see ramctrl nodes", r.Node)
+	}
+	ctx, cancel := context.WithTimeout(ctx, auditTimeout)
+	defer cancel()
+	var mu sync.Mutex // guards answer
+	answer := api.LogLevelAnswer{Nodes: []string{}, Missing: map[string]string{}}
+	var setting sync.WaitGroup
+	for name, member := range members {
+		if r.Node != "" && r.Node != name {
+			continue
+		}
+		setting.Go(func() {
+			err := m.setLogLevelOf(ctx, member, r)
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				answer.Missing[name] = err.Error()
+				return
+			}
+			answer.Nodes = append(answer.Nodes, name)
+		})
+	}
+	setting.Wait()
+	slices.Sort(answer.Nodes)
+	return answer, nil
+}
+
+func (m *membership) setLogLevelOf(ctx context.Context, member state.Member, r api.LogLevelRequest) error {
+	if member.Name == m.start.Node.Name {
+		_, err := m.setOwnLogLevel(ctx, r)
+		return err
+	}
+	return m.askOther(ctx, member, peer.PathLogLevel, r, nil)
+}
+
+// setOwnLogLevel sets the log level of this ramd.
+func (m *membership) setOwnLogLevel(_ context.Context, r api.LogLevelRequest) (struct{}, error) {
+	m.log.Info().Str("of", cmp.Or(r.Component, "all")).Str("to", r.Level).Msg("the log level changes")
+	return struct{}{}, m.logs.Set(r.Component, r.Level)
+}

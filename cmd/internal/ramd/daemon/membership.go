@@ -1,0 +1,281 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"net/http"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/rs/zerolog"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/base/logs"
+	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
+	"github.com/ramhq/ram/cmd/internal/node/localpg"
+	"github.com/ramhq/ram/cmd/internal/node/pooler"
+	"github.com/ramhq/ram/cmd/internal/ramd/notifier"
+	"github.com/ramhq/ram/cmd/internal/ramd/specwatch"
+	"github.com/ramhq/ram/cmd/internal/server/clients"
+	"github.com/ramhq/ram/cmd/internal/server/operator"
+	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/raftstore"
+	"github.com/ramhq/ram/reconcile/agent"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// membership is one membership of this ramd in its cluster: from opening the Raft directory until
+// ramd stops, or the node is removed from the cluster.
+type membership struct {
+	start   Start
+	dataDir string
+	opts    Options
+	logs    *logs.Log
+	log     zerolog.Logger
+	audit   api.Auditor
+	// auditedChange is the latest change of a watched spec file in the audit log, for each node.
+	auditedChange sync.Map
+	sensitive     sensitiveCache
+
+	identity    *peer.IdentityFile
+	credentials *transport.Credentials // for the calls between members
+	keyIDs      func() [2]string       // see Daemon.keyIDs
+	// reportedKeyIDs, certificateProblem and certificates are what watchFiles saw last.
+	reportedKeyIDs     atomic.Pointer[[2]string]
+	certificateProblem atomicString
+	certificates       atomic.Pointer[[]state.Certificate]
+
+	client peer.Client
+	raft   *raftstore.Store
+	// raftTimeouts are those that raft was opened with.
+	raftTimeouts raftstore.Timeouts
+	store        statestore.Store // the record, replicated by raft
+	joiner       *joiner
+	voter        *voter
+	leader       *leading
+	link         *leaderLink
+	lastLeader   *lastLeader
+	host         *localpg.Manager // nil on a witness
+	pooler       *pooler.Node     // nil on a witness
+	agent        *agent.Agent
+	notifier     *notifier.Notifier
+	sender       notifier.Sender
+
+	operator    *operator.Backend
+	apiHandler  http.Handler // answers operators and load balancers
+	peerServer  *peer.Server // answers other ramds
+	balancers   clients.Balancers
+	assignments sync.WaitGroup
+	// notifying are calls of the Notifier. Only awaitNotifying waits for them.
+	notifying sync.WaitGroup
+
+	// remove ends the membership because the node was removed; the cause is errRemoved.
+	remove context.CancelCauseFunc
+	// ended is closed when another membership is to answer requests, or none. See Daemon.endMembership.
+	ended chan struct{}
+}
+
+// atomicString is a string that several goroutines read and write.
+type atomicString struct{ v atomic.Pointer[string] }
+
+func (s *atomicString) Load() string {
+	if p := s.v.Load(); p != nil {
+		return *p
+	}
+	return ""
+}
+
+func (s *atomicString) Store(value string) { s.v.Store(&value) }
+
+var (
+	// errRemoved ends the membership of a node that was removed from the cluster.
+	errRemoved = errors.New("removed from the cluster")
+	// errOldTimeouts ends a membership so that the next one opens Raft with other timeouts.
+	errOldTimeouts = errors.New("the Raft timeouts do not fit failover.detect any more")
+)
+
+// run returns nil when ctx ends, errRemoved when the node was removed, and another error when
+// something is broken beyond repair.
+func (m *membership) run(ctx context.Context) error {
+	group, ctx := errgroup.WithContext(ctx)
+	m.notifying.Go(func() { m.notifier.WatchLeader(ctx, m.leaderSeen) })
+	group.Go(func() error { return m.raft.Run(ctx) })
+	group.Go(func() error { return m.joiner.run(ctx) })
+	group.Go(func() error { return m.raft.Lead(ctx, m.lead) })
+	group.Go(func() error { return m.agent.Run(ctx) })
+	group.Go(func() error { return m.saveSecrets(ctx) })
+	group.Go(func() error { return m.encryptCalls(ctx) })
+	group.Go(func() error { return m.followLeader(ctx) })
+	group.Go(func() error { return m.voter.monitor(ctx) })
+	group.Go(func() error { return m.awaitNewTimeouts(ctx) })
+	group.Go(func() error { return m.watchFiles(ctx) })
+	if m.host != nil {
+		group.Go(func() error { return m.host.ServeArchive(ctx) })
+		group.Go(func() error { return m.host.WatchDisks(ctx) })
+		group.Go(func() error { return m.host.WatchBackups(ctx) })
+		group.Go(func() error { return m.pooler.Run(ctx) })
+	}
+	switch {
+	case m.opts.Watch:
+		group.Go(func() error { return specwatch.Run(ctx, m.specWatch()) })
+	case m.start.problem != "":
+		group.Go(func() error { return m.awaitFile(ctx) })
+	}
+	err := group.Wait()
+	if cause := context.Cause(ctx); errors.Is(cause, errRemoved) {
+		return cause
+	}
+	return err
+}
+
+// close releases what openMembership opened. run must have returned.
+func (m *membership) close() {
+	m.assignments.Wait()
+	m.client.Close()
+	m.voter.close()
+	if m.host != nil {
+		m.host.Close()
+	}
+	if err := m.raft.Close(); err != nil && !errors.Is(err, raftstore.ErrClosed) {
+		m.log.Warn().Err(err).Msg("could not close the Raft store")
+	}
+	m.awaitNotifying()
+}
+
+// notifyingTimeout is how long a membership that has ended waits until nobody is told anything any more. It is short because this node
+// does nothing for its PostgreSQL until the next membership begins.
+const notifyingTimeout = 200 * time.Millisecond
+
+// awaitNotifying waits for the calls of Notifier.Run, and no longer than notifyingTimeout. Raft must have been closed before: as long as a
+// leader sends heartbeats, the other nodes elect no other.
+func (m *membership) awaitNotifying() {
+	ended := make(chan struct{})
+	go func() {
+		m.notifying.Wait()
+		close(ended)
+	}()
+	select {
+	case <-ended:
+	case <-time.After(notifyingTimeout):
+	}
+}
+
+// lead runs the leader's loop while this node is the Raft leader.
+func (m *membership) lead(ctx context.Context) error {
+	if err := m.joiner.createRecord(ctx); err != nil {
+		m.log.Warn().Err(err).Msg("could not create the cluster's record; trying again")
+		clock.Sleep(ctx, time.Second)
+		return &raftstore.NotLeaderError{}
+	}
+	m.leader.active.Store(true)
+	defer m.leader.active.Store(false)
+	m.notifying.Go(func() { m.notifier.Run(ctx) }) // nobody waits for it when this node gives up the leadership
+	return m.leader.Run(ctx)
+}
+
+// leaderSeen returns when this voter last knew a Raft leader; zero if that is not known. Other nodes say that they know one: those
+// without a vote may be cut off for long, and some of them are yet to join.
+func (m *membership) leaderSeen() time.Time {
+	now := time.Now()
+	if seen := m.lastLeader.lastSeen(now); slices.ContainsFunc(m.raft.Members(), func(o raftstore.Member) bool { return o.Voter && o.Name == m.start.Node.Name }) {
+		return seen
+	}
+	return now
+}
+
+// saveLeaderInterval is how often a node notes that there is a Raft leader.
+const saveLeaderInterval = 5 * time.Second
+
+// followLeader has the agent report to each new leader at once, and tells the voter who leads and
+// who is the primary.
+func (m *membership) followLeader(ctx context.Context) error {
+	save := time.NewTicker(saveLeaderInterval)
+	defer save.Stop()
+	defer m.lastLeader.save()
+	for {
+		changed := m.raft.Changed()
+		name, _, ok := m.raft.Leader()
+		m.lastLeader.update(name, time.Now())
+		if ok && m.voter.setLeader(name) {
+			m.agent.ReportNow()
+		}
+		rec := m.store.Record()
+		m.voter.heartbeats.SetPrimary(rec.Primary, rec.Term)
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-save.C:
+			_ = m.lastLeader.save() // an event may give too long a time then
+		case <-changed:
+		}
+	}
+}
+
+// reopenPause is the time between two nodes that open Raft again because failover.detect has changed.
+const reopenPause = 3 * time.Second
+
+// awaitNewTimeouts returns errOldTimeouts when the spec asks for other Raft timeouts than those in use.
+// hashicorp/raft cannot change all of them while it runs. The nodes take turns, so that a majority stays,
+// and each finishes first what its agent is doing. For PostgreSQL it is as if ramd was restarted.
+func (m *membership) awaitNewTimeouts(ctx context.Context) error {
+	for {
+		changed := m.store.Changed()
+		rec := m.store.Record()
+		if raftTimeouts(m.start.Spec, rec) == m.raftTimeouts {
+			select {
+			case <-ctx.Done():
+				return nil
+			case <-changed:
+				continue
+			}
+		}
+		turn := slices.Index(slices.Sorted(maps.Keys(rec.Members)), m.start.Node.Name) + 1
+		if !clock.Sleep(ctx, time.Duration(turn)*reopenPause) {
+			return nil
+		}
+		report := m.agent.CurrentReport()
+		if raftTimeouts(m.start.Spec, m.store.Record()) != m.raftTimeouts && report.Activity == nil && report.Job == nil && m.raft.HasQuorum() {
+			m.log.Info().Msg("failover.detect has changed: opening Raft again with other timeouts")
+			return errOldTimeouts
+		}
+	}
+}
+
+// secretsInterval is how often the file with the admin token is looked for, and written again if it was lost or could not
+// be written.
+const secretsInterval = 10 * time.Second
+
+// addToReport adds to the report of the agent what this host and this ramd know. It must not wait for a disk.
+func (m *membership) addToReport(r *state.Report) {
+	r.SecretsVersion, r.CertificateProblem = m.identity.Get().SecretsVersion, m.certificateProblem.Load()
+	if ids := m.reportedKeyIDs.Load(); ids != nil {
+		r.KeyID, r.FormerKeyID = ids[0], ids[1]
+	}
+	if inUse := m.certificates.Load(); inUse != nil {
+		r.Certificates = *inUse
+	}
+	leader, _, _ := m.raft.Leader()
+	m.lastLeader.update(leader, time.Now())
+	r.SinceFormerLeader = m.lastLeader.sinceFormer(time.Now())
+	r.SlowBalancers = m.balancers.Slow(time.Now())
+	if m.host != nil {
+		m.host.AddToReport(r)
+		m.pooler.AddToReport(r)
+		r.SecretsVersion = min(r.SecretsVersion, m.host.SecretsVersion())
+	}
+}
+
+// limits returns the timeouts of the spec in force, or of the one that ramd was started with.
+func (m *membership) limits() agent.Timeouts {
+	f := m.start.Spec.Failover
+	if c := m.store.Record().Spec; c != nil {
+		f = c.Failover
+	}
+	return agent.Timeouts{Detect: f.Detect.Std(), Lease: f.Lease.Std()}
+}

@@ -1,0 +1,34 @@
+package daemon
+
+import (
+	"testing"
+
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+func TestAnIdentityFollowsTheRecord(t *testing.T) {
+	secrets := func(token string) state.Secrets { return state.Secrets{PeerToken: token} }
+	next := secrets("next")
+	rec := &state.Record{
+		Format: state.EncryptedCallsFormat, ClusterID: "c1", SystemID: 7,
+		Secrets: secrets("current"), Rotation: state.Rotation{Version: 3, Next: &next},
+	}
+	whole := peer.Identity{ClusterID: "c1", PeerToken: "current", OtherToken: "next", SecretsVersion: 3, SystemID: 7, Encrypted: true}
+	recovered := peer.Identity{ClusterID: "c2", PeerToken: "new", SecretsVersion: 3, SystemID: 7}
+	for _, rule := range []struct {
+		name       string
+		have, want peer.Identity
+	}{
+		{"all of it, if the file was lost", peer.Identity{}, whole},
+		{"newer tokens", peer.Identity{ClusterID: "c1", PeerToken: "old", SecretsVersion: 1, SystemID: 7, Encrypted: true}, whole},
+		{"no older ones", peer.Identity{ClusterID: "c1", PeerToken: "newer", SecretsVersion: 4, SystemID: 7}, peer.Identity{ClusterID: "c1", PeerToken: "newer", SecretsVersion: 4, SystemID: 7}},
+		{"not after a recovery that was killed before it replaced the record", recovered, recovered},
+	} {
+		t.Run(rule.name, func(t *testing.T) {
+			if got := identityIn(rec, rule.have); got != rule.want {
+				t.Errorf("%+v, want %+v", got, rule.want)
+			}
+		})
+	}
+}

@@ -1,0 +1,65 @@
+package daemon
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/base/buildinfo"
+	"github.com/ramhq/ram/cmd/internal/server/clients"
+	"github.com/ramhq/ram/cmd/internal/server/metrics"
+)
+
+// metricsHandler answers Prometheus. Every ramd has the metrics of its own node. Only the leader
+// has those of the cluster, so that nothing is counted twice.
+func (d *Daemon) metricsHandler() http.Handler {
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET "+clients.MetricsPath, d.answerMetrics)
+	return mux
+}
+
+func (d *Daemon) answerMetrics(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Content-Type", metrics.ContentType)
+	_, _ = d.metricsPage(r.Context()).WriteTo(w)
+}
+
+func (d *Daemon) metricsPage(ctx context.Context) *metrics.Page {
+	page := metrics.NewPage()
+	own := page.With("cluster", d.start.Spec.Name, "node", d.start.Node.Name)
+	own.With("version", buildinfo.Short()).Gauge("ramd_build_info", "The version of this ramd.", 1)
+	if m := d.membership.Load(); m != nil {
+		n := m.metrics()
+		n.Failovers = d.failovers.Count(n.Record.Decisions)
+		n.AddTo(own)
+		if m.host != nil {
+			localBackend{Backend: m.operator, membership: m, daemon: d}.Health(ctx).Facts.AddMetrics(page)
+			metrics.AddStatistics(page, own, n.Report.Server, m.host.Statistics(ctx))
+		}
+		if n.Leads {
+			if s, err := m.operator.Status(ctx); err == nil {
+				metrics.AddCluster(page.With("cluster", s.Cluster), n.Record, s)
+			}
+		}
+	}
+	d.requests.AddTo(own)
+	for reason, count := range d.limits.Refused() {
+		own.With("reason", clients.Reason(reason).String()).
+			Counter("ramd_requests_refused_total", "Requests that were refused before anybody looked at them, by reason.", float64(count))
+	}
+	metrics.AddProcess(page, d.started)
+	return page
+}
+
+// metrics returns what this node knows of itself.
+func (m *membership) metrics() metrics.Node {
+	n := metrics.Node{
+		Now: time.Now(), Member: m.raft.IsMember(), Leads: m.leader.Leads(), HasQuorum: m.raft.HasQuorum(), Applied: m.raft.Applied(),
+		LeaderChanges: m.lastLeader.changed(), Record: m.store.Record(), Certificates: certificatesInUse(m.credentials, time.Now()),
+	}
+	n.Commits, n.CommitTime = m.raft.Commits()
+	if m.host != nil {
+		report := m.agent.CurrentReport()
+		n.Report, n.Lease, n.Certificates = &report, m.host.LeaseLeft(), report.Certificates
+	}
+	return n
+}

@@ -1,0 +1,45 @@
+package daemon
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"testing"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/cmd/internal/cluster/detector"
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
+	"github.com/ramhq/ram/raftstore"
+)
+
+// A leader whose membership has ended, and whose Raft still runs, would keep the others from electing another one.
+func TestAReceiverNeverKeepsRaftOpen(t *testing.T) {
+	store, err := raftstore.Open(t.Context(), raftstore.Config{
+		Dir: t.TempDir(), Cluster: "orders", Name: "a", Bind: "127.0.0.1:0", Version: "test", Machine: statestore.NewFSM(),
+		Secret: func() []byte { return []byte("secret") }, Logger: zerolog.Nop(), Listen: transport.Listen,
+		Dial: func(ctx context.Context, addr, _ string) (net.Conn, error) { return transport.Dial(ctx, addr) },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	m := &membership{
+		log: zerolog.Nop(), raft: store, client: peer.NewClient(&http.Client{}, nil, nil),
+		voter: &voter{prober: detector.NewProber(detector.PostgresAnswers)},
+	}
+	told, closed := make(chan struct{}), make(chan struct{})
+	defer close(told)
+	m.notifying.Go(func() { <-told })
+	go func() {
+		defer close(closed)
+		m.close()
+	}()
+	select {
+	case <-closed:
+	case <-time.After(time.Minute):
+		t.Fatal("the membership waits for a receiver that does not answer")
+	}
+}

@@ -1,0 +1,266 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"net"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/base/buildinfo"
+	"github.com/ramhq/ram/cmd/internal/base/logs"
+	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/cmd/internal/cluster/detector"
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
+	"github.com/ramhq/ram/cmd/internal/node/localpg"
+	"github.com/ramhq/ram/cmd/internal/node/pooler"
+	"github.com/ramhq/ram/cmd/internal/node/repositories"
+	"github.com/ramhq/ram/cmd/internal/ramd/notifier"
+	"github.com/ramhq/ram/cmd/internal/ramd/specwatch"
+	"github.com/ramhq/ram/cmd/internal/server/clients"
+	"github.com/ramhq/ram/cmd/internal/server/operator"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/raftstore"
+	"github.com/ramhq/ram/reconcile/agent"
+	"github.com/ramhq/ram/reconcile/leader"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/spec"
+	"github.com/ramhq/ram/spec/hostfile"
+)
+
+const (
+	// reportInterval is how often an agent reports, and the leader looks, if nothing changes.
+	reportInterval = time.Second
+	// reportTimeout is how long a node can go without a report and still count as reachable.
+	reportTimeout = 5 * time.Second
+)
+
+// openMembership puts together the parts of a membership. ctx lasts as long as the membership;
+// remove cancels it. The caller closes the membership.
+func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseFunc) (*membership, error) {
+	m := &membership{start: d.start, dataDir: d.dataDir, opts: d.opts, logs: d.logs, log: d.log, audit: d.audit, credentials: d.credentials, leader: &leading{}, lastLeader: openLastLeader(d.dataDir), remove: remove, ended: make(chan struct{}), keyIDs: d.keyIDs()}
+	var err error
+	if m.identity, err = peer.OpenIdentity(d.dataDir); err != nil {
+		return nil, err
+	}
+	d.identity.Store(m.identity)
+	fsm := statestore.NewFSM()
+	dialer := memberDialer{start: d.start.Spec, record: fsm.Record}
+	m.client = peer.NewClient(&http.Client{Transport: d.transport}, m.identity, dialer.to(apiPort, d.credentials.DialMember))
+	if err := m.openRaft(ctx, fsm, dialer); err != nil {
+		return nil, err
+	}
+	name := d.start.Node.Name
+	key, err := peer.NewJoinKey()
+	if err != nil {
+		return nil, err
+	}
+	m.joiner = &joiner{
+		key: key, credentials: d.credentials, joining: d.joining, fromRoot: transport.NewReserved(d.start.Node.Host),
+		start: d.start, raft: m.raft, store: m.store, client: m.client, identity: m.identity, log: d.log, nonce: peer.NewSecret(),
+		dataDir: d.dataDir,
+		otherHasKey: func() bool {
+			return slices.ContainsFunc(slices.Collect(maps.Values(m.leader.Observed().Nodes)), func(v state.NodeView) bool { return v.Report.KeyID != "" })
+		},
+	}
+	m.link = &leaderLink{start: d.start, store: m.store, raft: m.raft, leader: m.leader, client: m.client, identity: m.identity}
+	m.voter = &voter{
+		name: name, limits: m.limits, store: m.store, raft: m.raft, leader: m.leader, client: m.client, log: d.log,
+		heartbeats: detector.NewHeartbeats(), prober: detector.NewProber(detector.PostgresAnswers),
+	}
+	push := func(node string, a state.Assignment) {
+		m.assignments.Go(func() {
+			m.sendAssignment(ctx, node, m.instructions(m.store.Record(), node, a, true))
+		})
+	}
+	m.leader.Leader = leader.New(leader.Config{
+		Name: name, Store: m.store, Group: statestore.NewGroup(m.raft),
+		Logger: d.logs.Component(logs.Leader),
+		Push:   push, Peers: m.voter, Poolers: poolers{m}, UnreachableAfter: reportTimeout, Interval: reportInterval,
+	})
+	host := hostfile.New(d.opts.HostFile, d.dataDir)
+	repos := repositories.New(m.store.Record, d.dataDir)
+	repos.Allow = host.CheckRepository
+	m.openAgent(repos, host)
+	m.sender = notifier.Sender{Transport: transport.NewOutside(), Host: host, Witness: m.host == nil, User: m.commandUser(host)}
+	m.notifier = notifier.New(notifier.Config{Node: name, Store: m.store, Send: m.sender.Send, Logger: m.logs.Component(logs.Leader)})
+	m.operator = &operator.Backend{
+		Store: m.store, Leader: m.leader, Repositories: repos,
+		StartSpec: d.start.Spec, StartSource: d.start.loaded.Text(), Joins: m.joiner, Notifier: m.notifier,
+		Raft: m.raftStatus, LastReport: m.agent.CurrentReport, Push: push, PushPause: m.pushPause, TryStart: m.askToTryStart, CheckHosts: m.checkHosts, AskPrimary: m.askPrimary,
+		RemoveKept: m.removeKeptOn, CheckRestore: m.askToCheckRestore,
+	}
+	requests := localBackend{Backend: m.operator, membership: m, daemon: d}
+	m.apiHandler = (&api.Server{
+		Backend: requests, Access: requests, Forward: informedLink{m.link}, Audit: d.audit, Metrics: d.answerMetrics,
+		Nodes:           m.addresses,
+		AskedForPrimary: func(r *http.Request) { m.balancers.Add(r.RemoteAddr, time.Now()) },
+		InClearText: func(r *http.Request) bool {
+			return transport.InClearText(r.Context()) && !clients.IsLocal(r) && !m.identity.AcceptsPlain()
+		},
+	}).Handler()
+	m.peerServer = m.newPeerServer()
+	return m, nil
+}
+
+// addresses returns the host:port of the ramds of all members.
+func (m *membership) addresses() []string {
+	var addrs []string
+	for _, member := range m.store.Record().Members {
+		addrs = append(addrs, ramdOf(member).Addr)
+	}
+	slices.Sort(addrs)
+	return addrs
+}
+
+func (m *membership) openRaft(ctx context.Context, fsm *statestore.FSM, dialer memberDialer) (err error) {
+	n := m.start.Node
+	var lost error
+	m.raft, err = raftstore.Open(ctx, raftstore.Config{
+		Dir: filepath.Join(m.dataDir, "raft"), Cluster: m.start.Spec.Name, Name: n.Name,
+		Bind: transport.Address(n.Host, n.Ports.Raft), Advertise: transport.Address(n.Host, n.Ports.Raft),
+		Version: buildinfo.Version, Machine: fsm,
+		Secret:      func() []byte { return []byte(m.identity.Token()) },
+		OtherSecret: func() []byte { return []byte(m.identity.Get().OtherToken) },
+		ChooseTimeouts: func() raftstore.Timeouts {
+			lost = m.restoreIdentity(fsm.Record()) // here, because no other member can reach this one yet
+			m.raftTimeouts = raftTimeouts(m.start.Spec, fsm.Record())
+			return m.raftTimeouts
+		},
+		Logger: m.logs.Component(logs.Raft),
+		Listen: func(addr string) (net.Listener, error) {
+			l, err := transport.Listen(addr)
+			if err != nil {
+				return nil, err
+			}
+			return m.credentials.OnlyTLS(l, m.identity.AcceptsPlain), nil
+		},
+		Dial: dialer.to(raftPort, func(ctx context.Context, addr, node string) (net.Conn, error) {
+			if m.identity.Get().Encrypted {
+				return m.credentials.DialMember(ctx, addr, node)
+			}
+			return transport.Dial(ctx, addr)
+		}),
+		NodeOf: func(conn net.Conn) string {
+			member, _ := transport.MemberOf(conn)
+			return member.Node
+		},
+	})
+	if err != nil {
+		return err
+	}
+	m.store = statestore.New(fsm, m.raft)
+	if lost == nil {
+		lost = m.checkIdentity()
+	}
+	if lost != nil {
+		return errors.Join(lost, m.raft.Close())
+	}
+	return nil
+}
+
+// raftTimeouts returns spec.Failover.RaftTimeout. If the voters' own campaigns (see voter.campaign) bring no leader, Raft's
+// timers have to bring one soon. The spec that ramd was started with counts until the record has one.
+func raftTimeouts(start *spec.Cluster, rec *state.Record) raftstore.Timeouts {
+	if rec.Spec != nil {
+		start = rec.Spec
+	}
+	heartbeat := start.Failover.RaftTimeout()
+	return raftstore.Timeouts{Heartbeat: heartbeat, Election: heartbeat, Lease: heartbeat}
+}
+
+// openAgent makes the agent, and unless this node is a witness, its PostgreSQL host.
+func (m *membership) openAgent(repos repositories.Set, host hostfile.Host) {
+	cfg := agent.Config{
+		Name: m.start.Node.Name, Incarnation: m.raft.Incarnation(), Version: buildinfo.Short(),
+		Leader: m, Voters: m.voter, Ticker: &clock.Ticker{}, Timeouts: m.limits, Interval: reportInterval,
+		AddToReport: func(r *state.Report) {
+			m.addToReport(r)
+			m.sensitive.of(m.store.Record()).RedactReport(r)
+		},
+		Logger: m.logs.Component(logs.Agent),
+	}
+	if !m.start.Node.Witness {
+		m.host = localpg.New(localpg.Config{
+			Spec: m.start.Spec, Node: m.start.Node, DataDir: m.dataDir,
+			GuardCommand: m.opts.GuardCommand, Env: m.opts.Env, Watchdog: m.opts.Watchdog, Host: host,
+			Record: m.store.Record,
+			Logger: m.logs.Component(logs.Postgres), ArchiveLogger: m.logs.Component(logs.Archive),
+		})
+		cfg.Host, cfg.JobRunner = m.host, localpg.NewJobRunner(m.host, repos)
+		m.pooler = pooler.NewNode(pooler.Config{
+			Node: m.start.Node.Name, DataDir: m.dataDir, Command: m.opts.PoolerCommand,
+			Record: m.store.Record, Changed: m.store.Changed, Instance: m.host.Instance,
+			CheckCommand: func(program string) error { return host.CheckCommand(program, false) },
+			Logger:       m.logs.Component(logs.Pooler),
+		})
+	}
+	m.agent = agent.New(cfg)
+	m.agent.SetSpecFileProblem(m.start.problem)
+}
+
+// newPeerServer lists the calls of other ramds and who answers them.
+func (m *membership) newPeerServer() *peer.Server {
+	s := peer.NewServer(m.identity, m.link)
+	s.HandleNodeInfo(m.joiner.nodeInfo)
+	s.Handle(peer.PathBootstrap, peer.Anybody, peer.Decoded(m.joiner.acceptBootstrap))
+	s.HandleAtLeader(peer.PathJoin, peer.Anybody, peer.Decoded(m.joiner.addMember))
+	s.HandleAtLeader(peer.PathReport, peer.Members, peer.Decoded(m.takeReport))
+	s.Handle(peer.PathAssign, peer.Members, peer.Decoded(m.takeAssignment))
+	s.Handle(peer.PathLease, peer.Members, peer.Decoded(m.voter.grantLease))
+	s.Handle(peer.PathProbe, peer.Members, peer.Decoded(m.voter.probe))
+	s.Handle(peer.PathRefuseLeases, peer.Members, peer.Decoded(m.voter.revokeLeases))
+	s.Handle(peer.PathTryStart, peer.Members, peer.Decoded(m.tryStart))
+	s.Handle(peer.PathCheckHost, peer.Members, peer.Decoded(func(ctx context.Context, c spec.Cluster) (state.HostCheck, error) {
+		return m.checkHost(ctx, &c)
+	}))
+	s.Handle(peer.PathPrimaryOnly, peer.Members, peer.Decoded(func(ctx context.Context, _ struct{}) (pg.PrimaryOnly, error) {
+		return m.primaryOnly(ctx)
+	}))
+	s.Handle(peer.PathCheckRestore, peer.Members, peer.Decoded(m.checkRestore))
+	s.Handle(peer.PathHoldClients, peer.Members, peer.Decoded(m.holdClients))
+	s.Handle(peer.PathTransactions, peer.Members, peer.Decoded(m.transactionStarts))
+	s.Handle(peer.PathCheckpoint, peer.Members, peer.Decoded(m.checkpoint))
+	s.Handle(peer.PathRemoveKept, peer.Members, peer.Decoded(m.removeKept))
+	s.Handle(peer.PathAudit, peer.Members, peer.Decoded(m.readAudit))
+	s.Handle(peer.PathLogLevel, peer.Members, peer.Decoded(m.setOwnLogLevel))
+	s.Handle(peer.PathSpecFile, peer.Members, peer.Decoded(m.applyFileChange))
+	return s
+}
+
+// tryStart finds out whether the local server would start with the settings of an assignment.
+func (m *membership) tryStart(ctx context.Context, a state.Assignment) (whyNot string, err error) {
+	if m.host == nil {
+		return "", nil
+	}
+	return m.host.TryStart(ctx, a), nil
+}
+
+// askToTryStart has a node do what tryStart does.
+func (m *membership) askToTryStart(ctx context.Context, a state.Assignment) (whyNot string, err error) {
+	member := m.store.Record().Members[a.Node]
+	err = m.client.CallNode(ctx, ramdOf(member), peer.PathTryStart, a, &whyNot)
+	return whyNot, err
+}
+
+func (m *membership) specWatch() specwatch.Config {
+	return specwatch.Config{
+		Path: m.opts.SpecPath, Load: m.opts.load, Node: m.start.Node.Name, DataDir: m.dataDir,
+		Store: m.store, IsMember: m.raft.IsMember, Propose: m.proposeFileChange, ShowProblem: m.agent.SetSpecFileProblem, Logger: m.log,
+	}
+}
+
+// raftStatus describes the Raft group as this node sees it.
+func (m *membership) raftStatus() status.RaftStatus {
+	s := status.RaftStatus{Voters: []string{}, HasQuorum: m.raft.HasQuorum()}
+	s.Leader, _, _ = m.raft.Leader()
+	s.Voters = append(s.Voters, m.voter.Names()...)
+	return s
+}

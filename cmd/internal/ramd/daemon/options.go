@@ -1,0 +1,227 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/ramhq/ram/cmd/internal/base/clusterkey"
+	"github.com/ramhq/ram/cmd/internal/base/statedir"
+	"github.com/ramhq/ram/cmd/internal/ramd/systemd"
+	"github.com/ramhq/ram/spec"
+	"github.com/ramhq/ram/spec/hclspec"
+	"github.com/ramhq/ram/spec/ramdconf"
+	"github.com/ramhq/ram/spec/specfile"
+)
+
+// Options are the flags of ramd start.
+type Options struct {
+	SpecPath string
+	Node     string
+	// NodeID, Address and Port choose the node as well: by its number, its host and its API's port. The zero value chooses
+	// any.
+	NodeID  int
+	Address string
+	Port    int
+	// ClusterName is the name that the cluster of the spec must have; empty for any.
+	ClusterName string
+	// DataDir is ramd's own directory; empty means one below statedir.Default.
+	DataDir string
+	// HostFile is the file with what a spec may ask of this host; empty means hostfile.DefaultPath.
+	HostFile string
+	// KeyFile has the cluster's key; empty means the one at clusterkey.DefaultPath, if there is one.
+	KeyFile  string
+	Watch    bool
+	Insecure bool
+	// Watchdog is the kernel's watchdog device; empty for none. It resets the host if the guard of
+	// a primary stops responding.
+	Watchdog string
+	Vars     []string
+	VarFiles []string
+	// StopAll receives the signal that stops PostgreSQL together with ramd.
+	StopAll <-chan os.Signal
+	// GuardCommand is the command line that starts this program as a guard.
+	GuardCommand []string
+	// PoolerCommand is the command line that starts this program as the parent of PgBouncer.
+	PoolerCommand []string
+	// Service is this process as systemd sees it; nil if systemd has not started it.
+	Service *systemd.Service
+	// Evaluator computes the spec outside of this process. It may be nil if this process ends soon.
+	Evaluator *specfile.Evaluator
+	// Env are additional environment variables (name=value) for PostgreSQL and its programs.
+	Env []string
+}
+
+// Start is the spec that ramd was started with, and this node in it.
+type Start struct {
+	Spec   *spec.Cluster
+	Node   spec.Node
+	loaded specfile.Loaded
+	// problem is why the spec file could not be used. Then the spec is the one in force, as the record had it.
+	problem string
+	key     *clusterkey.File // nil if this host has no cluster key
+}
+
+func (o Options) load(ctx context.Context) (specfile.Loaded, hclspec.Diagnostics, error) {
+	return specfile.Load(ctx, []string{o.SpecPath}, specfile.Options{Vars: o.Vars, VarFiles: o.VarFiles, Guarded: true, Evaluator: o.Evaluator})
+}
+
+// Read loads the spec and finds this node in it.
+func (o Options) Read(ctx context.Context) (Start, error) {
+	if o.SpecPath == "" {
+		return o.startAlone()
+	}
+	loaded, diagnostics, err := o.load(ctx)
+	if err != nil {
+		return Start{}, err
+	}
+	if diagnostics.HasErrors() {
+		return Start{}, fmt.Errorf("the spec is not valid:\n%w", diagnostics)
+	}
+	return o.find(Start{Spec: loaded.Spec, loaded: loaded})
+}
+
+// startAlone makes a cluster of this host alone, for a first trial, if the flags say no more than where it is.
+func (o Options) startAlone() (Start, error) {
+	switch {
+	case o.Address == "" || o.Node != "" || o.Watch:
+		return Start{}, errors.New("which spec? Use --spec cluster.hcl, or RAMD_SPEC. For a first trial on one host, --address is enough: ramd start --node-id 1 --address 127.0.0.1")
+	case o.NodeID > 1:
+		return Start{}, fmt.Errorf("which spec? Without one, ramd can only begin a new cluster, as node 1. Node %d needs the spec of its cluster: ramctrl history REV prints it there; copy it to this host, and use --spec", o.NodeID)
+	}
+	c, err := ramdconf.Alone(o.ClusterName, o.Address, o.Port)
+	if err != nil {
+		return Start{}, err
+	}
+	sources := []hclspec.Source{{Name: "the flags", Text: hclspec.Encode(c)}}
+	c, diagnostics := hclspec.Parse(sources, hclspec.Options{})
+	if diagnostics.HasErrors() {
+		return Start{}, fmt.Errorf("no spec can be made of the flags: %w", diagnostics)
+	}
+	return o.find(Start{Spec: c, loaded: specfile.Loaded{Spec: c, Sources: sources}})
+}
+
+// find adds this node to a Start that has the spec.
+func (o Options) find(s Start) (Start, error) {
+	if o.Node == "" && o.NodeID == 0 && o.Address == "" && o.Port == 0 {
+		o.NodeID = s.loaded.Older.NodeID
+	}
+	var err error
+	s.Node, err = o.chooseNode(s.Spec)
+	return s, err
+}
+
+// chooseNode returns the node that the flags describe. Without such flags it is the one whose host is an address of
+// this machine.
+func (o Options) chooseNode(c *spec.Cluster) (spec.Node, error) {
+	if o.ClusterName != "" && o.ClusterName != c.Name {
+		return spec.Node{}, fmt.Errorf("the spec is that of cluster %q, and --cluster-name or RAMD_CLUSTER_NAME says %q: name another spec, or leave the name out", c.Name, o.ClusterName)
+	}
+	if o.Node != "" {
+		n, ok := c.Node(o.Node)
+		if !ok {
+			return n, fmt.Errorf("the spec has no node %q; it has %s", o.Node, NodeNames(c))
+		}
+		return n, o.contradictionOf(n)
+	}
+	if o.NodeID != 0 || o.Address != "" || o.Port != 0 {
+		return o.nodeDescribed(c)
+	}
+	addresses, err := net.InterfaceAddrs()
+	if err != nil {
+		return spec.Node{}, fmt.Errorf("which node is this host? Use --node with one of %s, or RAMD_NODE: %w", NodeNames(c), err)
+	}
+	return nodeWithAddress(c, func(host string) bool { return isOwnAddress(host, addresses) })
+}
+
+// contradictionOf returns an error if a node of the spec is not as the flags say.
+func (o Options) contradictionOf(n spec.Node) error {
+	switch {
+	case o.NodeID != 0 && o.NodeID != n.ID:
+		return fmt.Errorf("node %s has the number %d in the spec, not %d (--node-id, RAMD_NODE_ID)", n.Name, n.ID, o.NodeID)
+	case o.Address != "" && o.Address != n.Host:
+		return fmt.Errorf("node %s has the host %s in the spec, not %s (--address, RAMD_ADDRESS)", n.Name, n.Host, o.Address)
+	case o.Port != 0 && o.Port != n.Ports.API:
+		return fmt.Errorf("node %s has ports.api = %d in the spec, not %d (--port, RAMD_API_PORT)", n.Name, n.Ports.API, o.Port)
+	}
+	return nil
+}
+
+// nodeDescribed returns the only node that is as the flags say.
+func (o Options) nodeDescribed(c *spec.Cluster) (spec.Node, error) {
+	var found []spec.Node
+	var problem error
+	for _, n := range c.Nodes {
+		err := o.contradictionOf(n)
+		if err == nil {
+			found = append(found, n)
+		}
+		if problem == nil || n.ID == o.NodeID {
+			problem = err
+		}
+	}
+	switch len(found) {
+	case 1:
+		return found[0], nil
+	case 0:
+		return spec.Node{}, fmt.Errorf("the spec has no such node: %w", problem)
+	}
+	return spec.Node{}, fmt.Errorf("which node is this host? %s are all as the flags say: use --node or RAMD_NODE", NodeNames(&spec.Cluster{Nodes: found}))
+}
+
+// nodeWithAddress returns the only node whose host is an address of this machine.
+func nodeWithAddress(c *spec.Cluster, isOwn func(host string) bool) (spec.Node, error) {
+	var here []spec.Node
+	for _, n := range c.Nodes {
+		if isOwn(n.Host) {
+			here = append(here, n)
+		}
+	}
+	switch len(here) {
+	case 1:
+		return here[0], nil
+	case 0:
+		return spec.Node{}, fmt.Errorf("which node is this host? None of %s has a host that is an address of this machine: use --node or RAMD_NODE, or correct the spec", NodeNames(c))
+	}
+	return spec.Node{}, fmt.Errorf("which node is this host? The hosts of %s are all addresses of this machine: use --node or RAMD_NODE", NodeNames(&spec.Cluster{Nodes: here}))
+}
+
+// isOwnAddress reports whether a host name or IP address leads to one of this machine's addresses.
+func isOwnAddress(host string, own []net.Addr) bool {
+	ips, err := net.LookupIP(host)
+	if err != nil {
+		return false
+	}
+	return slices.ContainsFunc(ips, func(ip net.IP) bool { return isOneOf(ip, own) })
+}
+
+// isOneOf reports whether an IP address is one of this machine's addresses.
+func isOneOf(ip net.IP, own []net.Addr) bool {
+	return slices.ContainsFunc(own, func(a net.Addr) bool {
+		network, ok := a.(*net.IPNet)
+		return ok && (network.IP.Equal(ip) || network.IP.IsLoopback() && network.Contains(ip))
+	})
+}
+
+// NodeNames returns the names of all nodes, for people.
+func NodeNames(c *spec.Cluster) string {
+	names := make([]string, len(c.Nodes))
+	for i, n := range c.Nodes {
+		names[i] = n.Name
+	}
+	return strings.Join(names, ", ")
+}
+
+// ChooseDataDir returns the directory in which ramd keeps its state.
+func (o Options) ChooseDataDir(s Start) (string, error) {
+	if o.DataDir != "" {
+		return filepath.Abs(o.DataDir)
+	}
+	usual, err := statedir.Default()
+	return filepath.Join(usual, s.Spec.Name, s.Node.Name), err
+}

@@ -1,0 +1,56 @@
+package daemon
+
+import (
+	"bytes"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/raftstore"
+	"github.com/ramhq/ram/reconcile/agent"
+	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// A machine that was replaced while it was cut off does not know it. If it is all that the primary can reach, it must not
+// give the primary a majority while the new machine gives one to another primary.
+func TestAReplacedMachineDoesNotSpeakForItsNode(t *testing.T) {
+	a, b := formEncrypted(t)
+	lease := failover.LeaseRequest{Node: "a", Incarnation: a.raft.Incarnation(), Term: 3}
+	if _, err := a.voter.RequestLease(t.Context(), "b", lease); err != nil {
+		t.Fatalf("before it was replaced: %v", err)
+	}
+	if err := a.voter.RevokeLeases(t.Context(), "b", 2); err != nil {
+		t.Fatalf("before it was replaced: %v", err)
+	}
+	if _, err := b.voter.grantLease(t.Context(), lease); err != nil {
+		t.Errorf("a request of an earlier version, which does not name the receiver: %v", err)
+	}
+
+	// Raft's configuration has the new machine first, and then the record.
+	n := b.start.Node
+	next := raftstore.Member{Name: "b", Incarnation: "0123abcd", Address: b.raft.Self().Address}
+	if err := a.raft.AddNonvoter(t.Context(), next); err != nil {
+		t.Fatal(err)
+	}
+	if reply, err := a.voter.RequestLease(t.Context(), "b", lease); !peer.HasStatus(err, http.StatusPreconditionFailed) {
+		t.Errorf("it answers %+v, %v to a request for a lease", reply, err)
+	}
+	if err := a.voter.RevokeLeases(t.Context(), "b", 9); !peer.HasStatus(err, http.StatusPreconditionFailed) {
+		t.Errorf("it counts as a voter that refuses leases: %v", err)
+	}
+
+	now := time.Now()
+	if err := a.store.Propose(t.Context(), state.Command{At: now, By: "a", AddMember: &state.AddMember{Member: MemberOf(n, next.Incarnation, now)}}); err != nil {
+		t.Fatal(err)
+	}
+	var log bytes.Buffer
+	a.log = zerolog.New(&log)
+	if a.sendAssignment(t.Context(), "b", agent.Instructions{}); !strings.Contains(log.String(), "for incarnation "+next.Incarnation) {
+		t.Errorf("it takes the assignment of the new machine: %s", log.String())
+	}
+}

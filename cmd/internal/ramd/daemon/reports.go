@@ -1,0 +1,335 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/agent"
+	"github.com/ramhq/ram/reconcile/pooling"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+var errNoLeader = errors.New("no leader is known")
+
+// Report implements agent.LeaderClient. The report goes to the leader, which may be this ramd.
+func (m *membership) Report(ctx context.Context, r state.Report) (agent.Instructions, error) {
+	n := m.start.Node
+	r.WatchesSpec = m.opts.Watch
+	r.Listens = state.RamdAddress{Host: n.Host, APIPort: n.Ports.API, RaftPort: n.Ports.Raft}
+	answer, err := m.sendReport(ctx, r)
+	if err == nil && m.host != nil {
+		m.host.SetPrimaryWAL(answer.PrimarySlots, answer.PrimaryLSN)
+	}
+	return answer, err
+}
+
+func (m *membership) sendReport(ctx context.Context, r state.Report) (agent.Instructions, error) {
+	if m.leader.Leads() {
+		return m.takeReport(ctx, r)
+	}
+	name, _, _ := m.raft.Leader()
+	to, known := m.link.ramd()
+	ok := known
+	if !known {
+		to, ok = m.link.otherNode()
+	}
+	if !ok {
+		return agent.Instructions{}, errNoLeader
+	}
+	ctx, cancel := m.link.whileLeader(ctx, name)
+	defer cancel()
+	var answer agent.Instructions
+	err := m.client.CallMember(ctx, to, peer.PathReport, r, &answer)
+	if peer.HasStatus(err, http.StatusGone) && m.joiner.wasMember.Load() {
+		m.log.Warn().Str("reason", err.Error()).Msg("this node was removed from the cluster")
+		m.remove(errRemoved)
+	}
+	if err != nil && !known && m.joiner.wasMember.Load() && m.missedRotation(ctx, to.Addr) {
+		m.log.Warn().Msg("this node was removed from the cluster, which has replaced its tokens since")
+		m.remove(errRemoved)
+	}
+	return answer, err
+}
+
+// checkSender returns an error if a member has made a call in the name of another node.
+func checkSender(ctx context.Context, node string) error {
+	if sender := peer.CallerOf(ctx).Node; sender != "" && sender != node {
+		return api.Errorf(http.StatusForbidden, "node %s speaks in the name of node %s", sender, node)
+	}
+	return nil
+}
+
+// missedRotation reports whether another node shows that the cluster has replaced the token of this one. It does
+// that only when all members have the new token.
+func (m *membership) missedRotation(ctx context.Context, addr string) bool {
+	ctx, cancel := context.WithTimeout(ctx, askAnyTimeout)
+	defer cancel()
+	info, err := m.client.NodeInfo(ctx, addr)
+	return err == nil && slices.Contains(info.Replaced, state.ReplacedMark(m.identity.Token()))
+}
+
+// takeReport is the leader's answer to the report of an agent.
+func (m *membership) takeReport(ctx context.Context, r state.Report) (agent.Instructions, error) {
+	if err := checkSender(ctx, r.Node); err != nil {
+		return agent.Instructions{}, err
+	}
+	rec := m.store.Record()
+	member, known := rec.Members[r.Node]
+	if rec.Formed() && (!known || member.Incarnation != r.Incarnation) {
+		if err := m.raft.VerifyLeader(ctx); err != nil {
+			return agent.Instructions{}, errNoLeader
+		}
+		return agent.Instructions{}, api.Errorf(http.StatusGone, "node %s (incarnation %s) is not a member of cluster %q", r.Node, r.Incarnation, rec.Cluster)
+	}
+	if caller := peer.CallerOf(ctx); caller.Addr != "" && caller.Node == "" && !m.identity.AcceptsPlain() {
+		return agent.Instructions{}, api.Errorf(http.StatusUnauthorized, "node %s has not proved that this report is its own", r.Node)
+	}
+	if !m.leader.Report(r) {
+		return agent.Instructions{}, errNoLeader
+	}
+	rec = m.store.Record()
+	answer := m.answerFor(rec, r.Node, r.Serial > 0)
+	if rec.Job != nil && rec.Job.Node == r.Node {
+		answer.Job = rec.Job
+	}
+	if r.Server.Recovery {
+		answer.PrimarySlots, answer.PrimaryLSN = m.leader.PrimarySlots(), m.leader.PrimaryLSN()
+	}
+	if r.Serial == answer.Assignment.Serial && r.Serial > 0 {
+		return answer, nil // The agent has this assignment already.
+	}
+	// An agent acts on a new assignment only if a majority follows the leader (S4).
+	if err := m.raft.VerifyLeader(ctx); err != nil {
+		return agent.Instructions{}, errNoLeader
+	}
+	return answer, nil
+}
+
+// answerFor returns the instructions for a node. isAssigned is set if its agent has had an assignment since it was started.
+func (m *membership) answerFor(rec *state.Record, node string, isAssigned bool) agent.Instructions {
+	in := m.instructions(rec, node, rec.Assignments[node], isAssigned)
+	in.Paused, in.LatestRun = in.Paused || rec.Pause != nil, rec.LastRun
+	return in
+}
+
+// instructions returns those for a node with an assignment. The node must not start the primary of an existing cluster if another node
+// may have one as well. If its agent has just been started, it waits until this leader has heard of the others, or could have.
+func (m *membership) instructions(rec *state.Record, node string, a state.Assignment, isAssigned bool) agent.Instructions {
+	in := agent.Instructions{Assignment: a}
+	if rec.SystemID != 0 || rec.Assignments[node].Role != state.RolePrimary || state.ExistingData(rec.Spec) == nil {
+		return in
+	}
+	other, certain := reconcile.OtherPrimary(rec, m.leader.Observed(), node)
+	in.Paused, in.OtherPrimary = other != "" || !isAssigned && !m.leader.ReadyToDecide(), certain
+	return in
+}
+
+// pushPause tells every agent whether the cluster is paused, and waits until they know.
+func (m *membership) pushPause(ctx context.Context) {
+	rec := m.store.Record()
+	var calls sync.WaitGroup
+	for node := range rec.Members {
+		calls.Go(func() { m.sendAssignment(ctx, node, m.answerFor(rec, node, true)) })
+	}
+	calls.Wait()
+}
+
+// poolers are those of all nodes. They hold their clients while the primary changes as planned.
+type poolers struct{ *membership }
+
+// checkpointTimeout is how long a planned change waits for the primary's checkpoint. A disk that hangs may be the reason for the
+// change. Together with the longest hold_timeout, it has to be less than requestTimeout, and than api.Client waits for a switchover.
+const checkpointTimeout = 45 * time.Second
+
+// CheckpointPrimary implements leader.Poolers.
+func (p poolers) CheckpointPrimary(ctx context.Context) {
+	limited, cancel := context.WithTimeout(ctx, checkpointTimeout)
+	defer cancel()
+	rec := p.store.Record()
+	var err error
+	if rec.Primary == p.start.Node.Name {
+		_, err = p.checkpoint(limited, struct{}{})
+	} else {
+		err = p.client.CallNode(limited, ramdOf(rec.Members[rec.Primary]), peer.PathCheckpoint, struct{}{}, nil)
+	}
+	if err != nil && ctx.Err() == nil {
+		p.log.Warn().Err(err).Str("primary", rec.Primary).Msg("the primary has done no checkpoint before its planned change, which may take so long that clients of the poolers notice it")
+		// If the server has ended, the leader is about to hear of it, and then has no clients wait for it.
+		clock.Sleep(limited, reportInterval)
+	}
+}
+
+// checkpoint is the answer to PathCheckpoint.
+func (m *membership) checkpoint(ctx context.Context, _ struct{}) (struct{}, error) {
+	if m.host == nil {
+		return struct{}{}, nil
+	}
+	inst, err := m.host.Instance(ctx)
+	if err != nil {
+		return struct{}{}, err
+	}
+	return struct{}{}, inst.PrepareShutdown(ctx)
+}
+
+// Hold implements leader.Poolers.
+func (p poolers) Hold(ctx context.Context) []pooling.OpenTransaction {
+	if ctx.Err() != nil {
+		return nil
+	}
+	rec := p.store.Record()
+	open := p.tellAll(ctx, rec, true)
+	if len(open) > 0 && pooling.WhyGiveUp(*rec.Spec.Pooler, rec.Primary, open) != "" {
+		p.addStarts(ctx, rec, open)
+	}
+	return open
+}
+
+// startsTimeout is how long clients wait while the primary is asked when transactions began.
+const startsTimeout = time.Second
+
+// addStarts asks the primary when transactions began.
+func (p poolers) addStarts(ctx context.Context, rec *state.Record, open []pooling.OpenTransaction) {
+	ctx, cancel := context.WithTimeout(ctx, startsTimeout)
+	defer cancel()
+	pids := make([]int, len(open))
+	for i, t := range open {
+		pids[i] = t.PID
+	}
+	var starts map[int]time.Time
+	var err error
+	if rec.Primary == p.start.Node.Name {
+		starts, err = p.transactionStarts(ctx, pids)
+	} else {
+		err = p.client.CallNode(ctx, ramdOf(rec.Members[rec.Primary]), peer.PathTransactions, pids, &starts)
+	}
+	if err != nil {
+		p.log.Debug().Err(err).Msg("the primary does not say when transactions began")
+	}
+	for i := range open {
+		open[i].Since = starts[open[i].PID]
+	}
+}
+
+// transactionStarts is the answer to PathTransactions.
+func (m *membership) transactionStarts(ctx context.Context, pids []int) (map[int]time.Time, error) {
+	if m.host == nil {
+		return nil, nil
+	}
+	inst, err := m.host.Instance(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return inst.TransactionStarts(ctx, pids)
+}
+
+// Resume implements leader.Poolers.
+func (p poolers) Resume(ctx context.Context) { p.tellAll(ctx, p.store.Record(), false) }
+
+// holdAnswer is the answer to PathHoldClients.
+type holdAnswer struct {
+	// Open are transactions that did not end in time.
+	Open []pooling.OpenTransaction `json:"open,omitempty"`
+}
+
+// openTimeout is how long a node may take after hold_timeout to say which transactions are left, if they are a reason to give up the
+// change. Without its answer, they would be ended.
+const openTimeout = 5 * time.Second
+
+// tellAll tells every pooler to hold its clients or to let them go on, and waits until that is done. A node that does not
+// answer is left alone: its clients notice the change. One that has not reported for a while is not asked to hold its clients,
+// because those of the others would wait for its answer. The result are transactions that did not end in time.
+func (p poolers) tellAll(ctx context.Context, rec *state.Record, hold bool) (open []pooling.OpenTransaction) {
+	if rec.Spec == nil || rec.Spec.Pooler == nil {
+		return nil
+	}
+	answerTimeout := time.Second
+	if hold && rec.Spec.Pooler.HoldTimeoutAction == spec.HoldGiveUp {
+		answerTimeout = openTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, rec.Spec.Pooler.HoldTimeout.Std()+answerTimeout)
+	defer cancel()
+	var calls sync.WaitGroup
+	var mu sync.Mutex // guards open
+	views := p.leader.Observed().Nodes
+	for node, member := range rec.Members {
+		if n, ok := rec.Spec.Node(node); !ok || n.Witness || hold && !views[node].Reachable {
+			continue
+		}
+		calls.Go(func() {
+			var said holdAnswer
+			var err error
+			if node == p.start.Node.Name {
+				said, err = p.holdClients(ctx, hold)
+			} else {
+				err = p.client.CallNode(ctx, ramdOf(member), peer.PathHoldClients, hold, &said)
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			open = append(open, said.Open...)
+			if err != nil {
+				p.log.Warn().Err(err).Str("pooler", node).Bool("hold", hold).Msg("a pooler does not take part in a planned change of the primary, and its clients may notice it")
+			}
+		})
+	}
+	calls.Wait()
+	return open
+}
+
+// holdClients has the clients of this node's pooler wait, or go on.
+func (m *membership) holdClients(ctx context.Context, hold bool) (holdAnswer, error) {
+	switch {
+	case m.pooler == nil:
+		return holdAnswer{}, nil
+	case hold:
+		open, err := m.pooler.Hold(ctx)
+		if ctx.Err() != nil { // the leader was lost, and has not begun the change
+			return holdAnswer{}, m.pooler.Resume(context.WithoutCancel(ctx))
+		}
+		return holdAnswer{open}, err
+	}
+	return holdAnswer{}, m.pooler.Resume(ctx)
+}
+
+// stopPooler ends PgBouncer before PostgreSQL is stopped together with ramd.
+func (m *membership) stopPooler(ctx context.Context) {
+	if err := m.pooler.Stop(ctx); err != nil {
+		m.log.Warn().Err(err).Msg("could not stop PgBouncer")
+	}
+}
+
+// sendAssignment gives an assignment to a node at once. If that fails, the node gets it with the
+// answer to its next report.
+func (m *membership) sendAssignment(ctx context.Context, node string, a agent.Instructions) {
+	if node == m.start.Node.Name {
+		m.agent.Assign(a)
+		return
+	}
+	member, ok := m.store.Record().Members[node]
+	if !ok {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	a.Receiver = member.Incarnation
+	if err := m.client.CallMember(ctx, ramdOf(member), peer.PathAssign, a, nil); err != nil {
+		m.log.Debug().Err(err).Str("to", node).Msg("could not send the assignment; the node gets it with its next report")
+	}
+}
+
+// takeAssignment is the answer to PathAssign.
+func (m *membership) takeAssignment(_ context.Context, a agent.Instructions) (struct{}, error) {
+	if err := peer.CheckReceiver(a.Receiver, m.raft.Incarnation()); err != nil {
+		return struct{}{}, err
+	}
+	m.agent.Assign(a)
+	return struct{}{}, nil
+}

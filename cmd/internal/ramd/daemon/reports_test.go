@@ -1,0 +1,112 @@
+package daemon
+
+import (
+	"context"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
+	"github.com/ramhq/ram/cmd/internal/node/pooler"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/leader"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+type noGroup struct{ leader.Group }
+
+func (noGroup) Members() []state.RaftMember { return nil }
+
+// recordOf returns the record of a cluster with the node a. Its planned changes end no transaction.
+func recordOf(p *spec.Pooler) *state.Record {
+	c := spec.NewCluster("demo")
+	c.Nodes, c.Pooler = []spec.Node{{Name: "a"}}, p
+	return &state.Record{Spec: c, Primary: "a", Members: map[string]state.Member{"a": {Name: "a"}}}
+}
+
+func TestTransactionsThatPoolersNameLate(t *testing.T) {
+	patient := spec.NewPooler()
+	patient.HoldTimeout, patient.HoldTimeoutAction = spec.Duration(100*time.Millisecond), spec.HoldGiveUp
+	fsm := statestore.NewFSM()
+	fsm.Set(recordOf(&patient))
+
+	dir := t.TempDir()
+	if err := os.Mkdir(filepath.Join(dir, "run"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	listener, err := net.Listen("unix", filepath.Join(dir, "run", "pooler.sock"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer listener.Close()
+	go func() {
+		conn, err := listener.Accept()
+		if err != nil {
+			return
+		}
+		defer conn.Close()
+		time.Sleep(1500 * time.Millisecond)
+		fsm.Set(recordOf(nil)) // an operator takes the pooler out of the spec meanwhile
+		_, _ = io.WriteString(conn, `{"open": [{"pid": 7}]}`+"\n")
+	}()
+
+	m := &membership{store: statestore.New(fsm, nil), log: zerolog.Nop(), leader: &leading{}}
+	m.start.Node.Name = "a"
+	m.pooler = pooler.NewNode(pooler.Config{Node: "a", DataDir: dir, Record: fsm.Record, Logger: zerolog.Nop()})
+	m.leader.Leader = leader.New(leader.Config{Name: "a", Store: m.store, Group: noGroup{}, Logger: zerolog.Nop(), UnreachableAfter: time.Minute, Interval: time.Minute})
+	ctx, cancel := context.WithCancel(t.Context())
+	ended := make(chan error, 1)
+	go func() { ended <- m.leader.Run(ctx) }()
+	defer func() {
+		cancel()
+		<-ended
+	}()
+	for !m.leader.Report(state.Report{Node: "a"}) {
+		time.Sleep(time.Millisecond)
+	}
+	if open := (poolers{m}).Hold(t.Context()); len(open) != 1 || open[0].PID != 7 || open[0].Pooler != "a" {
+		t.Errorf("the open transactions are %+v", open)
+	}
+}
+
+// There are no leases between the servers of a cluster that is being taken over.
+func TestTakenOverPrimaryWaitsForNewsOfTheOthers(t *testing.T) {
+	c := spec.NewCluster("demo")
+	c.Nodes = []spec.Node{{Name: "a"}, {Name: "b"}}
+	c.Bootstrap = &spec.Bootstrap{Existing: &spec.Existing{SystemIdentifier: "7"}}
+	rec := &state.Record{Spec: c, Members: map[string]state.Member{"a": {Name: "a"}, "b": {Name: "b"}}}
+	rec.Assignments = map[string]state.Assignment{"a": {Role: state.RolePrimary}}
+	fsm := statestore.NewFSM()
+	fsm.Set(rec)
+	m := &membership{leader: &leading{}}
+	m.leader.Leader = leader.New(leader.Config{
+		Name: "a", Store: statestore.New(fsm, nil), Group: noGroup{}, Logger: zerolog.Nop(), UnreachableAfter: time.Minute, Interval: time.Minute,
+	})
+	ctx, cancel := context.WithCancel(t.Context())
+	ended := make(chan error, 1)
+	go func() { ended <- m.leader.Run(ctx) }()
+	defer func() {
+		cancel()
+		<-ended
+	}()
+	for !m.leader.Runs() {
+		time.Sleep(time.Millisecond)
+	}
+	if !m.answerFor(rec, "a", true).Paused {
+		t.Error("a may start its primary, and nobody knows whether b has been promoted")
+	}
+	m.leader.Report(state.Report{Node: "a", Server: pg.Server{State: pg.ServerRunning}})
+	if goesOn, begins := m.answerFor(rec, "a", true), m.answerFor(rec, "a", false); goesOn.Paused || !begins.Paused {
+		t.Errorf("while the primary runs and b has yet to report, a ramd that goes on is paused: %v, and one that begins: %v", goesOn.Paused, begins.Paused)
+	}
+	m.leader.Report(state.Report{Node: "b", Data: pg.DataDirectory{State: pg.DirCluster, SystemID: 7}})
+	if !m.answerFor(rec, "a", true).Paused {
+		t.Error("a may start its primary, and b has been promoted")
+	}
+}

@@ -1,0 +1,295 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/cmd/internal/cluster/detector"
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/raftstore"
+	"github.com/ramhq/ram/reconcile/agent"
+	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// voter is this node's part in keeping the primary's lease and in noticing that the primary has
+// failed: it answers the primary's heartbeats, probes a primary that is silent, and campaigns for
+// Raft leadership when the leader is lost with the primary. It also makes these calls to the other
+// voters, for the agent (agent.Voters) and for the leader's loop (leader.Peers).
+type voter struct {
+	name   string
+	limits func() agent.Timeouts
+	store  statestore.Store
+	raft   *raftstore.Store
+	leader *leading
+	client peer.Client
+	log    zerolog.Logger
+
+	heartbeats *detector.Heartbeats
+	prober     *detector.Prober
+	// lastLeader is the latest known Raft leader; it stays when there is none.
+	lastLeader   atomicString
+	lastCampaign time.Time      // used by monitor only
+	calls        sync.WaitGroup // campaigns under way
+	// impostors are the nodes whose port another program has.
+	impostors sync.Map
+}
+
+func (v *voter) close() {
+	v.calls.Wait()
+	v.prober.Close()
+}
+
+// ticksPerDetect is how often this process looks at the clock within failover.detect while no
+// heartbeats come. If it misses two ticks, it was paused.
+const ticksPerDetect = 6
+
+// monitor watches for the primary's silence until ctx ends. It also notices when this process was
+// stopped or got no CPU: it has heard nobody in that time, which says nothing about the others.
+// While heartbeats come, nothing else wakes this process.
+func (v *voter) monitor(ctx context.Context) error {
+	defer v.heartbeats.Stop()
+	wasSilent := false
+	for {
+		detect := v.limits().Detect
+		interval := max(detect/ticksPerDetect, 20*time.Millisecond)
+		v.heartbeats.RecordRunning(time.Now(), 3*interval)
+		wait := v.untilSilent(detect, interval)
+		if silent := wait <= 0; silent != wasSilent {
+			wasSilent = silent
+			v.leader.Wake()
+		}
+		if wasSilent {
+			wait = v.probeSilentPrimary(detect, interval)
+		}
+		v.heartbeats.WakeAfter(wait, failover.ProbeAfter(detect)+time.Millisecond)
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-v.heartbeats.Wake():
+		}
+	}
+}
+
+// untilSilent returns the time after which the primary counts as silent if no heartbeat comes.
+// Without a primary it returns interval.
+func (v *voter) untilSilent(detect, interval time.Duration) time.Duration {
+	rec := v.store.Record()
+	if rec.Primary == "" {
+		return interval
+	}
+	silent, _ := v.heartbeats.SinceLast(rec.Primary)
+	return failover.ProbeAfter(detect) + time.Millisecond - silent
+}
+
+// probeSilentPrimary begins to probe a silent primary, because the leader will soon ask for the result.
+// Only voters do so: other nodes are sent no heartbeats. It returns when to look again.
+func (v *voter) probeSilentPrimary(detect, interval time.Duration) time.Duration {
+	rec := v.store.Record()
+	if rec.Spec == nil || rec.Primary == "" || rec.Primary == v.name || !slices.Contains(v.Names(), v.name) {
+		return interval
+	}
+	server := rec.Assignments[rec.Primary].Server
+	v.prober.StartProbe(transport.Address(server.Host, server.Port), failover.ProbeTimeout(detect))
+	if wait := v.campaign(rec.Primary, detect); wait > 0 {
+		return min(wait, interval)
+	}
+	return interval
+}
+
+// campaign starts a Raft election if the leader is on the primary's host and silent too. If the
+// leader is elsewhere, this node is more likely to be cut off itself, and its campaign would depose
+// a leader that the others hear. It returns the time until this node's turn; zero if there is
+// nothing to wait for.
+func (v *voter) campaign(primary string, detect time.Duration) (wait time.Duration) {
+	if v.lastLeader.Load() != primary { // the current leader is unknown once another voter campaigns
+		return 0
+	}
+	delay, ok := failover.CampaignDelayOf(v.Names(), v.name, primary, detect)
+	contact, heard := v.raft.LeaderContact()
+	if !ok || !heard {
+		return 0
+	}
+	silent, _ := v.heartbeats.SinceLast(primary)
+	if wait = max(delay.First-min(contact, silent), delay.Retry-time.Since(v.lastCampaign)); wait > 0 {
+		return wait
+	}
+	v.lastCampaign = time.Now()
+	v.log.Info().Str("leader", primary).Msg("starting a Raft election: the leader's host is silent")
+	v.calls.Go(func() {
+		if err := v.raft.StartElection(); err != nil {
+			v.log.Debug().Err(err).Msg("could not start a Raft election; another voter will")
+		}
+	})
+	return 0
+}
+
+// setLeader notes the current Raft leader. It reports whether it is another one than before.
+func (v *voter) setLeader(name string) (changed bool) {
+	if name == v.lastLeader.Load() {
+		return false
+	}
+	v.lastLeader.Store(name)
+	return true
+}
+
+// grantLease answers a heartbeat of the primary, which asks to renew its lease. A voter that has
+// just started grants nothing until a lease has passed, since it may have known a higher term
+// before.
+func (v *voter) grantLease(ctx context.Context, r failover.LeaseRequest) (failover.LeaseReply, error) {
+	if err := checkSender(ctx, r.Node); err != nil {
+		return failover.LeaseReply{}, err
+	}
+	if err := peer.CheckReceiver(r.Receiver, v.raft.Incarnation()); err != nil {
+		return failover.LeaseReply{}, err
+	}
+	rec := v.store.Record()
+	if m, ok := rec.Members[r.Node]; rec.Formed() && (!ok || m.Incarnation != r.Incarnation) {
+		return failover.LeaseReply{}, api.Errorf(http.StatusGone, "node %s (incarnation %s) is not a member", r.Node, r.Incarnation)
+	}
+	reply := failover.LeaseReply{Term: v.heartbeats.Record(r, rec.Term)}
+	if r.Term < reply.Term || rec.Term == r.Term && rec.Primary != r.Node {
+		return reply, nil
+	}
+	reply.Voter = v.heartbeats.Age() > failover.SurelyExpiredAfter(v.limits().Lease)
+	if v.leader.Leads() && rec.Term == r.Term {
+		reply.Leader, reply.Age = v.verifyLeadership(ctx)
+	}
+	return reply, nil
+}
+
+// recentContact is how old the last answer of a majority may be for a leader to count as
+// verified. Leases granted on that basis are shortened by the age of that answer.
+const recentContact = time.Second
+
+// verifyLeadership reports whether a majority still follows this leader, and the age of that
+// knowledge.
+func (v *voter) verifyLeadership(ctx context.Context) (verified bool, age time.Duration) {
+	if age := v.raft.SinceQuorumContact(); age < recentContact {
+		return true, age
+	}
+	if v.raft.VerifyLeader(ctx) != nil {
+		return false, 0
+	}
+	age = v.raft.SinceQuorumContact()
+	return age < recentContact, age
+}
+
+// Names implements agent.Voters.
+func (v *voter) Names() []string {
+	var names []string
+	for _, m := range v.raft.Members() {
+		if m.Voter {
+			names = append(names, m.Name)
+		}
+	}
+	return names
+}
+
+// RequestLease implements agent.Voters.
+func (v *voter) RequestLease(ctx context.Context, node string, r failover.LeaseRequest) (failover.LeaseReply, error) {
+	if node == v.name {
+		return v.grantLease(ctx, r)
+	}
+	var reply failover.LeaseReply
+	var err error
+	if r.Receiver, err = v.incarnationOf(node); err == nil {
+		err = v.call(ctx, node, peer.PathLease, r, &reply)
+	}
+	return reply, err
+}
+
+// incarnationOf returns the incarnation of a voter whose answer counts. Raft's configuration says so: the record may be
+// behind it, and still have a machine that was replaced.
+func (v *voter) incarnationOf(node string) (string, error) {
+	for _, m := range v.raft.Members() {
+		if m.Name == node {
+			return m.Incarnation, nil
+		}
+	}
+	return "", api.Errorf(http.StatusNotFound, "node %s is not a member", node)
+}
+
+// LastHeartbeat implements leader.Peers.
+func (v *voter) LastHeartbeat(node string) (time.Duration, pg.LSN) {
+	rec := v.store.Record()
+	v.heartbeats.SetPrimary(rec.Primary, rec.Term)
+	return v.heartbeats.SinceLast(node)
+}
+
+// ProbePrimary implements leader.Peers.
+func (v *voter) ProbePrimary(ctx context.Context, node string, server state.Upstream) (bool, error) {
+	probe := peer.ProbeRequest{Address: transport.Address(server.Host, server.Port), WithinMS: timeLeft(ctx).Milliseconds()}
+	if node == v.name {
+		return v.probe(ctx, probe)
+	}
+	var answers bool
+	err := v.call(ctx, node, peer.PathProbe, probe, &answers)
+	return answers, err
+}
+
+// probe reports whether a PostgreSQL server answers this node.
+func (v *voter) probe(ctx context.Context, r peer.ProbeRequest) (bool, error) {
+	return v.prober.Probe(ctx, r.Address, time.Duration(r.WithinMS)*time.Millisecond), nil
+}
+
+// RevokeLeases implements leader.Peers.
+func (v *voter) RevokeLeases(ctx context.Context, node string, term uint64) error {
+	r := peer.RefuseLeases{Term: term}
+	if node == v.name {
+		_, err := v.revokeLeases(ctx, r)
+		return err
+	}
+	var err error
+	if r.Receiver, err = v.incarnationOf(node); err != nil {
+		return err
+	}
+	return v.call(ctx, node, peer.PathRefuseLeases, r, nil)
+}
+
+// revokeLeases has this voter grant no lease for an earlier term any more.
+func (v *voter) revokeLeases(_ context.Context, r peer.RefuseLeases) (struct{}, error) {
+	if err := peer.CheckReceiver(r.Receiver, v.raft.Incarnation()); err != nil {
+		return struct{}{}, err
+	}
+	v.heartbeats.RevokeBelow(r.Term)
+	return struct{}{}, nil
+}
+
+func (v *voter) call(ctx context.Context, node, path string, in, out any) error {
+	m, ok := v.store.Record().Members[node]
+	if !ok {
+		return api.Errorf(http.StatusNotFound, "node %s is not a member", node)
+	}
+	err := v.client.CallMember(ctx, ramdOf(m), path, in, out)
+	v.noteImpostor(node, err)
+	return err
+}
+
+// noteImpostor logs once that something else than a node's ramd has its port.
+func (v *voter) noteImpostor(node string, err error) {
+	var unproven *transport.UnprovenError
+	if !errors.As(err, &unproven) {
+		v.impostors.Delete(node)
+	} else if _, known := v.impostors.Swap(node, true); !known {
+		v.log.Warn().Err(err).Str("of", node).Msg("what has the port of a ramd does not prove to be it: another program, a ramd of another cluster or of an earlier version, or a wrong clock")
+	}
+}
+
+// timeLeft returns the time until the deadline of ctx, or a second if it has none.
+func timeLeft(ctx context.Context) time.Duration {
+	if deadline, ok := ctx.Deadline(); ok {
+		return time.Until(deadline)
+	}
+	return time.Second
+}

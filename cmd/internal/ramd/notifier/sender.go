@@ -1,0 +1,181 @@
+package notifier
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/ramhq/ram/cmd/internal/base/buildinfo"
+	"github.com/ramhq/ram/pg/instance/program"
+	"github.com/ramhq/ram/pg/secretfile"
+	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/reconcile/notify"
+	"github.com/ramhq/ram/spec"
+	"github.com/ramhq/ram/spec/hostfile"
+)
+
+const (
+	requestTimeout = 10 * time.Second
+	commandTimeout = 30 * time.Second
+	// maxAnswer is how many bytes of an answer are kept.
+	maxAnswer = 2000
+	// maxLine is how many bytes of a web service's answer are shown. Who writes the spec also chooses the address, which may be
+	// one that only this host reaches.
+	maxLine = 200
+)
+
+// Sender reaches receivers from this host.
+type Sender struct {
+	Transport http.RoundTripper
+	// Host says which programs and files a spec may name here.
+	Host hostfile.Host
+	// Witness is set if PostgreSQL does not run here.
+	Witness bool
+	// User returns the system user that commands run as. It is never root.
+	User func() (sysuser.User, error)
+}
+
+// Send sends a message, and returns the answer: what a command has written, or the status of a web service, and if that is an error
+// the first line of its answer. Viewers may read the error: it has no part of a secret address, and nothing that a command has written.
+// Only who may have test messages sent reads the answer.
+func (s Sender) Send(ctx context.Context, n spec.Notify, m notify.Message) (answer string, err error) {
+	if len(n.Command) > 0 {
+		return s.run(ctx, n, m)
+	}
+	return s.post(ctx, n, m)
+}
+
+// Check returns an error if this host does not have or does not allow what a block needs. It sends nothing.
+func (s Sender) Check(n spec.Notify) error {
+	if len(n.Command) > 0 {
+		_, err := s.user(n)
+		return err
+	}
+	_, err := s.address(n)
+	return err
+}
+
+func (s Sender) post(ctx context.Context, n spec.Notify, m notify.Message) (string, error) {
+	to, err := s.address(n)
+	if err != nil {
+		return "", err
+	}
+	hide := func(text string) string { return text }
+	if n.URLFile != "" {
+		hide = func(text string) string { return without(text, to) }
+	}
+	body, err := m.Body(n.Format)
+	if err != nil {
+		return "", err
+	}
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, to.String(), bytes.NewReader(body))
+	if err != nil {
+		return "", errors.New("this is not the address of a web service")
+	}
+	request.Header.Set("Content-Type", "application/json")
+	request.Header.Set("User-Agent", "ramd/"+buildinfo.Version)
+	client := http.Client{Transport: s.Transport, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	response, err := client.Do(request)
+	if err != nil {
+		if failed, ok := errors.AsType[*url.Error](err); ok {
+			err = failed.Err // without the address
+		}
+		if failed, ok := errors.AsType[*net.OpError](err); ok {
+			err = failed.Err
+		}
+		if ctx.Err() != nil {
+			return "", fmt.Errorf("%s does not answer within %s", to.Host, requestTimeout)
+		}
+		return "", fmt.Errorf("%s cannot be reached: %s", to.Host, firstLine(hide(err.Error()))) // it may quote an answer that is not HTTP
+	}
+	defer response.Body.Close()
+	status := strings.TrimSpace(fmt.Sprintf("HTTP %d %s", response.StatusCode, http.StatusText(response.StatusCode)))
+	switch {
+	case response.StatusCode < 300:
+		return status, nil
+	case response.StatusCode < 400:
+		return "", fmt.Errorf("%s answers %s: it is somewhere else now, and ramd does not follow; write the new address", to.Host, status)
+	}
+	text, _ := io.ReadAll(io.LimitReader(response.Body, maxAnswer))
+	return firstLine(hide(string(text))), fmt.Errorf("%s answers %s", to.Host, status)
+}
+
+// firstLine returns the first line of a text, and at most maxLine bytes of it.
+func firstLine(text string) string {
+	line, _, _ := strings.Cut(strings.TrimSpace(text), "\n")
+	return strings.TrimSpace(strings.ToValidUTF8(line[:min(len(line), maxLine)], ""))
+}
+
+// address returns where requests go to. Errors say nothing of what is in a file.
+func (s Sender) address(n spec.Notify) (*url.URL, error) {
+	text := n.URL
+	if n.URLFile != "" {
+		if err := s.Host.CheckKeyFile(n.URLFile); err != nil {
+			return nil, err
+		}
+		content, err := secretfile.Read(n.URLFile)
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil, fmt.Errorf("there is no file %s: write the address into it, and run chmod 0600", n.URLFile)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("url_file %s cannot be used: %w", n.URLFile, err)
+		}
+		text = strings.TrimSpace(string(content))
+	}
+	to, err := spec.ParseWebAddress(text)
+	if err != nil {
+		return nil, fmt.Errorf("%s has no address of a web service: write one line that begins with https://", n.URLFile)
+	}
+	return to, nil
+}
+
+// minSecret is the length from which on a part of an address is taken for a secret.
+const minSecret = 6
+
+// without removes all but the host of an address from a text. Some servers repeat it in their answers.
+func without(text string, address *url.URL) string {
+	secrets := []string{address.String(), address.RequestURI()}
+	words := func(s string) []string {
+		return strings.FieldsFunc(s, func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) })
+	}
+	secrets = slices.Concat(secrets, words(address.Path), words(address.RawQuery), words(address.User.String()))
+	slices.SortFunc(secrets, func(a, b string) int { return len(b) - len(a) })
+	for _, secret := range secrets {
+		if len(secret) >= minSecret {
+			text = strings.ReplaceAll(text, secret, "...")
+		}
+	}
+	return text
+}
+
+// user returns the system user that runs a block's command, if the host allows it.
+func (s Sender) user(n spec.Notify) (sysuser.User, error) {
+	if err := s.Host.CheckCommand(n.Command[0], s.Witness); err != nil {
+		return sysuser.User{}, err
+	}
+	return s.User()
+}
+
+func (s Sender) run(ctx context.Context, n spec.Notify, m notify.Message) (string, error) {
+	as, err := s.user(n)
+	if err != nil {
+		return "", err
+	}
+	body, err := m.Body(spec.NotifyJSON)
+	if err != nil {
+		return "", err
+	}
+	return program.Line(n.Command).Run(ctx, as, commandTimeout, bytes.NewReader(append(body, '\n')))
+}

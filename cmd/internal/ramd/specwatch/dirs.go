@@ -1,0 +1,47 @@
+package specwatch
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/ramhq/ram/spec/specfile"
+)
+
+// dirsOf returns the directories in which a change may change the spec.
+func dirsOf(path string, loaded specfile.Loaded) []string {
+	dirs := slices.Clone(loaded.Dirs)
+	for _, file := range append(slices.Clone(loaded.Files), path) {
+		dirs = append(dirs, linkDirs(file)...)
+	}
+	slices.Sort(dirs)
+	return slices.Compact(dirs)
+}
+
+// linkDirs returns the directories of a file and of each link on the way to it.
+func linkDirs(path string) []string {
+	abs, err := filepath.Abs(path)
+	if err != nil {
+		return nil
+	}
+	dirs := []string{filepath.Dir(abs)}
+	// git-sync and Kubernetes replace a link to a directory above the file.
+	for dir := filepath.Dir(abs); dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		if info, err := os.Lstat(dir); err == nil && info.Mode()&fs.ModeSymlink != 0 {
+			dirs = append(dirs, filepath.Dir(dir))
+		}
+	}
+	if real, err := filepath.EvalSymlinks(abs); err == nil && real != abs {
+		dirs = append(dirs, filepath.Dir(real))
+	}
+	if target, err := os.Readlink(abs); err == nil {
+		if !filepath.IsAbs(target) {
+			target = filepath.Join(filepath.Dir(abs), target)
+		}
+		if target != abs {
+			dirs = append(dirs, filepath.Dir(target))
+		}
+	}
+	return dirs
+}

@@ -1,0 +1,273 @@
+// Package specwatch makes a spec file the source of truth: it reads the file whenever it
+// changes, and proposes each edit of the version in force to the Raft leader. The file may lie on
+// several hosts. A copy that was not edited but is out of date is only reported.
+package specwatch
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/fsnotify/fsnotify"
+	"github.com/google/renameio/v2"
+	"github.com/rs/zerolog"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/reconcile/filechange"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec/hclspec"
+	"github.com/ramhq/ram/spec/specfile"
+)
+
+const (
+	// quietTime is how long a file must have been left alone before it is read: editors
+	// write in several steps.
+	quietTime = 200 * time.Millisecond
+	// maxDelay is how long other changes in the same directory can delay reading the file.
+	maxDelay = 2 * time.Second
+	// pollInterval is how often the file is read without a signal: some file systems send
+	// none.
+	pollInterval = 10 * time.Second
+	// revisionDelay is when the file is read after another revision came into force. The
+	// copies on several hosts are seldom all updated in the same second.
+	revisionDelay = 3 * time.Second
+	// retryDelay is when the file is read again after an error that will pass by itself.
+	retryDelay = time.Second
+)
+
+// Store is the replicated record.
+type Store interface {
+	Record() *state.Record
+	// Changed returns a channel that is closed when the record changes next.
+	Changed() <-chan struct{}
+}
+
+// Config describes the file and the cluster. All fields are set.
+type Config struct {
+	Path string // of the spec file
+	Load func(context.Context) (specfile.Loaded, hclspec.Diagnostics, error)
+
+	Node    string // on which the file lies
+	DataDir string // of ramd
+	Store   Store
+	// IsMember reports whether this node belongs to the Raft group.
+	IsMember func() bool
+	// Propose hands an edit to the leader. The answer says what the edit waits for; it is
+	// empty if the edit was applied.
+	Propose func(context.Context, peer.SpecFileChange) (waitsFor string, err error)
+	// ShowProblem shows in the cluster's status why the file is not applied; empty if it is.
+	ShowProblem func(string)
+	Logger      zerolog.Logger
+}
+
+// Run watches the file until ctx ends.
+func Run(ctx context.Context, cfg Config) error {
+	signals, err := fsnotify.NewWatcher()
+	if err != nil {
+		// The host may have no inotify instance left (fs.inotify.max_user_instances). ramd runs
+		// all the same.
+		cfg.Logger.Warn().Err(err).Str("file", cfg.Path).Dur("interval", pollInterval).Msg("changes of the spec file are not signalled; ramd reads it at intervals instead")
+		return run(ctx, cfg, &fsnotify.Watcher{})
+	}
+	defer signals.Close()
+	return run(ctx, cfg, signals)
+}
+
+// run reads the file whenever signals has an event. The zero Watcher has none.
+func run(ctx context.Context, cfg Config, signals *fsnotify.Watcher) error {
+	w := watcher{Config: cfg, lastApplied: loadLastApplied(cfg.DataDir)}
+	ticker := time.NewTicker(pollInterval)
+	defer ticker.Stop()
+	next := time.NewTimer(0)
+	defer next.Stop()
+	for {
+		changed := w.Store.Changed()
+		select {
+		case <-ctx.Done():
+			return nil
+		case _, ok := <-signals.Events:
+			if !ok {
+				return errors.New("the watch of the spec file has ended unexpectedly")
+			}
+			next.Reset(w.delay(time.Now()))
+			continue
+		case <-changed:
+			if revision := w.Store.Record().Revision; revision != w.revision {
+				w.revision = revision
+				next.Reset(revisionDelay)
+			}
+			continue
+		case err := <-signals.Errors:
+			w.Logger.Warn().Err(err).Str("file", w.Path).Msg("could not watch the spec file; ramd reads it at intervals")
+			continue
+		case <-ticker.C:
+		case <-next.C:
+		}
+		w.firstSignal = time.Time{}
+		if retry := w.check(ctx); retry > 0 {
+			next.Reset(retry)
+		}
+		w.watchDirs(signals)
+	}
+}
+
+// watcher is the state between two looks at the file.
+type watcher struct {
+	Config
+	lastApplied filechange.LastApplied
+	lastProblem string // was logged last
+	held        string // digest of the content that waits for an operator
+	dirs        []string
+	revision    uint64 // was in force when the record was last read
+	// firstSignal is the time of the first signal since the file was read; zero if there was
+	// none.
+	firstSignal time.Time
+}
+
+// delay returns how long to wait after a signal before the file is read.
+func (w *watcher) delay(now time.Time) time.Duration {
+	if w.firstSignal.IsZero() {
+		w.firstSignal = now
+	}
+	return min(quietTime, max(0, w.firstSignal.Add(maxDelay).Sub(now)))
+}
+
+// watchDirs watches the directories of all files that the spec was read from, and of the links
+// to them. It watches directories because a file that is replaced is another file.
+func (w *watcher) watchDirs(signals *fsnotify.Watcher) {
+	if signals.Events == nil {
+		return
+	}
+	for _, dir := range w.dirs {
+		if !slices.Contains(signals.WatchList(), dir) {
+			// A directory that does not exist is tried again at the next interval.
+			_ = signals.Add(dir)
+		}
+	}
+	for _, dir := range signals.WatchList() {
+		if !slices.Contains(w.dirs, dir) {
+			_ = signals.Remove(dir)
+		}
+	}
+}
+
+// check reads the file and proposes an edit to the leader. It returns the time after which to
+// try again, or zero to wait for the next signal or interval.
+func (w *watcher) check(ctx context.Context) time.Duration {
+	if !w.IsMember() || !w.Store.Record().Formed() {
+		return retryDelay
+	}
+	loaded, diagnostics, err := w.Load(ctx)
+	w.dirs = dirsOf(w.Path, loaded)
+	switch {
+	case err != nil:
+		w.problem("spec file %s on node %s cannot be read, nothing changes: %s", w.Path, w.Node, err)
+		return 0
+	case diagnostics.HasErrors():
+		w.problem("spec file %s on node %s is not valid, nothing changes: %s", w.Path, w.Node, diagnostics.First())
+		return 0
+	}
+	rec, digest := w.Store.Record(), loaded.Spec.Digest()
+	switch filechange.Decide(rec, w.lastApplied, digest) {
+	case filechange.InForce:
+		if pending := rec.PendingSpec; pending != nil && pending.By == w.by() {
+			return w.propose(ctx, loaded, digest) // withdraws the edit that waits for approval
+		}
+		w.applied(digest)
+		return 0
+	case filechange.Stale:
+		w.problem("%s on node %s is a stale copy: it holds an older revision than %d, which is in force; bring it up to date, for example with ramctrl spec pull", w.Path, w.Node, rec.Revision)
+		return 0
+	case filechange.Unknown:
+		w.problem("%s on node %s was not changed from revision %d, which is in force: bring it up to date, or ramctrl apply it", w.Path, w.Node, rec.Revision)
+		return 0
+	}
+	if digest == w.held && rec.PendingSpec != nil {
+		return 0 // Proposed once is enough: differing copies would replace each other forever.
+	}
+	return w.propose(ctx, loaded, digest)
+}
+
+// by says who proposes the edits of this file.
+func (w *watcher) by() string { return "watch on " + w.Node }
+
+// propose hands an edit of the version in force to the leader. It returns the same as check.
+func (w *watcher) propose(ctx context.Context, loaded specfile.Loaded, digest string) time.Duration {
+	// An older leader would drop unknown fields and report success, although this digest never came into force.
+	if err := w.Store.Record().CheckUnderstood(loaded.Spec); err != nil {
+		w.problem("spec file %s on node %s is not applied yet: %s", w.Path, w.Node, err)
+		return retryDelay
+	}
+	waitsFor, err := w.Propose(ctx, peer.SpecFileChange{Node: w.Node, LastApplied: w.lastApplied, Apply: api.ApplyRequest{
+		Spec: loaded.Spec, Source: loaded.Text(), Cause: state.TriggerWatch, By: w.by(),
+	}})
+	switch {
+	case peer.HasStatus(err, http.StatusServiceUnavailable), peer.HasStatus(err, http.StatusMisdirectedRequest):
+		return retryDelay
+	case peer.HasStatus(err, http.StatusConflict):
+		w.problem("spec file %s on node %s was not applied: %s", w.Path, w.Node, err)
+		return 0
+	case err != nil:
+		w.problem("spec file %s on node %s could not be sent to the leader, trying again: %s", w.Path, w.Node, err)
+		return retryDelay
+	case waitsFor != "":
+		w.held = digest
+		w.ShowProblem(waitsFor)
+		return 0
+	}
+	w.applied(digest)
+	return 0
+}
+
+// applied notes that the file holds the version in force.
+func (w *watcher) applied(digest string) {
+	w.ShowProblem("")
+	w.lastProblem, w.held = "", ""
+	now := filechange.LastApplied{Digest: digest, Revision: w.Store.Record().Revision}
+	if w.lastApplied == now {
+		return
+	}
+	w.lastApplied = now
+	if err := saveLastApplied(w.DataDir, now); err != nil {
+		w.Logger.Warn().Err(err).Msg("could not save which version the spec file holds; after a restart of ramd its next edit may need ramctrl apply")
+	}
+}
+
+// problem shows why the file is not applied: in the status, as an event, and once in the log.
+func (w *watcher) problem(format string, args ...any) {
+	message := fmt.Sprintf(format, args...)
+	w.ShowProblem(message)
+	if message == w.lastProblem {
+		return
+	}
+	w.lastProblem = message
+	w.Logger.Warn().Msg(message)
+}
+
+func lastAppliedPath(dataDir string) string { return filepath.Join(dataDir, "watched.json") }
+
+// loadLastApplied returns the zero value if it is not known what the file held.
+func loadLastApplied(dataDir string) filechange.LastApplied {
+	var last filechange.LastApplied
+	b, err := os.ReadFile(lastAppliedPath(dataDir))
+	if err != nil || json.Unmarshal(b, &last) != nil || !strings.HasPrefix(last.Digest, "sha256:") {
+		return filechange.LastApplied{}
+	}
+	return last
+}
+
+func saveLastApplied(dataDir string, last filechange.LastApplied) error {
+	b, err := json.Marshal(last)
+	if err != nil {
+		return err
+	}
+	return renameio.WriteFile(lastAppliedPath(dataDir), b, 0o600)
+}

@@ -1,0 +1,203 @@
+package clients
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"strconv"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/spec"
+)
+
+// site is a handler behind limits, on the host 10.0.0.11.
+type site struct {
+	rules   spec.API
+	limits  *Limits
+	handler http.Handler
+}
+
+func newSite(rules spec.API) *site {
+	s := &site{rules: rules}
+	s.limits = NewLimits(func(context.Context) spec.API { return s.rules })
+	s.handler = s.limits.Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if token := r.Header.Get("Authorization"); token != "" && token != "Bearer right" {
+			w.WriteHeader(http.StatusUnauthorized)
+		}
+	}))
+	return s
+}
+
+// ask returns the answer to a request from an address.
+func (s *site) ask(from, path, token string) *http.Response {
+	here := context.WithValue(context.Background(), http.LocalAddrContextKey, net.Addr(&net.TCPAddr{IP: net.IPv4(10, 0, 0, 11), Port: 8080}))
+	r := httptest.NewRequestWithContext(here, http.MethodGet, path, nil)
+	r.RemoteAddr = net.JoinHostPort(from, "4711")
+	if token != "" {
+		r.Header.Set("Authorization", "Bearer "+token)
+	}
+	w := httptest.NewRecorder()
+	s.handler.ServeHTTP(w, r)
+	return w.Result()
+}
+
+const anyRequest = "/api/v1/status"
+
+func TestOnlyAllowedAddressesAreAnswered(t *testing.T) {
+	rules := spec.NewAPI()
+	rules.Allow, rules.Block = []string{"10.1.0.0/16"}, []string{"10.1.66.0/24"}
+	s := newSite(rules)
+	for _, c := range []struct {
+		rule, from, path string
+		want             int
+	}{
+		{"allowed", "10.1.0.1", anyRequest, 200},
+		{"not allowed", "10.2.0.1", anyRequest, 403},
+		{"blocked", "10.1.66.1", anyRequest, 403},
+		{"health checks are no exception", "10.2.0.1", "/primary", 403},
+		{"metrics are no exception", "10.2.0.1", MetricsPath, 403},
+		{"unknown paths are no exception", "10.2.0.1", "/x", 403},
+		{"a health check of an allowed address", "10.1.0.1", "/primary", 200},
+		{"the host itself", "10.0.0.11", anyRequest, 200},
+		{"the host itself by IPv6", "::ffff:10.0.0.11", anyRequest, 200},
+		{"the loopback interface", "127.0.0.1", anyRequest, 200},
+		{"a ramd that has no proof yet", "10.2.0.1", peer.PathNodeInfo, 200},
+	} {
+		if got := s.ask(c.from, c.path, ""); got.StatusCode != c.want {
+			t.Errorf("%s: %d", c.rule, got.StatusCode)
+		}
+	}
+	text, _ := io.ReadAll(s.ask("10.2.0.1", anyRequest, "").Body)
+	if !strings.Contains(string(text), "10.2.0.1") || !strings.Contains(string(text), "api.allow") {
+		t.Errorf("the answer does not say what to change: %s", text)
+	}
+	s.rules = spec.NewAPI()
+	if got := s.ask("10.2.0.1", anyRequest, ""); got.StatusCode != 200 {
+		t.Errorf("another spec is in force, and the old one decides: %d", got.StatusCode)
+	}
+	if got := s.limits.Refused()[ByAddress]; got != 6 {
+		t.Errorf("%d requests are counted", got)
+	}
+}
+
+// count returns how many of so many requests at one moment are answered with each status.
+func (s *site) count(requests int, from, path, token string) map[int]int {
+	statuses := map[int]int{}
+	for range requests {
+		statuses[s.ask(from, path, token).StatusCode]++
+	}
+	return statuses
+}
+
+func TestTooManyRequestsOfAnAddressAreRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rules := spec.NewAPI()
+		rules.RateLimit = 50
+		s := newSite(rules)
+		want := func(what string, got map[int]int, answered, refused int) {
+			t.Helper()
+			if got[200] != answered || got[429] != refused {
+				t.Errorf("%s: %v, want %d and %d", what, got, answered, refused)
+			}
+		}
+		want("at once", s.count(60, "10.1.0.1", anyRequest, ""), 50, 10)
+		want("another address", s.count(60, "10.1.0.2", anyRequest, ""), 50, 10)
+		if after := s.ask("10.1.0.1", anyRequest, "").Header.Get("Retry-After"); after != "1" {
+			t.Errorf("Retry-After is %q", after)
+		}
+		want("health checks", s.count(500, "10.1.0.1", "/primary", ""), 500, 0)
+		want("what ramds ask before they are members", s.count(60, "10.1.0.3", peer.PathJoin, ""), 50, 10)
+		want("what members ask", s.count(500, "10.1.0.3", peer.PathLease, ""), 500, 0)
+		want("paths without a version", s.count(60, "10.1.0.4", "/api/cluster/status", ""), 50, 10)
+		want("the host itself", s.count(500, "10.0.0.11", anyRequest, ""), 500, 0)
+		time.Sleep(time.Second)
+		want("a second later", s.count(60, "10.1.0.1", anyRequest, ""), 50, 10)
+		want("IPv6", s.count(40, "2001:db8::1", anyRequest, ""), 40, 0)
+		want("another address of the same IPv6 network", s.count(20, "2001:db8::2", anyRequest, ""), 10, 10)
+		s.rules.RateLimit = 100
+		s.ask("10.1.0.1", anyRequest, "")
+		time.Sleep(time.Second)
+		want("with another spec", s.count(120, "10.1.0.1", anyRequest, ""), 100, 20)
+	})
+}
+
+// What ramctrl and monitoring ask for at most: five people follow a failover from one address, with two requests each
+// 50 ms, while others watch.
+func TestDefaultsDoNotLimitHonestClients(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(spec.NewAPI())
+		for range 20 * 60 {
+			if got := s.count(2*5, "10.1.0.1", anyRequest, "right"); got[200] != 10 {
+				t.Fatalf("%v", got)
+			}
+			time.Sleep(50 * time.Millisecond)
+		}
+	})
+}
+
+func TestTokensCannotBeGuessed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(spec.NewAPI())
+		if got := s.count(60, "10.1.0.1", anyRequest, "wrong"); got[401] != wrongTokens || got[429] != 60-wrongTokens {
+			t.Errorf("at once: %v", got)
+		}
+		refused := s.ask("10.1.0.1", anyRequest, "right")
+		if wait, _ := strconv.Atoi(refused.Header.Get("Retry-After")); refused.StatusCode != 429 || wait != 1 {
+			t.Errorf("who guesses on sees which token is right: %d, after %d s", refused.StatusCode, wait)
+		}
+		for what, got := range map[string]int{
+			"another address": s.ask("10.1.0.2", anyRequest, "right").StatusCode,
+			"the host itself": s.count(100, "10.0.0.11", anyRequest, "wrong")[401] + 100,
+			"a health check":  s.ask("10.1.0.1", "/primary", "").StatusCode,
+		} {
+			if got != 200 {
+				t.Errorf("%s: %d", what, got)
+			}
+		}
+		answered := 0
+		for range 100 {
+			time.Sleep(100 * time.Millisecond)
+			answered += s.count(10, "10.1.0.1", anyRequest, "wrong")[401]
+		}
+		if answered < 9 || answered > 11 {
+			t.Errorf("%d guesses in 10 s", answered)
+		}
+	})
+}
+
+func TestLimitsRememberNoMoreThanSoManyAddresses(t *testing.T) {
+	s := newSite(spec.NewAPI())
+	for i := range 3 * maxClients {
+		s.ask(fmt.Sprintf("10.%d.%d.1", i/256, i%256), anyRequest, "wrong")
+		if known := len(s.limits.clients); known > maxClients {
+			t.Fatalf("%d are remembered", known)
+		}
+	}
+}
+
+func TestOperatorIsWarnedOfASpecThatRefusesThem(t *testing.T) {
+	next := spec.NewCluster("demo")
+	node := spec.NewNode("a", 1)
+	node.Host = "10.0.0.11"
+	next.Nodes = []spec.Node{node}
+	rules := spec.NewAPI()
+	rules.Allow = []string{"10.1.0.0/16"}
+	next.API = &rules
+	for from, want := range map[string]bool{"10.1.0.1": false, "10.2.0.1": true, "10.0.0.11": false, "127.0.0.1": false} {
+		warning := Warning(withAddress(t.Context(), netip.MustParseAddr(from)), next)
+		if (warning != "") != want || want && !strings.Contains(warning, from) {
+			t.Errorf("%s: %q", from, warning)
+		}
+	}
+	if warning := Warning(t.Context(), next); warning != "" {
+		t.Errorf("nobody has asked: %q", warning)
+	}
+}

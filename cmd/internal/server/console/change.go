@@ -1,0 +1,104 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/server/nodechange"
+	"github.com/ramhq/ram/spec"
+)
+
+// change is a command that changes the spec in force.
+type change func(ctx context.Context, c Cluster, by string) (api.NodesChanged, error)
+
+const (
+	addSyntax    = "ADD NODE number 'host' port"
+	removeSyntax = "REMOVE NODE number"
+)
+
+// parseChange parses ADD NODE and REMOVE NODE.
+func parseChange(words []string) (statement, error) {
+	s := statement{tag: strings.ToUpper(words[0]), timeout: changeTimeout}
+	if n := len(words) - 2; n > 0 && strings.EqualFold(strings.Join(words[n:], " "), "AS JSON") {
+		s.json, words = true, words[:n]
+	}
+	wrong := &sqlError{syntaxError, "write " + addSyntax + ", or " + removeSyntax, helpHint}
+	if len(words) < 3 || !strings.EqualFold(words[1], "NODE") {
+		return s, wrong
+	}
+	_, err := strconv.Atoi(words[2])
+	id, command := api.NodeRef(words[2]), strings.Join(words, " ")
+	var c change
+	switch {
+	case err != nil:
+		return s, wrong
+	case s.tag == "REMOVE" && len(words) == 3:
+		c = func(ctx context.Context, c Cluster, by string) (api.NodesChanged, error) {
+			return nodechange.Remove(ctx, c, api.RemoveNodeRequest{Node: id, Message: command, By: by})
+		}
+	case s.tag == "ADD" && len(words) == 5 && len(words[3]) > 2 && words[3][0] == '\'':
+		port, err := strconv.Atoi(words[4])
+		if err != nil {
+			return s, wrong
+		}
+		host := strings.ReplaceAll(words[3][1:len(words[3])-1], "''", "'")
+		c = func(ctx context.Context, c Cluster, by string) (api.NodesChanged, error) {
+			return nodechange.Add(ctx, c, api.AddNodeRequest{Node: id, Address: host, Port: port, Message: command, By: by})
+		}
+	default:
+		return s, wrong
+	}
+	s.table = &table{name: s.tag, columns: []column{integer("revision"), integer("run"), text("note")}, rows: c.apply}
+	return s, nil
+}
+
+// apply puts the changed spec in force.
+func (ch change) apply(ctx context.Context, c Cluster, _ int) ([][]any, error) {
+	info, err := c.Info(ctx)
+	if err != nil {
+		return nil, err
+	}
+	done, err := ch(ctx, c, "SQL on "+info.Node)
+	var refused *api.Error
+	if errors.As(err, &refused) {
+		codes := map[int]string{http.StatusBadRequest: invalidValue, http.StatusNotFound: invalidValue, http.StatusConflict: "55000"}
+		if code := codes[refused.Status]; code != "" {
+			return nil, &sqlError{code: code, message: refused.Message}
+		}
+	}
+	return [][]any{{int64(done.Revision), known(int64(done.Run)), done.Note}}, err
+}
+
+// forPostgres is the cluster for PostgreSQL's system user, who is every superuser in SQL. A host that joins the cluster gets
+// its secrets. So only hosts that prove themselves with the cluster's key may be added in SQL: otherwise a superuser could add
+// a host of his own, read the admin token there, and do on all hosts what that allows.
+type forPostgres struct{ Cluster }
+
+// Apply implements Cluster.
+func (f forPostgres) Apply(ctx context.Context, r api.ApplyRequest) (api.ApplyAnswer, error) {
+	nodes, err := f.Nodes(ctx)
+	if err != nil {
+		return api.ApplyAnswer{}, err
+	}
+	isKnown := func(wanted spec.Node) bool {
+		return slices.ContainsFunc(nodes, func(n api.NodeInfo) bool { return n.Name == wanted.Name && n.Host == wanted.Host })
+	}
+	isWithoutKey := func(n api.NodeInfo) bool { return n.Incarnation != "" && n.Report.KeyID == "" }
+	if without := slices.IndexFunc(nodes, isWithoutKey); without >= 0 && !all(r.Spec.Nodes, isKnown) {
+		return api.ApplyAnswer{}, &sqlError{
+			"42501", fmt.Sprintf("superusers in SQL can add nodes only when every host has the cluster's key, and node %s has shown none", nodes[without].Name),
+			"See ramctrl keygen, or use ramctrl apply.",
+		}
+	}
+	return f.Cluster.Apply(ctx, r)
+}
+
+func all[T any](list []T, holds func(T) bool) bool {
+	return !slices.ContainsFunc(list, func(v T) bool { return !holds(v) })
+}

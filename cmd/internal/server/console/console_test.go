@@ -1,0 +1,373 @@
+package console_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/rs/zerolog"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/server/console"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/spec"
+	"github.com/ramhq/ram/spec/hclspec"
+)
+
+// two is a cluster of two nodes, of which b is the primary.
+type two struct {
+	err error
+	// withoutKey is set if the host of b has no cluster key.
+	withoutKey bool
+	applied    *api.ApplyRequest // receives what is applied
+	stale      *bool             // if not nil, the first plan is stale, and this is set
+	destroys   string            // what a plan destroys beside the copy of the data that a removed node has
+}
+
+func (c two) Plan(_ context.Context, r api.PlanRequest) (api.PlanAnswer, error) {
+	steps := []reconcile.Step{{Node: "b", Destroys: c.destroys}}
+	if _, stays := r.Spec.Node("a"); !stays {
+		steps = append(steps, reconcile.Step{Node: "a", Destroys: "the copy of the data on a"})
+	}
+	return api.PlanAnswer{Plan: reconcile.Plan{Base: reconcile.Base{Revision: 4}, Steps: steps}}, nil
+}
+
+func (c two) Apply(_ context.Context, r api.ApplyRequest) (api.ApplyAnswer, error) {
+	if *c.applied = r; c.stale != nil && !*c.stale {
+		*c.stale = true
+		return api.ApplyAnswer{}, &api.Error{Status: http.StatusPreconditionFailed, Message: "the plan is stale"}
+	}
+	return api.ApplyAnswer{Revision: 5, Run: 9}, nil
+}
+
+func (c two) Status(context.Context) (status.Status, error) {
+	return status.Status{
+		Cluster: "shop", Revision: 4, Converged: true, Primary: "b", Term: 3, Raft: status.RaftStatus{Leader: "a", HasQuorum: true},
+		Nodes: []status.NodeStatus{
+			{Name: "a", Role: state.RoleStandby, State: status.NodeRunning, Host: "10.0.0.1", Port: 5432, LSN: "0/5", LagBytes: 7, Sync: "quorum", Healthy: true},
+			{Name: "b", Role: state.RolePrimary, State: status.NodeRunning, Host: "10.0.0.2", Port: 5432, LSN: "0/C", Healthy: true, LastSeen: -1},
+		},
+	}, c.err
+}
+
+func (c two) Spec(context.Context) (api.SpecAnswer, error) {
+	inForce := spec.NewCluster("shop")
+	for i, host := range []string{"10.0.0.1", "10.0.0.2"} {
+		n := spec.NewNode(string(rune('a'+i)), i+1)
+		n.Host = host
+		inForce.Nodes = append(inForce.Nodes, n)
+	}
+	inForce.SetDefaultSyncStandbys()
+	inForce.Postgres.Version = 15
+	inForce.Repositories = []spec.Repository{spec.NewRepository("disk")}
+	inForce.Repositories[0].URL = "file:///srv/backups"
+	return api.SpecAnswer{Revision: 4, Spec: inForce}, nil
+}
+
+func (c two) Nodes(ctx context.Context) (nodes []api.NodeInfo, err error) {
+	s, err := c.Status(ctx)
+	for _, n := range s.Nodes {
+		report := state.Report{KeyID: "k", Server: pg.Server{ReplayLSN: 4, Receiver: &pg.WALReceiver{Status: "streaming", Host: "10.0.0.2", Port: 5432}}}
+		if c.withoutKey && n.Name == "b" {
+			report.KeyID = ""
+		}
+		nodes = append(nodes, api.NodeInfo{NodeStatus: n, Report: report, Incarnation: "1"})
+	}
+	return nodes, err
+}
+
+var noon = time.Date(2026, 12, 24, 12, 0, 0, 0, time.UTC)
+
+func (c two) LatestEvents(_ context.Context, limit int) (answer api.EventsAnswer, err error) {
+	for i := range min(limit, 3) {
+		answer.Events = append(answer.Events, state.Event{Seq: uint64(i + 1), At: noon, Severity: state.Info, Message: "Zürich ist da"})
+	}
+	return answer, nil
+}
+
+func (c two) Backups(context.Context, string) ([]api.BackupInfo, error) {
+	return []api.BackupInfo{{Repository: "disk", CatalogBackup: state.CatalogBackup{ID: "20261224", Size: 9, Started: noon}}}, nil
+}
+
+func (c two) Info(context.Context) (api.Info, error) {
+	return api.Info{Node: "a", Version: "0.1", Started: noon}, nil
+}
+
+func (c two) Metrics(context.Context) (string, error) {
+	return "# TYPE ramd_term gauge\nramd_term{cluster=\"shop\",node=\"a b\"} 3\nprocess_cpu_seconds_total 0.5\nramd_odd NaN\n", nil
+}
+
+// serve runs a console that knows this process as an admin, and returns the directory of its socket.
+func serve(t *testing.T, c console.Cluster) string {
+	t.Helper()
+	return serveTo(t, console.Server{Cluster: c, Admins: []uint32{me()}, Postgres: me() + 1})
+}
+
+func serveTo(t *testing.T, server console.Server) string {
+	t.Helper()
+	dir, err := os.MkdirTemp("", "ram-console") // the name of the test would make the path too long
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	listener, err := console.Listen(dir, sysuser.User{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan error)
+	server.Version, server.Logger = "0.1", zerolog.Nop()
+	go func() { done <- server.Serve(ctx, listener) }()
+	t.Cleanup(func() {
+		cancel()
+		if err := <-done; err != nil {
+			t.Error(err)
+		}
+	})
+	return filepath.Join(dir, console.Dir)
+}
+
+func connect(t *testing.T, dir, options string) *pgx.Conn {
+	t.Helper()
+	conn, err := pgx.Connect(t.Context(), "host="+dir+" port="+console.Port+" user=me dbname=ram "+options)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close(context.Background()) })
+	return conn
+}
+
+func me() uint32 { return uint32(os.Geteuid()) }
+
+func TestEveryTableAnswersInEveryProtocol(t *testing.T) {
+	dir := serve(t, two{})
+	want := map[string]string{
+		"SHOW STATUS":         "shop a 1 standby b 2 3 0 4 2 true true false a true",
+		"show health;":        "true <nil>",
+		"SHOW NODES":          "1 a standby running true 10.0.0.1 5432 <nil> 0/5 7 quorum <nil> 0 false <nil>|2 b primary running true 10.0.0.2 5432 <nil> 0/C <nil> <nil> <nil> <nil> false <nil>",
+		"SHOW REPLICATION":    "a streaming 10.0.0.2 5432 0/5 0/4 7 quorum false",
+		"SHOW EVENTS LIMIT 1": "1 2026-12-24 12:00:00 +0000 UTC info  <nil> Zürich ist da <nil>",
+		"SHOW BACKUPS":        "disk 20261224 <nil> <nil> 2026-12-24 12:00:00 +0000 UTC <nil> 9 0 0 true <nil> <nil>",
+		"SHOW METRICS":        `ramd_term cluster="shop",node="a b" 3|process_cpu_seconds_total <nil> 0.5`,
+		"SHOW VERSION":        "a 0.1 2026-12-24 12:00:00 +0000 UTC",
+	}
+	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeSimpleProtocol, pgx.QueryExecModeCacheStatement, pgx.QueryExecModeDescribeExec, pgx.QueryExecModeExec} {
+		conn := connect(t, dir, "")
+		for query, rows := range want {
+			if got := ask(t, conn, query, mode); got != rows {
+				t.Errorf("%s with %s (-want +got):\n%s", query, mode, cmp.Diff(rows, got))
+			}
+		}
+		listed := ask(t, conn, "HELP", mode)
+		for query := range want {
+			if name := strings.ToUpper(strings.Trim(strings.Fields(query)[1], ";")); !strings.Contains(listed, "SHOW "+name) {
+				t.Errorf("HELP does not have %s:\n%s", name, listed)
+			}
+		}
+		if n := strings.Count(listed, "SHOW "); n != len(want) {
+			t.Errorf("HELP lists %d tables, and this test has %d", n, len(want))
+		}
+	}
+}
+
+func TestTablesAsJSON(t *testing.T) {
+	conn := connect(t, serve(t, two{}), "")
+	var events []struct {
+		Number int
+		At     time.Time
+		Node   *string
+	}
+	if err := conn.QueryRow(t.Context(), "SHOW EVENTS LIMIT 1 AS JSON").Scan(&events); err != nil {
+		t.Fatal(err)
+	}
+	if len(events) != 1 || events[0].Number != 1 || !events[0].At.Equal(noon) || events[0].Node != nil {
+		t.Errorf("got %+v", events)
+	}
+}
+
+// ask returns the rows of a query, with | between them.
+func ask(t *testing.T, conn *pgx.Conn, query string, mode pgx.QueryExecMode) string {
+	t.Helper()
+	rows, err := conn.Query(t.Context(), query, mode)
+	if err != nil {
+		t.Fatalf("%s: %v", query, err)
+	}
+	all, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (string, error) {
+		values, err := row.Values()
+		texts := make([]string, len(values))
+		for i, value := range values {
+			if at, is := value.(time.Time); is {
+				value = at.UTC()
+			}
+			texts[i] = fmt.Sprint(value)
+		}
+		return strings.Join(texts, " "), err
+	})
+	if err != nil {
+		t.Fatalf("%s: %v", query, err)
+	}
+	return strings.Join(all, "|")
+}
+
+func TestErrorsSayWhatToDo(t *testing.T) {
+	conn := connect(t, serve(t, two{}), "")
+	for query, want := range map[string]string{
+		"SELECT 1":                  "42601 this is ramd's console, which has no SELECT",
+		"SHOW tables":               "42704 there is no SHOW TABLES",
+		"SHOW EVENTS LIMIT 0":       "22023 LIMIT must be a number from 1 to 1000",
+		"SHOW NODES LIMIT 1":        "42601 SHOW NODES does not know LIMIT 1",
+		"SHOW NODES; DROP TABLE x":  "42601 this is ramd's console, which has no DROP",
+		"ADD NODE 3 '10.0.0.3'":     "42601 write ADD NODE number 'host' port, or REMOVE NODE number",
+		"REMOVE NODE 3":             "22023 the spec has no node 3",
+		"ADD NODE 2 'x' 5432":       "55000 the spec has another node 2: b, with host = \"10.0.0.2\" and ports.postgres = 5432",
+		"'":                         "42601 this is ramd's console, which has no '",
+		"SET client_encoding = 'ä'": "22023 invalid value for client_encoding",
+	} {
+		for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeSimpleProtocol, pgx.QueryExecModeExec} {
+			_, err := conn.Exec(t.Context(), query, mode)
+			var got *pgconn.PgError
+			if !errors.As(err, &got) || got.Code+" "+got.Message != want {
+				t.Errorf("%s with %s: %v, want %s", query, mode, err, want)
+			}
+		}
+		if got := ask(t, conn, "SHOW HEALTH", pgx.QueryExecModeExec); got != "true <nil>" {
+			t.Fatalf("after %s the session does not go on: %s", query, got)
+		}
+	}
+	failing := connect(t, serve(t, two{err: &api.Error{Status: 503, Message: "the cluster has no leader"}}), "")
+	var got *pgconn.PgError
+	if _, err := failing.Exec(t.Context(), "SHOW NODES"); !errors.As(err, &got) || got.Code != "57P03" || got.Message != "the cluster has no leader" {
+		t.Errorf("without a leader: %v", err)
+	}
+}
+
+func TestNodesComeAndGo(t *testing.T) {
+	var applied api.ApplyRequest
+	conn := connect(t, serve(t, two{applied: &applied, withoutKey: true}), "")
+	if got := ask(t, conn, "ADD NODE 3 '10.0.0.3' 5433", pgx.QueryExecModeExec); !strings.HasPrefix(got, "5 9 ") {
+		t.Errorf("ADD NODE returns %s", got)
+	}
+	if n, ok := applied.Spec.Node("node3"); !ok || n.Host != "10.0.0.3" || n.Ports.Postgres != 5433 || n.ID != 3 || applied.AllowDestroy || applied.Base.Revision != 4 {
+		t.Errorf("applied is %+v", applied)
+	}
+	if read, findings := hclspec.Parse([]hclspec.Source{{Name: "x.hcl", Text: []byte(applied.Source)}}, hclspec.Options{}); findings.HasErrors() || read.Digest() != applied.Spec.Digest() {
+		t.Errorf("the text of the new revision says something else:\n%s\n%v", applied.Source, findings)
+	}
+	stale := false
+	busy := connect(t, serve(t, two{applied: &applied, stale: &stale}), "")
+	ask(t, busy, "remove node 1", pgx.QueryExecModeSimpleProtocol)
+	if _, still := applied.Spec.Node("a"); !stale || still || len(applied.Spec.Nodes) != 1 || !applied.AllowDestroy {
+		t.Errorf("applied is %+v", applied)
+	}
+	applied = api.ApplyRequest{}
+	if got := ask(t, conn, "ADD NODE 2 '10.0.0.2' 5432", pgx.QueryExecModeExec); got != "4 <nil> the spec has this node already" || applied.Spec != nil {
+		t.Errorf("a node that is there: %s, %+v", got, applied)
+	}
+	more := connect(t, serve(t, two{applied: &applied, destroys: "all backups"}), "")
+	if _, err := more.Exec(t.Context(), "REMOVE NODE 1"); err == nil || !strings.Contains(err.Error(), "this would also destroy all backups") || applied.Spec != nil {
+		t.Errorf("more is destroyed than the node that was named: %v, %+v", err, applied)
+	}
+}
+
+func TestSuperusersInSQLAddOnlyHostsWithTheKey(t *testing.T) {
+	for _, withoutKey := range []bool{false, true} {
+		var applied api.ApplyRequest
+		c := two{applied: &applied, withoutKey: withoutKey}
+		conn := connect(t, serveTo(t, console.Server{Cluster: c, Admins: []uint32{me() + 1}, Postgres: me()}), "")
+		_, err := conn.Exec(t.Context(), "ADD NODE 3 '10.0.0.3' 5432")
+		var refused *pgconn.PgError
+		if isRefused := errors.As(err, &refused) && refused.Code == "42501"; isRefused != withoutKey || withoutKey == (applied.Spec != nil) {
+			t.Errorf("without a key on b %t: %v, applied %+v", withoutKey, err, applied)
+		}
+		if _, err := conn.Exec(t.Context(), "REMOVE NODE 1"); err != nil {
+			t.Errorf("nobody gets a secret by a removal: %v", err)
+		}
+	}
+}
+
+// Drivers for Java prepare statements with a name, fetch a few rows at a time, in binary, and begin transactions.
+func TestWhatDriversDo(t *testing.T) {
+	conn := connect(t, serve(t, two{}), "client_encoding=LATIN1 application_name=test")
+	for _, query := range []string{"SET extra_float_digits = 3", "SET SESSION application_name TO 'x y'", "-- ping", "/* ; */ ;", "BEGIN", "DISCARD ALL"} {
+		if _, err := conn.Exec(t.Context(), query); err != nil {
+			t.Errorf("%s: %v", query, err)
+		}
+	}
+	if _, err := conn.Exec(t.Context(), "SELECT 1"); err == nil || conn.PgConn().TxStatus() != 'E' {
+		t.Errorf("a transaction with an error is %c", conn.PgConn().TxStatus())
+	}
+	if tag, err := conn.Exec(t.Context(), "COMMIT"); err != nil || tag.String() != "ROLLBACK" || conn.PgConn().TxStatus() != 'I' {
+		t.Errorf("COMMIT after an error: %s, %v", tag, err)
+	}
+	raw := conn.PgConn()
+	if _, err := raw.Prepare(t.Context(), "s1", "SHOW EVENTS", nil); err != nil {
+		t.Fatal(err)
+	}
+	result := raw.ExecPrepared(t.Context(), "s1", nil, nil, []int16{1}).Read()
+	if result.Err != nil || len(result.Rows) != 3 || string(result.Rows[2][0]) != "\x00\x00\x00\x00\x00\x00\x00\x03" || string(result.Rows[2][5]) != "Z?rich ist da" {
+		t.Errorf("in binary: %q, %v", result.Rows, result.Err)
+	}
+	if result := raw.ExecPrepared(t.Context(), "s1", nil, nil, nil).Read(); result.Err != nil || string(result.Rows[0][1]) != "2026-12-24 12:00:00+00" {
+		t.Errorf("as text, the way PostgreSQL writes it: %q, %v", result.Rows, result.Err)
+	}
+	if result := raw.ExecPrepared(t.Context(), "s1", [][]byte{{'1'}}, nil, nil).Read(); result.Err == nil {
+		t.Error("a parameter is accepted, and has no effect")
+	}
+}
+
+func TestOtherSystemUsersAreRefused(t *testing.T) {
+	dir := serveTo(t, console.Server{Cluster: two{}, Admins: []uint32{me() + 1}, Postgres: me() + 2})
+	_, err := pgx.Connect(t.Context(), "host="+dir+" port="+console.Port+" user=me dbname=ram")
+	if err == nil || !strings.Contains(err.Error(), "this system user may not use ramd's console") {
+		t.Errorf("another user: %v", err)
+	}
+	info, err := os.Stat(filepath.Join(dir, ".s.PGSQL."+console.Port))
+	if err != nil || info.Mode().Perm() != 0o600 {
+		t.Errorf("the socket is open to others: %v, %v", info, err)
+	}
+}
+
+func TestSessionsAreLimited(t *testing.T) {
+	dir := serve(t, two{})
+	open := func() (*pgx.Conn, error) {
+		return pgx.Connect(t.Context(), "host="+dir+" port="+console.Port+" user=me dbname=ram")
+	}
+	var sessions []*pgx.Conn
+	for {
+		conn, err := open()
+		if err != nil {
+			if !strings.Contains(err.Error(), "too many sessions") {
+				t.Fatal(err)
+			}
+			break
+		}
+		defer conn.Close(context.Background())
+		if sessions = append(sessions, conn); len(sessions) > 100 {
+			t.Fatal("there is no limit")
+		}
+	}
+	sessions[0].Close(t.Context())
+	for deadline := time.Now().Add(time.Minute); ; {
+		conn, err := open()
+		if err == nil {
+			defer conn.Close(context.Background())
+			return
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("nobody gets in after another one has left: %v", err)
+		}
+	}
+}

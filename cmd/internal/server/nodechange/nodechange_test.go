@@ -1,0 +1,130 @@
+package nodechange_test
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/server/nodechange"
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/spec"
+	"github.com/ramhq/ram/spec/hclspec"
+)
+
+// cluster has the nodes a and b in revision 4.
+type cluster struct {
+	applied *api.ApplyRequest
+	steps   []reconcile.Step
+	stale   int // how many plans are stale
+	empty   bool
+}
+
+func (c *cluster) Spec(context.Context) (api.SpecAnswer, error) {
+	if c.empty {
+		return api.SpecAnswer{Spec: spec.NewCluster("shop")}, nil
+	}
+	inForce, diagnostics := hclspec.Parse([]hclspec.Source{{Name: "x", Text: []byte(`cluster "shop" {
+  postgres {
+    version = 15
+  }
+  node "a" {
+    host = "10.0.0.1"
+  }
+  node "b" {
+    host = "10.0.0.2"
+  }
+}`)}}, hclspec.Options{})
+	if diagnostics.HasErrors() {
+		return api.SpecAnswer{}, diagnostics
+	}
+	return api.SpecAnswer{Revision: 4, Spec: inForce}, nil
+}
+
+func (c *cluster) Plan(context.Context, api.PlanRequest) (api.PlanAnswer, error) {
+	return api.PlanAnswer{Plan: reconcile.Plan{Base: reconcile.Base{Revision: 4}, Steps: c.steps}}, nil
+}
+
+func (c *cluster) Apply(_ context.Context, r api.ApplyRequest) (api.ApplyAnswer, error) {
+	if c.stale > 0 {
+		c.stale--
+		return api.ApplyAnswer{}, api.Errorf(http.StatusPreconditionFailed, "the plan is stale")
+	}
+	c.applied = &r
+	return api.ApplyAnswer{Revision: 5, Run: 9}, nil
+}
+
+func TestWhatIsKnownOfANewNode(t *testing.T) {
+	for name, c := range map[string]struct {
+		request api.AddNodeRequest
+		want    string // the new node: its number, name, host and port; or an error
+	}{
+		"a number and an address":               {api.AddNodeRequest{Node: "4", Address: "10.0.0.4"}, "4 node4 10.0.0.4 5432"},
+		"a number, a hostname and an address":   {api.AddNodeRequest{Node: "4", Hostname: "db4.example.com", Address: "10.0.0.4", Port: 5433}, "4 db4 10.0.0.4 5433"},
+		"a hostname that is no name":            {api.AddNodeRequest{Node: "4", Hostname: "10.0.0.4"}, "4 node4 10.0.0.4 5432"},
+		"a name":                                {api.AddNodeRequest{Node: "c", Address: "10.0.0.3"}, "3 c 10.0.0.3 5432"},
+		"a node that is there":                  {api.AddNodeRequest{Node: "2", Address: "10.0.0.2"}, "in force"},
+		"the number of another node":            {api.AddNodeRequest{Node: "2", Address: "10.0.0.3"}, "409 the spec has another node 2: b"},
+		"the name of another node":              {api.AddNodeRequest{Node: "b", Address: "10.0.0.3"}, "409 the spec has another node b"},
+		"a hostname with the name of a node":    {api.AddNodeRequest{Node: "3", Hostname: "b", Address: "10.0.0.3"}, "409 the spec has another node b"},
+		"no address":                            {api.AddNodeRequest{Node: "4"}, "400 a new node needs"},
+		"nothing":                               {api.AddNodeRequest{}, "400 a new node needs"},
+		"a number that says nothing of a place": {api.AddNodeRequest{Node: "-1", Address: "10.0.0.4"}, "400 "},
+	} {
+		t.Run(name, func(t *testing.T) {
+			shop := &cluster{stale: 2}
+			got, err := nodechange.Add(t.Context(), shop, c.request)
+			said := describe(err)
+			switch {
+			case err == nil && shop.applied == nil:
+				said = "in force"
+			case err == nil:
+				n := shop.applied.Spec.Nodes[2]
+				said = fmt.Sprintf("%d %s %s %d", n.ID, n.Name, n.Host, n.Ports.Postgres)
+				if got.Node != n.Name || got.Revision != 5 || got.Run != 9 || shop.applied.AllowDestroy || shop.applied.Base == nil {
+					t.Errorf("the answer is %+v, and applied was %+v", got, shop.applied)
+				}
+			}
+			if !strings.HasPrefix(said, c.want) {
+				t.Errorf("%s, want %s", said, c.want)
+			}
+		})
+	}
+}
+
+func TestARemovalDestroysOnlyWhatItNames(t *testing.T) {
+	copyOfB := reconcile.Step{Node: "b", Destroys: "the copy of the data on b"}
+	for name, c := range map[string]struct {
+		node  api.NodeRef
+		steps []reconcile.Step
+		want  string
+	}{
+		"by number":              {"2", []reconcile.Step{copyOfB}, ""},
+		"by name":                {"b", []reconcile.Step{copyOfB}, ""},
+		"and something else":     {"b", []reconcile.Step{copyOfB, {Node: "a", Destroys: "all backups"}}, "409 this would also destroy all backups"},
+		"a node that is unknown": {"7", nil, "404 the spec has no node 7"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			shop := &cluster{steps: c.steps}
+			_, err := nodechange.Remove(t.Context(), shop, api.RemoveNodeRequest{Node: c.node})
+			if said := describe(err); !strings.HasPrefix(said, c.want) || (err == nil) != (c.want == "") {
+				t.Fatalf("%s, want %s", said, c.want)
+			}
+			if err == nil && (len(shop.applied.Spec.Nodes) != 1 || !shop.applied.AllowDestroy) {
+				t.Errorf("applied was %+v", shop.applied)
+			}
+		})
+	}
+	if _, err := nodechange.Remove(t.Context(), &cluster{empty: true}, api.RemoveNodeRequest{Node: "1"}); !strings.HasPrefix(describe(err), "409 no spec") {
+		t.Errorf("before the first spec: %v", err)
+	}
+}
+
+func describe(err error) string {
+	if err == nil {
+		return ""
+	}
+	return fmt.Sprintf("%d %s", api.HTTPStatus(err), err)
+}

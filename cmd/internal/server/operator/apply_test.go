@@ -1,0 +1,120 @@
+package operator
+
+import (
+	"context"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/access"
+	"github.com/ramhq/ram/reconcile/reconciletest"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+type fixedLeader struct{ obs state.Observed }
+
+func (l fixedLeader) Leads() bool                          { return true }
+func (l fixedLeader) PrepareChange(context.Context) func() { return func() {} }
+
+func (l fixedLeader) HoldClients(context.Context) string { return "" }
+
+func (l fixedLeader) ResumeClients(context.Context) {}
+
+func (l fixedLeader) ReadyToDecide() bool                 { return true }
+func (l fixedLeader) Observed() state.Observed            { return l.obs }
+func (l fixedLeader) Plan(_ *spec.Cluster) reconcile.Plan { return reconcile.Plan{} }
+
+// everybody shows a token whose secret is the name of its role.
+type everybody struct{ *Backend }
+
+func (everybody) HolderOf(secret string) (access.Holder, error) {
+	return access.Holder{Token: "x", Role: access.Role(secret)}, nil
+}
+func (everybody) Leads() bool                                        { return true }
+func (everybody) StillLeads() bool                                   { return true }
+func (everybody) Forward(http.ResponseWriter, *http.Request) bool    { return false }
+func (everybody) Audit(api.AuditEntry)                               {}
+func (everybody) Info(context.Context) (api.Info, error)             { return api.Info{}, nil }
+func (everybody) Stop(context.Context, api.StopRequest) error        { return nil }
+func (everybody) Health(context.Context) api.Health                  { return api.Health{} }
+func (everybody) RamdHealth(context.Context) (api.RamdHealth, error) { return api.RamdHealth{}, nil }
+
+func (everybody) SetLogLevel(context.Context, api.LogLevelRequest) (api.LogLevelAnswer, error) {
+	return api.LogLevelAnswer{}, nil
+}
+
+func (everybody) AuditLog(context.Context, api.AuditRequest) (api.AuditAnswer, error) {
+	return api.AuditAnswer{}, nil
+}
+
+// A spec can name programs and libraries. Who may not apply it must not have them started by a plan.
+func TestOnlyAnAdminsPlanIsTriedOnTheHosts(t *testing.T) {
+	w := reconciletest.SettledWorld(t, "a b c")
+	fsm := statestore.NewFSM()
+	fsm.Set(w.Record)
+	obs := state.Observed{Nodes: map[string]state.NodeView{}}
+	for name, a := range w.Record.Assignments {
+		obs.Nodes[name] = state.NodeView{Reported: true, Reachable: true, Report: state.Report{Node: name, AppliedSerial: a.Serial, Server: pg.Server{State: pg.ServerRunning}}}
+	}
+	var mu sync.Mutex // guards tried
+	var tried []string
+	try := func(what string) {
+		mu.Lock()
+		defer mu.Unlock()
+		tried = append(tried, what)
+	}
+	b := everybody{&Backend{
+		Store: statestore.Store{FSM: fsm}, Leader: fixedLeader{obs},
+		CheckHosts: func(context.Context, *spec.Cluster) map[string]state.HostCheck {
+			try("hosts")
+			return map[string]state.HostCheck{}
+		},
+		TryStart: func(context.Context, state.Assignment) (string, error) {
+			try("start")
+			return "", nil
+		},
+		AskPrimary: func(context.Context, string) pg.PrimaryOnly { return pg.PrimaryOnly{} },
+	}}
+	server := httptest.NewServer((&api.Server{Backend: b, Access: b, Forward: b, Audit: b}).Handler())
+	defer server.Close()
+	want := *w.Record.Spec
+	want.Postgres.Parameters = map[string]string{"shared_preload_libraries": "evil"}
+	for _, role := range access.Roles() {
+		tried = nil
+		client, err := api.NewClient(api.ClientConfig{Addrs: []string{server.URL}, Token: string(role)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		answer, err := client.Plan(t.Context(), api.PlanRequest{Spec: &want})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if role == access.Admin {
+			if !slices.Contains(tried, "hosts") || !slices.Contains(tried, "start") {
+				t.Errorf("of an admin's plan this was tried: %q", tried)
+			}
+			continue
+		}
+		said := strings.Contains(strings.Join(answer.Plan.Warnings, "\n"), "was not tried there: that needs a token with the role admin")
+		if len(tried) > 0 || !said || len(answer.Plan.Changes) == 0 {
+			t.Errorf("the plan of the role %s tried %q: %+v", role, tried, answer.Plan)
+		}
+	}
+}
+
+func TestAPlanSaysThatItsSpecIsAnEarlierOne(t *testing.T) {
+	history := []state.Revision{{Number: 4, Digest: "x"}, {Number: 5, Digest: "y"}, {Number: 6, Digest: "x"}, {Number: 7, Digest: "z"}}
+	for digest, want := range map[string]uint64{"x": 6, "y": 5, "z": 0, "new": 0} {
+		if got := earlierRevision(history, digest); got != want {
+			t.Errorf("%s is revision %d, want %d", digest, got, want)
+		}
+	}
+}

@@ -1,0 +1,183 @@
+package operator
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/node/repositories"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/spec"
+)
+
+// Backups implements api.Backend. Without a name it reads every repository of the spec, which may have none.
+func (b *Backend) Backups(ctx context.Context, name string) ([]api.BackupInfo, error) {
+	names := []string{name}
+	if c := b.Store.Record().Spec; name == "" {
+		names = nil
+		for _, r := range cmp.Or(c, &spec.Cluster{}).Repositories {
+			names = append(names, r.Name)
+		}
+	}
+	list := []api.BackupInfo{}
+	for _, name := range names {
+		found, err := b.backupsIn(ctx, name)
+		if err != nil {
+			return nil, err
+		}
+		list = append(list, found...)
+	}
+	slices.SortStableFunc(list, func(a, b api.BackupInfo) int { return a.Started.Compare(b.Started) })
+	return list, nil
+}
+
+func (b *Backend) backupsIn(ctx context.Context, name string) ([]api.BackupInfo, error) {
+	repository, err := b.openRepository(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	defer repository.Close()
+	entries, err := b.Repositories.Backups(ctx, name, repository)
+	if err != nil {
+		return nil, err
+	}
+	history := repositories.HistoryOf(ctx, repository)
+	list := make([]api.BackupInfo, len(entries))
+	for i, e := range entries {
+		list[i] = backupInfo(name, e, history)
+	}
+	return list, nil
+}
+
+// openRepository opens a repository for reading, with errors for operators.
+func (b *Backend) openRepository(ctx context.Context, name string) (*backup.Repository, error) {
+	if _, err := b.Repositories.Find(name); err != nil {
+		return nil, api.Errorf(http.StatusBadRequest, "%s", err)
+	}
+	repository, err := b.Repositories.Open(ctx, name)
+	if err != nil {
+		return nil, api.Errorf(http.StatusServiceUnavailable, "%s", err)
+	}
+	return repository, nil
+}
+
+// Backup implements api.Backend.
+func (b *Backend) Backup(ctx context.Context, name, id string) (api.BackupDetail, error) {
+	var detail api.BackupDetail
+	repository, err := b.openRepository(ctx, name)
+	if err != nil {
+		return detail, err
+	}
+	defer repository.Close()
+	entry, err := b.findBackup(ctx, name, repository, id)
+	if err != nil {
+		return detail, err
+	}
+	found, err := b.Repositories.Find(name)
+	if err != nil {
+		return detail, err
+	}
+	history := repositories.HistoryOf(ctx, repository)
+	detail.BackupInfo = backupInfo(found.Name, entry, history)
+	for _, p := range entry.Parts {
+		detail.Objects = append(detail.Objects, api.BackupObject{Name: p.Object, Stored: pg.Bytes(p.Size), Plain: pg.Bytes(p.Plain), SHA256: p.SHA256})
+	}
+	if entry.Damaged == "" {
+		rec := b.Store.Record()
+		archive, archives := b.archiveOf(rec, name)
+		window, err := wal.FindRecoveryWindow(ctx, repository, entry)
+		detail.Range = recoveryRange(entry, window)
+		detail.Range.UntilNow = err == nil && detail.Range.Gap == "" && entry.SystemID == rec.SystemID &&
+			history.ReachableFrom(entry.Timeline, entry.StopLSN) &&
+			archives && archiveProblem(archive, window, entry.SegmentSize) == ""
+	}
+	return detail, nil
+}
+
+// findBackup returns the backup with an ID or a name, or the latest one.
+func (b *Backend) findBackup(ctx context.Context, name string, repository *backup.Repository, id string) (backup.Entry, error) {
+	entries, err := b.Repositories.Backups(ctx, name, repository)
+	if err != nil {
+		return backup.Entry{}, err
+	}
+	history := repositories.HistoryOf(ctx, repository)
+	if !repositories.IsBackupID(id) {
+		e, err := repositories.LatestBackup(entries, history)
+		if err != nil {
+			return e, api.Errorf(http.StatusNotFound, "%s", err)
+		}
+		return e, nil
+	}
+	if e, ok := repositories.FindBackup(entries, id, history); ok {
+		return e, nil
+	}
+	return backup.Entry{}, errNoBackup(id)
+}
+
+func errNoBackup(id string) error {
+	return api.Errorf(http.StatusNotFound, "there is no backup %q: see ramctrl backup list", id)
+}
+
+// recoveryRange describes the recovery window of a backup. For the zero window it is only the backup's end.
+func recoveryRange(e backup.Entry, found wal.RecoveryWindow) *api.RecoveryRange {
+	window := &api.RecoveryRange{From: e.StopLSN, To: e.StopLSN, Timeline: e.Timeline, Since: e.Finished, Until: e.Finished}
+	window.Timeline = cmp.Or(found.Timeline, e.Timeline)
+	if found.To > window.To {
+		window.To, window.Until = found.To, found.Until
+	}
+	if len(found.Gaps) > 0 {
+		window.Gap = found.Gaps[0].First
+	}
+	return window
+}
+
+func backupInfo(repository string, e backup.Entry, history wal.ClusterHistory) api.BackupInfo {
+	info := api.BackupInfo{
+		CatalogBackup: repositories.CatalogEntry(e, history), Repository: repository, Cluster: e.Cluster, Role: e.Role, Version: e.ServerVersion,
+		SystemID: e.SystemID.String(), Compression: e.Compression, Encrypted: e.Encrypted, Parts: len(e.Parts), By: e.By,
+	}
+	if v := e.Verification; v != nil {
+		info.Verification = &api.BackupVerification{
+			At: v.At, Node: v.Node, OK: v.OK, Error: v.Error, Took: v.Took, LSN: v.RestoredLSN, Timeline: v.Timeline,
+			Pages: v.Pages, Indexes: v.Indexes,
+		}
+	}
+	return info
+}
+
+// TakeOver implements api.Backend: it makes this cluster the owner of a repository.
+func (b *Backend) TakeOver(ctx context.Context, r api.TakeoverRequest) (api.TakeoverAnswer, error) {
+	var answer api.TakeoverAnswer
+	repository, err := b.openRepository(ctx, r.Repository)
+	if err != nil {
+		return answer, err
+	}
+	defer repository.Close()
+	found, err := b.Repositories.Find(r.Repository)
+	if err != nil {
+		return answer, err
+	}
+	self := b.Repositories.Owner()
+	owner, err := repository.Owner(ctx)
+	switch {
+	case errors.Is(err, backup.ErrNotFound) && r.DryRun:
+		return api.TakeoverAnswer{Repository: found.Name}, nil
+	case errors.Is(err, backup.ErrNotFound):
+		return api.TakeoverAnswer{Repository: found.Name}, repository.Claim(ctx, self)
+	case err != nil:
+		return answer, api.Errorf(http.StatusServiceUnavailable, "%s", err)
+	}
+	answer = api.TakeoverAnswer{Repository: found.Name, Cluster: owner.Cluster, ClusterID: owner.ClusterID, Since: owner.At, Own: owner.ClusterID == self.ClusterID}
+	if owner.SystemID != self.SystemID {
+		return answer, api.Errorf(http.StatusConflict, "repository %s belongs to another PostgreSQL cluster (system identifier %s, this cluster has %s): give this cluster a URL of its own", found.Name, owner.SystemID, self.SystemID)
+	}
+	if r.DryRun || answer.Own {
+		return answer, nil
+	}
+	return answer, repository.TakeOver(ctx, self)
+}

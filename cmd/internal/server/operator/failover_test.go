@@ -1,0 +1,87 @@
+package operator
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
+	"github.com/ramhq/ram/reconcile/reconciletest"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// preparingLeader is a leader on which something happens while the primary is prepared for a switchover.
+type preparingLeader struct {
+	fixedLeader
+	meanwhile func()
+	held      *bool
+	whyNot    string // what HoldClients returns
+}
+
+func (l preparingLeader) PrepareChange(context.Context) func() {
+	l.meanwhile()
+	return func() {}
+}
+
+func (l preparingLeader) HoldClients(context.Context) string {
+	*l.held = true
+	return l.whyNot
+}
+
+func TestASwitchoverIsNotBegunIfThePrimaryHasChangedMeanwhile(t *testing.T) {
+	w := reconciletest.SettledWorld(t, "a b c")
+	fsm := statestore.NewFSM()
+	fsm.Set(w.Record)
+	prepared, held := false, false
+	b := &Backend{Store: statestore.Store{FSM: fsm}, Leader: preparingLeader{fixedLeader{w.Observed()}, func() {
+		prepared = true
+		next := *w.Record
+		next.Term++
+		fsm.Set(&next)
+	}, &held, ""}}
+	_, err := b.Failover(t.Context(), state.KindSwitchover, api.FailoverRequest{})
+	var refusal *api.Error
+	if !prepared || held || !errors.As(err, &refusal) || refusal.Status != http.StatusConflict {
+		t.Errorf("prepared: %t, clients held: %t, answer: %v", prepared, held, err)
+	}
+}
+
+func TestASwitchoverThatIsGivenUpChangesNothing(t *testing.T) {
+	w := reconciletest.SettledWorld(t, "a b c")
+	fsm := statestore.NewFSM()
+	fsm.Set(w.Record)
+	held := false
+	// There is no Raft group, so that proposing a change would panic.
+	b := &Backend{Store: statestore.Store{FSM: fsm}, Leader: preparingLeader{fixedLeader{w.Observed()}, func() {}, &held, "a transaction runs"}}
+	_, err := b.Failover(t.Context(), state.KindSwitchover, api.FailoverRequest{})
+	var refusal *api.Error
+	if !held || !errors.As(err, &refusal) || refusal.Status != http.StatusConflict || !strings.Contains(refusal.Error(), "nothing has changed, and clients go on: a transaction runs") {
+		t.Errorf("clients held: %t, answer: %v", held, err)
+	}
+}
+
+// leavingLeader transfers its leadership while the primary is prepared for a switchover.
+type leavingLeader struct {
+	fixedLeader
+	left bool
+}
+
+func (l *leavingLeader) PrepareChange(context.Context) func() {
+	l.left = true
+	return func() {}
+}
+
+func (l *leavingLeader) ReadyToDecide() bool { return !l.left }
+
+func TestASwitchoverThatMeetsATransferIsForTheNextLeader(t *testing.T) {
+	w := reconciletest.SettledWorld(t, "a b c")
+	fsm := statestore.NewFSM()
+	fsm.Set(w.Record)
+	b := &Backend{Store: statestore.Store{FSM: fsm}, Leader: &leavingLeader{fixedLeader: fixedLeader{w.Observed()}}}
+	if _, err := b.Failover(t.Context(), state.KindSwitchover, api.FailoverRequest{}); api.HTTPStatus(err) != http.StatusMisdirectedRequest {
+		t.Errorf("HTTP %d, which ramctrl does not repeat: %v", api.HTTPStatus(err), err)
+	}
+}

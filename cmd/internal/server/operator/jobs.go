@@ -1,0 +1,252 @@
+package operator
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/node/repositories"
+	"github.com/ramhq/ram/pg/backup/ident"
+	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/reconcile/backups"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// CreateBackup implements api.Backend.
+func (b *Backend) CreateBackup(ctx context.Context, r api.CreateBackupRequest) (api.JobAnswer, error) {
+	job, err := b.newBackup(ctx, r)
+	if err != nil {
+		return api.JobAnswer{}, err
+	}
+	return b.beginJob(ctx, job)
+}
+
+// newBackup returns the job that a request leads to, or an error if it cannot begin now.
+func (b *Backend) newBackup(ctx context.Context, r api.CreateBackupRequest) (state.Job, error) {
+	rec := b.Store.Record()
+	if err := refuseJob(rec); err != nil {
+		return state.Job{}, err
+	}
+	named, err := nodeNamed(rec, r.Node)
+	if err != nil {
+		return state.Job{}, err
+	}
+	if r.From != spec.FromStandby && r.From != spec.FromPrimary {
+		if err := refuseUnknownNode(rec, r.From); err != nil {
+			return state.Job{}, err
+		}
+	}
+	r.Name, r.From, r.By = cmp.Or(r.Name, r.BackupName), cmp.Or(r.From, named), requestedBy(ctx, r.By)
+	job, from, err := b.backupJob(rec, r)
+	if err != nil {
+		return state.Job{}, err
+	}
+	if job.Node, job.Note, err = backups.SourceNode(rec, b.Leader.Observed(), from); err != nil {
+		return state.Job{}, api.Errorf(http.StatusConflict, "%s", err)
+	}
+	return job, nil
+}
+
+// backupJob completes a request with the settings of the spec's backup block. from says which
+// node the backup is to be taken from.
+func (b *Backend) backupJob(rec *state.Record, r api.CreateBackupRequest) (job state.Job, from string, err error) {
+	block, err := backupBlock(rec, r.Schedule)
+	if err != nil {
+		return job, "", err
+	}
+	repository, err := b.Repositories.Find(cmp.Or(r.Repository, block.Repository))
+	if err != nil {
+		return job, "", api.Errorf(http.StatusBadRequest, "%s", err)
+	}
+	job = state.Job{
+		Kind: state.JobBackup, Repository: repository.Name, Name: cmp.Or(r.Name, block.Name, "manual"),
+		MaxRate: block.MaxRate, By: r.By, Attempt: 1,
+	}
+	if err := ident.ValidName(job.Name); err != nil {
+		return job, "", api.Errorf(http.StatusBadRequest, "%s", err)
+	}
+	return job, cmp.Or(r.From, block.From, spec.FromStandby), nil
+}
+
+// backupBlock returns the spec's backup block with a name. Without a name it returns the only
+// block, or the zero block if there are none or several.
+func backupBlock(rec *state.Record, name string) (spec.Backup, error) {
+	if rec.Spec == nil {
+		return spec.Backup{}, errNoSpec
+	}
+	if name == "" {
+		if len(rec.Spec.Backups) == 1 {
+			return rec.Spec.Backups[0], nil
+		}
+		return spec.Backup{}, nil
+	}
+	for _, block := range rec.Spec.Backups {
+		if block.Name == name {
+			return block, nil
+		}
+	}
+	return spec.Backup{}, api.Errorf(http.StatusNotFound, "the spec has no backup %q", name)
+}
+
+// VerifyBackup implements api.Backend.
+func (b *Backend) VerifyBackup(ctx context.Context, r api.VerifyBackupRequest) (api.JobAnswer, error) {
+	rec, obs := b.Store.Record(), b.Leader.Observed()
+	if err := refuseJob(rec); err != nil {
+		return api.JobAnswer{}, err
+	}
+	if err := refuseUnknownNode(rec, r.Node); err != nil {
+		return api.JobAnswer{}, err
+	}
+	repository, err := b.openRepository(ctx, r.Repository)
+	if err != nil {
+		return api.JobAnswer{}, err
+	}
+	defer repository.Close()
+	entry, err := b.findBackup(ctx, r.Repository, repository, r.Backup)
+	if err != nil {
+		return api.JobAnswer{}, err
+	}
+	found, err := b.Repositories.Find(r.Repository)
+	if err != nil {
+		return api.JobAnswer{}, err
+	}
+	job := state.Job{Kind: state.JobVerify, Repository: found.Name, Backup: entry.ID, Name: entry.Name, Quick: r.Quick, Node: r.Node, By: r.By, Attempt: 1}
+	if job.Node == "" {
+		if job.Node, err = backups.VerifyNode(rec, obs, repositories.CatalogEntry(entry, wal.ClusterHistory{})); err != nil {
+			return api.JobAnswer{}, api.Errorf(http.StatusConflict, "%s", err)
+		}
+	}
+	if n, known := rec.Spec.Node(job.Node); !known || n.Witness || !obs.Nodes[job.Node].Reachable {
+		return api.JobAnswer{}, api.Errorf(http.StatusConflict, "node %q holds no data, or its ramd does not answer: name another", job.Node)
+	}
+	return b.beginJob(ctx, job)
+}
+
+// DeleteBackups implements api.Backend. It refuses to delete the newest backup that was restored
+// successfully in a test, and the last backup of all (S7).
+func (b *Backend) DeleteBackups(ctx context.Context, r api.DeleteBackupsRequest) (api.JobAnswer, error) {
+	repository, err := b.openRepository(ctx, r.Repository)
+	if err != nil {
+		return api.JobAnswer{}, err
+	}
+	defer repository.Close()
+	entries, err := b.Repositories.Backups(ctx, r.Repository, repository)
+	if err != nil {
+		return api.JobAnswer{}, err
+	}
+	found, err := b.Repositories.Find(r.Repository)
+	if err != nil {
+		return api.JobAnswer{}, err
+	}
+	if len(r.Backups) == 0 {
+		return api.JobAnswer{}, api.Errorf(http.StatusBadRequest, "name the backups to delete: see ramctrl backup list")
+	}
+	catalog, history := make([]state.CatalogBackup, len(entries)), repositories.HistoryOf(ctx, repository)
+	for i, e := range entries {
+		catalog[i] = repositories.CatalogEntry(e, history)
+	}
+	for _, id := range r.Backups {
+		if !slices.ContainsFunc(catalog, func(b state.CatalogBackup) bool { return b.ID == id }) {
+			return api.JobAnswer{}, errNoBackup(id)
+		}
+	}
+	if reason := backups.DeletionForbidden(catalog, r.Backups); reason != "" {
+		return api.JobAnswer{}, api.Errorf(http.StatusConflict, "%s", reason)
+	}
+	return b.beginJob(ctx, state.Job{
+		Kind: state.JobPrune, Repository: found.Name, Delete: r.Backups, Node: b.Store.Record().Primary, By: r.By, Attempt: 1,
+	})
+}
+
+// RestorePoint implements api.Backend.
+func (b *Backend) RestorePoint(ctx context.Context, r api.RestorePointRequest) (api.JobAnswer, error) {
+	if err := ident.ValidName(r.Name); err != nil {
+		return api.JobAnswer{}, api.Errorf(http.StatusBadRequest, "%s", err)
+	}
+	rec := b.Store.Record()
+	if rec.Spec == nil || rec.Spec.Archive == nil {
+		return api.JobAnswer{}, api.Errorf(http.StatusConflict, "a restore point is of no use without archived WAL: add archive { repository = \"...\" } to the spec")
+	}
+	return b.beginJob(ctx, state.Job{
+		Kind: state.JobRestorePoint, Repository: rec.Spec.Archive.Repository, Name: r.Name, Node: rec.Primary, By: r.By, Attempt: 1,
+	})
+}
+
+// CancelJob implements api.Backend.
+func (b *Backend) CancelJob(ctx context.Context, r api.CancelJobRequest) (api.JobAnswer, error) {
+	job := b.Store.Record().Job
+	if job == nil || r.Job != 0 && job.ID != r.Job {
+		return api.JobAnswer{}, api.Errorf(http.StatusConflict, "no such job is under way: see ramctrl backup jobs")
+	}
+	after, err := b.Store.ProposeRecord(ctx, state.Command{At: time.Now().UTC(), By: r.By, CancelJob: &state.CancelJob{ID: job.ID}})
+	if err != nil {
+		return api.JobAnswer{}, err
+	}
+	return b.jobAnswer(after, job.ID)
+}
+
+// refuseJob returns the reason why no job can begin now, or nil.
+func refuseJob(rec *state.Record) error {
+	switch {
+	case rec.Job != nil:
+		return api.Errorf(http.StatusConflict, "job %d (%s) is under way: wait for its end, or ramctrl backup cancel", rec.Job.ID, rec.Job.Title())
+	case rec.Restoring != nil:
+		return api.Errorf(http.StatusConflict, "the cluster is being restored: repeat the command when ramctrl status says that this has ended")
+	case rec.SystemID == 0:
+		return api.Errorf(http.StatusConflict, "the cluster has no data yet: see ramctrl status")
+	}
+	return nil
+}
+
+func (b *Backend) beginJob(ctx context.Context, job state.Job) (api.JobAnswer, error) {
+	if err := refuseJob(b.Store.Record()); err != nil {
+		return api.JobAnswer{}, err
+	}
+	if job.Node == "" {
+		return api.JobAnswer{}, api.Errorf(http.StatusConflict, "the cluster has no primary at present: try again when ramctrl status shows one")
+	}
+	after, err := b.Store.ProposeRecord(ctx, state.Command{At: time.Now().UTC(), By: job.By, BeginJob: &state.BeginJob{Job: job}})
+	if err != nil {
+		return api.JobAnswer{}, err
+	}
+	return b.jobAnswer(after, after.LastJob)
+}
+
+// Jobs implements api.Backend.
+func (b *Backend) Jobs(context.Context) ([]api.JobAnswer, error) {
+	return b.jobs(b.Store.Record()), nil
+}
+
+// Job implements api.Backend.
+func (b *Backend) Job(_ context.Context, id uint64) (api.JobAnswer, error) {
+	return b.jobAnswer(b.Store.Record(), id)
+}
+
+func (b *Backend) jobAnswer(rec *state.Record, id uint64) (api.JobAnswer, error) {
+	for _, answer := range b.jobs(rec) {
+		if answer.Job.ID == id {
+			return answer, nil
+		}
+	}
+	return api.JobAnswer{}, api.Errorf(http.StatusNotFound, "there is no job %d: see ramctrl backup jobs", id)
+}
+
+// jobs returns the jobs in the record. The one under way is the last, with its progress.
+func (b *Backend) jobs(rec *state.Record) []api.JobAnswer {
+	answers := []api.JobAnswer{}
+	for _, j := range rec.Jobs {
+		answers = append(answers, api.JobAnswer{Job: j, Elapsed: j.Finished.Sub(j.Started)})
+	}
+	if j := rec.Job; j != nil {
+		answer := api.JobAnswer{Job: *j, Elapsed: time.Since(j.Started)}
+		if report := b.Leader.Observed().Nodes[j.Node].Report.Job; report != nil && report.ID == j.ID {
+			answer.Progress = report
+		}
+		answers = append(answers, answer)
+	}
+	return answers
+}

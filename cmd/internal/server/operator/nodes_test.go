@@ -1,0 +1,87 @@
+package operator
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
+	"github.com/ramhq/ram/raftstore"
+	"github.com/ramhq/ram/reconcile/reconciletest"
+)
+
+// leading returns the backend of a Raft leader without followers. Its nodes are as they are when nobody has changed anything.
+func leading(t *testing.T, spec string) *Backend {
+	t.Helper()
+	w := reconciletest.SettledWorld(t, spec)
+	fsm := statestore.NewFSM()
+	raft, err := raftstore.Open(t.Context(), raftstore.Config{
+		Dir: t.TempDir(), Cluster: "demo", Name: "a", Bind: "127.0.0.1:0", Machine: fsm,
+		Secret: func() []byte { return []byte(strings.Repeat("secret", 6)) }, Logger: zerolog.Nop(), Listen: transport.Listen,
+		Dial: func(ctx context.Context, addr, _ string) (net.Conn, error) { return transport.Dial(ctx, addr) },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = raft.Close() })
+	if err := raft.Bootstrap(t.Context(), []raftstore.Member{raft.Self()}); err != nil {
+		t.Fatal(err)
+	}
+	for deadline := time.Now().Add(time.Minute); raft.Barrier(t.Context()) != nil; time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatal("there is no Raft leader")
+		}
+	}
+	fsm.Set(w.Record)
+	return &Backend{Store: statestore.New(fsm, raft), Leader: fixedLeader{reconciletest.Observe(t, w, "")}}
+}
+
+func TestTwoRequestsDoNotStopTheReplicationToAllStandbys(t *testing.T) {
+	b := leading(t, "a b c")
+	for range 20 {
+		var requests sync.WaitGroup
+		for _, node := range []api.NodeRef{"b", "c"} {
+			requests.Go(func() {
+				if err := b.SetReplication(t.Context(), true, api.ReplicationRequest{Node: node}); err != nil && api.HTTPStatus(err) != http.StatusConflict {
+					t.Error(err)
+				}
+			})
+		}
+		requests.Wait()
+		stopped := b.Store.Record().StoppedReplication
+		if len(stopped) != 1 {
+			t.Fatalf("commits need a standby, and the replication is stopped to %v", stopped)
+		}
+		for node := range stopped {
+			if err := b.SetReplication(t.Context(), false, api.ReplicationRequest{Node: api.NodeRef(node)}); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+}
+
+// A standby that does not replicate never gets the new passwords, so the old ones would stay valid.
+func TestSecretsAreNotReplacedWhileAReplicationIsStopped(t *testing.T) {
+	b := leading(t, "a b c")
+	if err := b.SetReplication(t.Context(), true, api.ReplicationRequest{Node: "c"}); err != nil {
+		t.Fatal(err)
+	}
+	_, err := b.RotateSecrets(t.Context(), api.RotateSecretsRequest{By: "ann"})
+	if api.HTTPStatus(err) != http.StatusConflict || !strings.Contains(err.Error(), `ramctrl replication start c starts it again`) {
+		t.Errorf("got %v", err)
+	}
+	if err := b.SetReplication(t.Context(), false, api.ReplicationRequest{Node: "c"}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := b.RotateSecrets(t.Context(), api.RotateSecretsRequest{By: "ann"}); err != nil {
+		t.Error(err)
+	}
+}

@@ -1,0 +1,113 @@
+package operator
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/cmd/internal/render"
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/access"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/status"
+)
+
+// Overview implements api.Backend. Pages ask for it again and again, so the plan in it is made without asking the hosts.
+func (b *Backend) Overview(ctx context.Context, zone *time.Location) (api.Overview, error) {
+	rec, obs, raft := b.Store.Record(), b.Leader.Observed(), b.Raft()
+	s, plan := b.statusAndPlan(rec, obs, raft)
+	isPlanned := b.Leader.Leads() && raft.HasQuorum
+	if isPlanned && rec.Spec == nil {
+		plan = reconcile.Diff(b.StartSpec, rec, obs)
+	}
+	o, err := render.Overview(s, plan, render.Style{Color: true, Zone: zone, Now: time.Now()})
+	if !isPlanned {
+		o.Plan = "Not known without a leader."
+	}
+	holder := api.HolderIn(ctx)
+	o.Token, o.Operates = holder.Token, holder.Role.Includes(access.Operator)
+	for i, n := range o.Nodes {
+		if m, is := rec.Members[n.Name]; is {
+			o.Nodes[i].API = transport.Address(m.Host, m.APIPort)
+		}
+		if upstream := rec.Assignments[n.Name].Upstream; upstream != nil {
+			o.Nodes[i].Upstream, o.Nodes[i].Streams = upstream.Node, obs.Nodes[n.Name].StreamingFrom(upstream)
+		}
+	}
+	return o, err
+}
+
+// Preview implements api.Backend.
+func (b *Backend) Preview(ctx context.Context, action api.Action, node string) (api.PreviewAnswer, error) {
+	if node != "" && !slices.ContainsFunc(b.statusNow().Nodes, func(n status.NodeStatus) bool { return n.Name == node }) {
+		return api.PreviewAnswer{}, api.Errorf(http.StatusNotFound, "there is no node %q: see ramctrl nodes", node)
+	}
+	switch action {
+	case api.ActionSwitchover:
+		return b.previewSwitchover(ctx, node)
+	case api.ActionRestart:
+		var nodes []string
+		if node != "" {
+			nodes = []string{node}
+		}
+		return api.PreviewAnswer{Question: render.RestartQuestion(b.statusNow(), nodes)}, nil
+	case api.ActionPause:
+		return api.PreviewAnswer{Question: strings.ReplaceAll(render.PauseEffects, "\n", " ")}, nil
+	case api.ActionResume:
+		return b.previewResume()
+	case api.ActionBackup:
+		return b.previewBackup(ctx, node)
+	}
+	return api.PreviewAnswer{}, api.Errorf(http.StatusNotFound, "there is no preview of %q", action)
+}
+
+func (b *Backend) statusNow() status.Status {
+	return b.statusOf(b.Store.Record(), b.Leader.Observed(), b.Raft())
+}
+
+var previewStyle = render.Style{Color: true}
+
+func (b *Backend) previewSwitchover(ctx context.Context, to string) (api.PreviewAnswer, error) {
+	p, err := b.Preflight(ctx, state.KindSwitchover, api.FailoverRequest{To: to})
+	if err != nil {
+		return api.PreviewAnswer{}, err
+	}
+	var text strings.Builder
+	answer := api.PreviewAnswer{Term: p.Term}
+	if !p.Refused() {
+		answer.Question = render.FailoverQuestion(p, previewStyle)
+	}
+	err = render.Preflight(&text, p, previewStyle)
+	answer.Text = text.String()
+	return answer, err
+}
+
+// previewResume shows what the cluster will do once it is no longer paused.
+func (b *Backend) previewResume() (api.PreviewAnswer, error) {
+	desired, _ := b.desired(nil)
+	var text strings.Builder
+	err := render.Plan(&text, reconcile.Diff(desired, b.Store.Record(), b.Leader.Observed()), previewStyle)
+	var questions []string
+	for _, q := range render.ResumeQuestions(b.statusNow()) {
+		questions = append(questions, q[0]+"\n"+q[1])
+	}
+	return api.PreviewAnswer{Text: text.String(), Question: cmp.Or(strings.Join(questions, "\n\n"), "End the pause?")}, err
+}
+
+func (b *Backend) previewBackup(ctx context.Context, from string) (api.PreviewAnswer, error) {
+	job, err := b.newBackup(ctx, api.CreateBackupRequest{From: from})
+	if err != nil {
+		return api.PreviewAnswer{}, err
+	}
+	question := fmt.Sprintf("%s, in the repository %s?", render.Capital(render.JobOnNode(job)), job.Repository)
+	if job.Note != "" {
+		question += "\nNote: " + strings.TrimSuffix(job.Note, ".") + "."
+	}
+	return api.PreviewAnswer{Question: question}, nil
+}

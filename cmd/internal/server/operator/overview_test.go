@@ -1,0 +1,139 @@
+package operator
+
+import (
+	"context"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
+	"github.com/ramhq/ram/cmd/internal/node/repositories"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/access"
+	"github.com/ramhq/ram/reconcile/reconciletest"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/spec"
+)
+
+type noJoins struct{}
+
+func (noJoins) Admit(context.Context, string) error { return nil }
+func (noJoins) Warnings() []string                  { return nil }
+
+type noNotifier struct{ Notifier }
+
+func (noNotifier) Status(*state.Record) []status.Receiver { return nil }
+
+// settled is a healthy cluster of three nodes, and its API. change may change its record before.
+func settled(t *testing.T, change func(*state.Record)) (*Backend, *httptest.Server) {
+	t.Helper()
+	w := reconciletest.SettledWorld(t, "a b c")
+	change(w.Record)
+	fsm := statestore.NewFSM()
+	fsm.Set(w.Record)
+	b := &Backend{
+		Repositories: repositories.New(fsm.Record, t.TempDir()),
+		Store:        statestore.Store{FSM: fsm}, Leader: fixedLeader{w.Observed()}, Joins: noJoins{}, Notifier: noNotifier{},
+		Raft: func() status.RaftStatus {
+			return status.RaftStatus{Leader: "a", Voters: []string{"a", "b", "c"}, HasQuorum: true}
+		},
+		AskPrimary: func(context.Context, string) pg.PrimaryOnly { return pg.PrimaryOnly{} },
+	}
+	e := everybody{b}
+	server := httptest.NewServer((&api.Server{Backend: e, Access: e, Forward: e, Audit: e}).Handler())
+	t.Cleanup(server.Close)
+	return b, server
+}
+
+func clientOf(t *testing.T, server *httptest.Server, role access.Role) *api.Client {
+	t.Helper()
+	client, err := api.NewClient(api.ClientConfig{Addrs: []string{server.URL}, Token: string(role)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return client
+}
+
+func TestOverviewSaysWhoStreamsFromWhom(t *testing.T) {
+	_, server := settled(t, func(*state.Record) {})
+	o, err := clientOf(t, server, access.Viewer).Overview(t.Context(), 60)
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := map[string]string{}
+	for _, n := range o.Nodes {
+		if n.Streams {
+			got[n.Name] = n.Upstream
+		}
+	}
+	if diff := cmp.Diff(map[string]string{"b": "a", "c": "a"}, got); diff != "" {
+		t.Errorf("who streams from whom (-want +got):\n%s", diff)
+	}
+	if !strings.Contains(o.Verdict, "converged") || !strings.Contains(o.Plan, "No changes") {
+		t.Errorf("verdict %q, plan %q", o.Verdict, o.Plan)
+	}
+}
+
+func TestOnlyOperatorsAreOfferedActions(t *testing.T) {
+	_, server := settled(t, func(*state.Record) {})
+	for _, role := range access.Roles() {
+		o, err := clientOf(t, server, role).Overview(t.Context(), 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if want := role != access.Viewer; o.Operates != want {
+			t.Errorf("%s: operates is %t", role, o.Operates)
+		}
+	}
+}
+
+func TestResumeAsksForEveryServerThatWasPromotedByHand(t *testing.T) {
+	b, server := settled(t, func(rec *state.Record) { rec.Pause = &state.Pause{By: "ann"} })
+	obs := b.Leader.Observed()
+	for _, name := range []string{"b", "c"} {
+		node := obs.Nodes[name]
+		node.Report.PromotedByHand = &pg.DivergedWAL{}
+		obs.Nodes[name] = node
+	}
+	b.Leader = fixedLeader{obs}
+	p, err := clientOf(t, server, access.Operator).Preview(t.Context(), api.ActionResume, "")
+	if err != nil || !strings.Contains(p.Question, "PostgreSQL on b is stopped") || !strings.Contains(p.Question, "PostgreSQL on c is stopped") {
+		t.Errorf("%q, %v", p.Question, err)
+	}
+}
+
+func TestPreviews(t *testing.T) {
+	_, server := settled(t, func(rec *state.Record) {
+		rec.Pause = &state.Pause{By: "ann"}
+		nightly := reconciletest.NightlyBackup()
+		rec.Spec.Backups, rec.Spec.Repositories = []spec.Backup{nightly}, []spec.Repository{{Name: "main", URL: "file://" + t.TempDir()}}
+	})
+	client := clientOf(t, server, access.Operator)
+	for _, test := range []struct {
+		action         api.Action
+		node           string
+		text, question string
+	}{
+		{api.ActionRestart, "b", "", "Restart PostgreSQL on b of cluster"},
+		{api.ActionRestart, "a", "", "Clients of the primary a are disconnected"},
+		{api.ActionPause, "", "", "Until ramctrl resume it begins no step, corrects no drift"},
+		{api.ActionResume, "", "No changes", "End the pause?"},
+		{api.ActionSwitchover, "b", "Refused:", ""},
+		{api.ActionBackup, "", "", "Back up nightly on b, in the repository main?"},
+	} {
+		p, err := client.Preview(t.Context(), test.action, test.node)
+		if err != nil || !strings.Contains(p.Text, test.text) || !strings.Contains(p.Question, test.question) || test.question == "" && p.Question != "" {
+			t.Errorf("%s %s: %+v, %v", test.action, test.node, p, err)
+		}
+	}
+	for action, node := range map[api.Action]string{api.ActionRestart: "nobody", "dance": "", api.ActionBackup: "nobody"} {
+		if p, err := client.Preview(t.Context(), action, node); err == nil || api.HTTPStatus(err) == http.StatusInternalServerError {
+			t.Errorf("%s %s: %+v, %v", action, node, p, err)
+		}
+	}
+}

@@ -1,0 +1,298 @@
+package operator
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/node/repositories"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// Restore implements api.Backend. A target that cannot be reached is refused before anything is
+// changed.
+func (b *Backend) Restore(ctx context.Context, r api.RestoreRequest) (api.RestoreAnswer, error) {
+	rec := b.Store.Record()
+	if rec.Spec == nil {
+		return api.RestoreAnswer{}, errNoSpec
+	}
+	named, err := nodeNamed(rec, r.TargetNode)
+	if err != nil {
+		return api.RestoreAnswer{}, err
+	}
+	if err := refuseUnknownNode(rec, r.Node); err != nil {
+		return api.RestoreAnswer{}, err
+	}
+	r.Backup, r.Node, r.By = cmp.Or(r.Backup, r.BackupName), cmp.Or(r.Node, named), requestedBy(ctx, r.By)
+	prepare := b.prepareRestore
+	if r.Abort {
+		prepare = b.prepareAbort
+	}
+	cmd, answer, err := prepare(ctx, rec, r)
+	if err != nil || r.DryRun {
+		return answer, err
+	}
+	if err := b.Store.Propose(ctx, state.Command{At: time.Now().UTC(), By: r.By, RestoreCluster: cmd}); err != nil {
+		return answer, err
+	}
+	for _, a := range cmd.Assign {
+		b.Push(a.Node, a.Assignment)
+	}
+	return answer, nil
+}
+
+// prepareAbort returns the command that aborts the restore under way, and what it will do.
+func (b *Backend) prepareAbort(_ context.Context, rec *state.Record, _ api.RestoreRequest) (*state.RestoreCluster, api.RestoreAnswer, error) {
+	cmd, err := failover.AbortRestore(rec, b.Leader.Observed())
+	if err != nil {
+		return nil, api.RestoreAnswer{}, api.Errorf(http.StatusConflict, "%s", err)
+	}
+	step := fmt.Sprintf("start %s again with the data that it had before the restore", rec.Restoring.PreviousPrimary)
+	return cmd, api.RestoreAnswer{Node: rec.Restoring.PreviousPrimary, Steps: []string{step}}, nil
+}
+
+// prepareRestore returns the command that restores the cluster, and what it will do.
+func (b *Backend) prepareRestore(ctx context.Context, rec *state.Record, r api.RestoreRequest) (cmd *state.RestoreCluster, answer api.RestoreAnswer, err error) {
+	repository, err := b.openRepository(ctx, r.Repository)
+	if err != nil {
+		return nil, answer, err
+	}
+	defer repository.Close()
+	chosen, err := b.chooseBackup(ctx, rec, repository, r)
+	if err != nil {
+		return nil, answer, err
+	}
+	rec = b.Store.Record() // reading the WAL may have taken a while
+	entry := chosen.entry
+	found, err := b.Repositories.Find(r.Repository)
+	if err != nil {
+		return nil, answer, err
+	}
+	source := state.RestoreSource{Repository: found.Name, Backup: entry.ID, Target: r.Target, Timeline: rec.TimelineAt(r.Target.Time)}
+	obs := b.Leader.Observed()
+	if v, a := obs.Nodes[rec.Primary], rec.Spec.Archive; v.Running() && source.Timeline == 0 && a != nil && a.Repository == found.Name {
+		source.ArchivedUpTo = v.Report.Server.LSN
+	}
+	cmd, err = failover.BeginRestore(rec, obs, source, r.Node)
+	if err != nil {
+		return nil, answer, api.Errorf(http.StatusConflict, "%s", err)
+	}
+	for _, a := range cmd.Assign {
+		if err := b.checkRestore(ctx, a.Assignment); err != nil {
+			return nil, answer, err
+		}
+	}
+	return cmd, api.RestoreAnswer{
+		Backup: backupInfo(found.Name, entry, wal.ClusterHistory{}), Target: r.Target, Range: chosen.window, Node: cmd.Begin.Node,
+		Warnings: chosen.warnings,
+		Steps:    restoreSteps(rec, cmd.Begin), Loses: fmt.Sprintf("everything that was written after %s", r.Target),
+	}, nil
+}
+
+// checkRestore returns an error if a node cannot restore the backup that an assignment names. The node is asked before
+// its server is stopped: its host may lack the key, or the way to the repository.
+func (b *Backend) checkRestore(ctx context.Context, a state.Assignment) error {
+	if a.Restore == nil {
+		return nil
+	}
+	if whyNot := b.CheckRestore(ctx, a); whyNot != "" {
+		return api.Errorf(http.StatusConflict, "node %s cannot be restored, so nothing was changed: %s", a.Node, whyNot)
+	}
+	return nil
+}
+
+// chosenBackup is a backup from which the target of a restore can be reached.
+type chosenBackup struct {
+	entry    backup.Entry
+	window   *api.RecoveryRange
+	warnings []string
+}
+
+// walReadLimit is how long a restore request reads archived WAL to verify it.
+const walReadLimit = 15 * time.Second
+
+// chooseBackup returns the backup for a restore, after it has checked that the WAL leads from there to the target.
+func (b *Backend) chooseBackup(ctx context.Context, rec *state.Record, repository *backup.Repository, r api.RestoreRequest) (chosenBackup, error) {
+	refuse := func(format string, args ...any) (chosenBackup, error) {
+		return chosenBackup{}, api.Errorf(http.StatusConflict, format, args...)
+	}
+	entries, err := b.Repositories.Backups(ctx, r.Repository, repository)
+	if err != nil {
+		return chosenBackup{}, err
+	}
+	target := r.Target
+	if target.RestorePoint != "" {
+		point, ok := rec.FindRestorePoint(target.RestorePoint)
+		if !ok {
+			return refuse("no restore point %q was written by ramctrl backup point: for one that was written in SQL give its LSN (--to-lsn)", target.RestorePoint)
+		}
+		target = state.RecoveryTarget{LSN: point.LSN}
+	}
+	timeline := rec.TimelineAt(r.Target.Time)
+	history, err := wal.ReadClusterHistory(ctx, repository, timeline)
+	if err != nil && !repositories.IsBackupID(r.Backup) && len(entries) > 0 {
+		return chosenBackup{}, err
+	}
+	entry, err := repositories.ChooseBackup(entries, r.Backup, target, history)
+	if err != nil {
+		return refuse("%s", err)
+	}
+	if entry.SystemID != rec.SystemID {
+		return refuse("backup %s is of another PostgreSQL cluster (system identifier %s, this cluster has %s): begin a new cluster with bootstrap { restore { ... } }", entry.ID, entry.SystemID, rec.SystemID)
+	}
+	reachable := history.ReachableFrom(entry.Timeline, entry.StopLSN)
+	if timeline != 0 && !reachable {
+		return refuse("backup %s cannot be recovered to %s: the cluster was on another timeline then; name another backup, or none to have one chosen", entry.ID, r.Target)
+	}
+	archive, archives := b.archiveOf(rec, r.Repository) // before the listing, which must have all that it reports
+	found, err := wal.FindRecoveryWindowOn(ctx, repository, entry, timeline)
+	if err != nil && !target.Immediate {
+		return refuse("%s", err)
+	}
+	window := recoveryRange(entry, found)
+	if written := b.writtenLSN(ctx, r.Target.LSN); r.Target.LSN > max(written, window.To) {
+		return refuse("%s cannot be reached: the primary has written WAL to LSN %s so far", r.Target, written)
+	}
+	chosen := chosenBackup{entry: entry, window: window}
+	problem := archiveProblem(archive, found, entry.SegmentSize)
+	if problem != "" {
+		chosen.warnings = append(chosen.warnings, problem)
+	}
+	window.UntilNow = timeline == 0 && reachable && window.Gap == "" && archives && problem == ""
+	reason := unreachable(target, window, time.Now())
+	if reason == "" && !target.Immediate {
+		goal := wal.Target{LSN: target.LSN, Time: target.Time}
+		chain, err := wal.VerifyChain(ctx, repository, entry, found, goal, walReadLimit)
+		if err != nil {
+			return chosenBackup{}, api.Errorf(http.StatusServiceUnavailable, "%s", err)
+		}
+		reason = whyChainFails(r.Target, chain, window.UntilNow)
+		if chain.Unread > 0 {
+			chosen.warnings = append(chosen.warnings, unverifiedWarning(chain))
+		}
+	}
+	if reason != "" {
+		return refuse("%s", strings.Join(append([]string{reason}, chosen.warnings...), "; "))
+	}
+	return chosen, nil
+}
+
+// writtenLSN returns the position up to which the primary has written WAL. Reports are a little
+// old, so it waits a moment for one that has reached least. A primary that does not run may
+// have written more than is known; least is returned then.
+func (b *Backend) writtenLSN(ctx context.Context, least pg.LSN) pg.LSN {
+	for range 30 {
+		v := b.Leader.Observed().Nodes[b.Store.Record().Primary]
+		if !v.Running() || v.Report.Server.Recovery || v.Report.Server.LSN >= least {
+			return max(v.Report.Server.LSN, least)
+		}
+		if !clock.Sleep(ctx, 100*time.Millisecond) {
+			break
+		}
+	}
+	return b.Leader.Observed().Nodes[b.Store.Record().Primary].Report.Server.LSN
+}
+
+// archiveOf reports whether the primary runs and archives its WAL in a repository, and returns its report about that,
+// which may be nil. When it is stopped for a restore it commits a transaction and archives the rest, so that everything
+// up to that moment can be restored, unless there is an archiveProblem.
+func (b *Backend) archiveOf(rec *state.Record, repository string) (report *state.ArchiveReport, archives bool) {
+	found, err := b.Repositories.Find(repository)
+	primary := b.Leader.Observed().Nodes[rec.Primary]
+	if err != nil || rec.Spec == nil || rec.Spec.Archive == nil || rec.Spec.Archive.Repository != found.Name ||
+		rec.Restoring != nil || !primary.Running() {
+		return nil, false
+	}
+	return primary.Report.Archive, true
+}
+
+// archiveProblem returns why the primary cannot extend a recovery window to the present, or an empty string. The report
+// must be older than the window.
+func archiveProblem(a *state.ArchiveReport, window wal.RecoveryWindow, segmentSize int64) string {
+	if a == nil {
+		return ""
+	}
+	if a.Backlog > 0 && a.Failure != "" {
+		return fmt.Sprintf("WAL archiving fails, so a restore cannot use the primary's latest WAL (%s waiting): %s",
+			state.Count(a.Backlog, "file"), a.Failure)
+	}
+	last, err := pg.ParseWALFile(a.Last)
+	if err == nil && last.Kind == pg.WALSegment && last.Timeline == window.Timeline && len(window.Gaps) == 0 &&
+		last.StartLSN(segmentSize)+pg.LSN(segmentSize) > window.To {
+		return fmt.Sprintf("WAL segment %s was archived, but the repository no longer has a usable copy", a.Last)
+	}
+	return ""
+}
+
+// unverifiedWarning returns the warning for a chain with unread segments.
+func unverifiedWarning(chain wal.Chain) string {
+	why := fmt.Sprintf("there was no time to read %s after that", state.Count(chain.Unread, "segment"))
+	if chain.KeyError != nil {
+		why = fmt.Sprintf("the Raft leader cannot decrypt the next segment, and the restore fails unless the node that "+
+			"restores has its key (%s)", chain.KeyError)
+	}
+	return fmt.Sprintf("the WAL was verified only up to LSN %s; %s", chain.To, why)
+}
+
+// whyChainFails returns the reason why the WAL that was read does not lead to a target, or an empty string. untilNow
+// means that the primary will add the rest of its WAL.
+func whyChainFails(t state.RecoveryTarget, chain wal.Chain, untilNow bool) string {
+	instead := "no transaction ends before that: restore to the end of the backup (--to-backup-end)"
+	if last := chain.LastTransaction; last.LSN != 0 {
+		instead = fmt.Sprintf("the last transaction before that ends at LSN %s, at %s: choose that LSN, or an earlier time",
+			last.LSN, last.Time.Format(time.RFC3339Nano))
+	}
+	switch {
+	case chain.Damage != nil:
+		return fmt.Sprintf("%s cannot be reached, so nothing was changed: the WAL after LSN %s is unusable (%s); %s",
+			t, chain.To, chain.Damage, instead)
+	case !t.Time.IsZero() && !chain.Reached && chain.Unread == 0 && !untilNow:
+		return fmt.Sprintf("%s cannot be reached, so nothing was changed: recovery needs a commit after that time, "+
+			"and the archive has none up to its end at LSN %s; %s", t, chain.To, instead)
+	}
+	return ""
+}
+
+// unreachable returns the reason why a target cannot be reached, or an empty string.
+func unreachable(t state.RecoveryTarget, window *api.RecoveryRange, now time.Time) string {
+	possible := fmt.Sprintf("what can be restored is LSN %s to %s, about %s to %s", window.From, window.To,
+		window.Since.UTC().Format(time.RFC3339), window.Until.UTC().Format(time.RFC3339))
+	if window.UntilNow {
+		possible = fmt.Sprintf("what can be restored is LSN %s, of about %s, to the present", window.From, window.Since.UTC().Format(time.RFC3339))
+	}
+	if window.Gap != "" {
+		possible += fmt.Sprintf("; WAL file %s is missing after that", window.Gap)
+	}
+	switch {
+	case t.Time.After(now):
+		return fmt.Sprintf("%s is in the future; %s", t, possible)
+	case !window.UntilNow && (t.Time.After(window.Until) || t.LSN > window.To):
+		return fmt.Sprintf("%s cannot be reached: %s", t, possible)
+	}
+	return ""
+}
+
+// restoreSteps describes in order what a restore of the cluster does.
+func restoreSteps(rec *state.Record, r state.ClusterRestore) []string {
+	steps := []string{
+		fmt.Sprintf("stop PostgreSQL on %s: nobody can write from here on", rec.Primary),
+		fmt.Sprintf("restore backup %s on %s and recover it to %s", r.Source.Backup, r.Node, r.Source.Target),
+		fmt.Sprintf("keep the old data directory of %s beside the new one", r.Node),
+		fmt.Sprintf("start %s as the primary of term %d, on a new timeline", r.Node, rec.Term+1),
+	}
+	for _, n := range rec.Spec.Nodes {
+		if n.Name != r.Node && !n.Witness {
+			steps = append(steps, fmt.Sprintf("clone %s from %s", n.Name, r.Node))
+		}
+	}
+	return steps
+}

@@ -1,0 +1,60 @@
+package operator
+
+import (
+	"context"
+	"net/http"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/reconciletest"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+func TestStepsOfARunWaitAgainWhenThePlanHasChanged(t *testing.T) {
+	run := state.Run{Steps: []state.RunStep{
+		{ID: "configure/a", Node: "a", State: state.StepRunning},
+		{ID: "restart/b", Node: "b", State: state.StepRunning},
+		{ID: "restart/c", Node: "c", State: state.StepPending},
+		{ID: "configure/d", Node: "d", State: state.StepRunning},
+		{ID: "configure/e", Node: "e", State: state.StepRunning},
+	}}
+	plan := reconcile.Plan{Steps: []reconcile.Step{
+		{ID: "restart/b", Node: "b", Summary: "restart PostgreSQL on b", WaitingFor: "other settings"},
+		{ID: "restart/c", Node: "c", Summary: "restart PostgreSQL on c", After: []string{"restart/b"}},
+		{ID: "configure/a", Node: "a", After: []string{"restart/b", "restart/c"}},
+		{ID: "configure/e", Node: "e"},
+	}}
+	answers := state.NodeView{Reachable: true}
+	obs := state.Observed{Nodes: map[string]state.NodeView{"a": answers, "b": answers, "c": answers, "d": {}, "e": answers}}
+	want := map[string]string{"configure/a": "another step: restart PostgreSQL on b; restart PostgreSQL on c", "restart/b": "other settings", "configure/d": "ramd on d to answer"}
+	if difference := cmp.Diff(want, waitsOf(run, plan, obs)); difference != "" {
+		t.Error(difference)
+	}
+}
+
+// A request that is kept could start the former primary when its host returns, after an operator has promoted another server.
+func TestNoRequestIsKeptDuringARelease(t *testing.T) {
+	w := reconciletest.SettledWorld(t, "a b c")
+	rec, releasing := *w.Record, *w.Record.Spec
+	releasing.ReleaseTo = spec.ReleaseToService
+	rec.Spec = &releasing
+	fsm := statestore.NewFSM()
+	fsm.Set(&rec)
+	b := &Backend{Store: statestore.Store{FSM: fsm}, Leader: fixedLeader{w.Observed()}}
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel() // there is no Raft group, and proposing a change would wait for one
+	for action, nodes := range map[state.Trigger][]string{
+		state.TriggerRestart: {"a", "b", "c"}, state.TriggerReload: {"a"}, state.TriggerReinit: {"c"},
+	} {
+		for _, node := range nodes {
+			if _, err := b.Ask(ctx, action, api.NodesRequest{Nodes: []string{node}}); api.HTTPStatus(err) != http.StatusConflict {
+				t.Errorf("%s of %s: %v", action, node, err)
+			}
+		}
+	}
+}

@@ -1,0 +1,73 @@
+package operator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/filechange"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// ApplyFileChange applies an edit of a watched spec file. A change that would destroy something
+// is kept in the record until an operator approves it; the answer then says what it waits for.
+func (b *Backend) ApplyFileChange(ctx context.Context, change peer.SpecFileChange) (waitsFor string, err error) {
+	if !b.Leader.Leads() {
+		return "", peer.ErrStarting
+	}
+	if err := validate(change.Apply.Spec); err != nil {
+		return "", err
+	}
+	rec := b.Store.Record()
+	switch filechange.Decide(rec, change.LastApplied, change.Apply.Spec.Digest()) {
+	case filechange.Edited:
+		return b.applyOrHold(ctx, change.Apply)
+	case filechange.InForce:
+		return "", b.withdraw(ctx, change.Apply.By)
+	}
+	return "", api.Errorf(http.StatusConflict, "the spec file on node %s was not changed from revision %d, which is in force: bring the file up to date, or ramctrl apply it", change.Node, rec.Revision)
+}
+
+// withdraw removes the spec that waits for approval if it came from the same file, which now
+// holds the spec in force again.
+func (b *Backend) withdraw(ctx context.Context, by string) error {
+	if pending := b.Store.Record().PendingSpec; pending == nil || pending.By != by {
+		return nil
+	}
+	return b.Store.Propose(ctx, state.Command{At: time.Now().UTC(), By: by, HoldSpec: &state.HoldSpec{}})
+}
+
+func (b *Backend) applyOrHold(ctx context.Context, r api.ApplyRequest) (waitsFor string, err error) {
+	plan := b.plan(ctx, r.Spec)
+	if i := slices.IndexFunc(plan.Blocked, func(o reconcile.Obstacle) bool { return o.AwaitsApply }); i >= 0 {
+		return b.hold(ctx, r, plan.Blocked[i].Reason)
+	}
+	if plan.Summary.Destructive && !plan.Refused() {
+		return b.hold(ctx, r, fmt.Sprintf("%s: it destroys %s", r.By, destroyed(plan)))
+	}
+	_, err = b.Apply(ctx, r)
+	if errors.Is(err, state.ErrStale) {
+		// The file of another host was applied first. This one is looked at again.
+		return "", api.Errorf(http.StatusServiceUnavailable, "%s", err)
+	}
+	return "", err
+}
+
+// hold keeps a spec in the record until an operator approves it.
+func (b *Backend) hold(ctx context.Context, r api.ApplyRequest, reason string) (waitsFor string, err error) {
+	pending := b.Store.Record().PendingSpec
+	if pending == nil || pending.Spec.Digest() != r.Spec.Digest() {
+		now := time.Now().UTC()
+		proposal := state.ProposedSpec{Spec: r.Spec, Source: storedSource(r), By: r.By, At: now, Reason: reason}
+		if err := b.Store.Propose(ctx, state.Command{At: now, By: r.By, HoldSpec: &state.HoldSpec{Proposal: &proposal}}); err != nil {
+			return "", err
+		}
+	}
+	return "waits for ramctrl apply --allow-destroy: " + reason, nil
+}

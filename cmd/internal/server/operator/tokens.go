@@ -1,0 +1,101 @@
+package operator
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/reconcile/access"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// Tokens implements api.Backend.
+func (b *Backend) Tokens(context.Context) ([]api.TokenInfo, error) {
+	list := []api.TokenInfo{{Name: access.AdminToken, Role: access.Admin}}
+	for _, t := range b.Store.Record().Tokens {
+		if !t.Revoked() {
+			list = append(list, infoOf(t, time.Now()))
+		}
+	}
+	return list, nil
+}
+
+func infoOf(t access.Token, now time.Time) api.TokenInfo {
+	info := api.TokenInfo{Name: t.Name, Role: t.Role, CreatedAt: t.CreatedAt, CreatedBy: t.CreatedBy, Expires: t.Expires, Expired: t.Expired(now)}
+	if now.Before(t.PreviousUntil) {
+		info.OldUntil = t.PreviousUntil
+	}
+	return info
+}
+
+// CreateToken implements api.Backend.
+func (b *Backend) CreateToken(ctx context.Context, r api.CreateTokenRequest) (api.TokenMade, error) {
+	return b.makeToken(ctx, r.Name, r.By, func(s access.Secret) access.Change {
+		return access.Change{Create: &access.Create{Name: r.Name, Role: r.Role, Secret: s, ValidFor: r.ValidFor.Std()}}
+	})
+}
+
+// RotateToken implements api.Backend.
+func (b *Backend) RotateToken(ctx context.Context, r api.RotateTokenRequest) (api.TokenMade, error) {
+	return b.makeToken(ctx, r.Name, r.By, func(s access.Secret) access.Change {
+		return access.Change{Rotate: &access.Rotate{Name: r.Name, Secret: s, KeepOld: r.KeepOld.Std()}}
+	})
+}
+
+// RevokeToken implements api.Backend.
+func (b *Backend) RevokeToken(ctx context.Context, r api.RevokeTokenRequest) error {
+	_, err := b.changeTokens(ctx, r.Name, r.By, access.Change{Revoke: r.Name})
+	return err
+}
+
+// makeToken makes a new secret, and the change that a token needs to have it.
+func (b *Backend) makeToken(ctx context.Context, name, by string, change func(access.Secret) access.Change) (api.TokenMade, error) {
+	secret := peer.NewSecret()
+	hash := access.HashOf(secret)
+	authority, err := transport.AuthorityOf(hash)
+	if err != nil {
+		return api.TokenMade{}, err
+	}
+	after, err := b.changeTokens(ctx, name, by, change(access.Secret{Hash: hash, Authority: authority}))
+	if err != nil {
+		return api.TokenMade{}, err
+	}
+	made := api.TokenMade{Token: transport.JoinToken(secret, authority)}
+	if i := after.Find(name); i >= 0 {
+		made.TokenInfo = infoOf(after[i], time.Now())
+	}
+	return made, nil
+}
+
+// changeTokens returns when the other nodes know of the change too, as far as they are up: the next request may go to
+// any of them.
+func (b *Backend) changeTokens(ctx context.Context, name, by string, change access.Change) (access.Tokens, error) {
+	rec, now := b.Store.Record(), time.Now().UTC()
+	if rec.Format < state.TokensFormat {
+		reports, obs := map[string]state.Report{}, b.Leader.Observed()
+		for node := range rec.Members {
+			reports[node] = obs.Nodes[node].Report
+		}
+		return nil, api.ErrOlderRamds(reports)
+	}
+	if name == access.AdminToken {
+		return nil, api.Errorf(http.StatusConflict, "%s is the token that every ramd needs and writes to its directory: ramctrl secrets rotate replaces it", name)
+	}
+	after, err := b.Store.ProposeRecord(ctx, state.Command{At: now, By: by, ChangeTokens: &change})
+	switch {
+	case errors.Is(err, access.ErrNoToken):
+		return nil, api.Errorf(http.StatusNotFound, "%s: see ramctrl token list", err)
+	case errors.Is(err, access.ErrTaken):
+		return nil, api.Errorf(http.StatusConflict, "%s", err)
+	case errors.Is(err, access.ErrInvalid):
+		return nil, api.Errorf(http.StatusBadRequest, "%s", err)
+	case err != nil:
+		return nil, err
+	}
+	_ = b.Store.Announce(ctx) // without it they hear of the change a moment later
+	return after.Tokens, nil
+}

@@ -1,0 +1,148 @@
+package page_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/server/page"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/testscripts/browser"
+)
+
+// open returns a browser, which these tests need.
+func open(t *testing.T) *browser.Page {
+	t.Helper()
+	if os.Getenv("RAM_BROWSER") == "" {
+		t.Skip("optional: make browser runs it in Chromium")
+	}
+	program, found := browser.Find()
+	if !found {
+		t.Fatal("there is no Chromium: install Debian's package chromium")
+	}
+	return browser.Open(t, program)
+}
+
+// ramd answers the page as the ramd of node a does. The page shows as its verdict how often it has looked.
+type ramd struct {
+	other  string // host:port of node b
+	events chan state.Event
+	fail   func(http.ResponseWriter, *http.Request) // answers the second look; nil for nothing unusual
+}
+
+func (d *ramd) start(t *testing.T) *httptest.Server {
+	mux := http.NewServeMux()
+	server := httptest.NewUnstartedServer(mux)
+	own := server.Listener.Addr().String()
+	looks := make(chan int, 1)
+	looks <- 0
+	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, r *http.Request) { page.Serve(w, r, []string{own, d.other}) })
+	mux.HandleFunc("GET "+page.Prefix, page.ServeFile)
+	mux.HandleFunc("GET /api/v1/health", func(http.ResponseWriter, *http.Request) {})
+	mux.HandleFunc("GET /api/v1/overview", func(w http.ResponseWriter, r *http.Request) {
+		look := 1 + <-looks
+		looks <- look
+		if look == 2 && d.fail != nil {
+			d.fail(w, r)
+			return
+		}
+		api.WriteData(w, api.Overview{
+			Status:  status.Status{Cluster: "demo", Raft: status.RaftStatus{Voters: []string{"a", "b"}}, Nodes: []status.NodeStatus{}},
+			Verdict: fmt.Sprint(look), Nodes: []api.OverviewNode{{Name: "a", API: own}, {Name: "b", API: d.other}}, Backups: []api.OverviewLine{},
+		})
+	})
+	mux.HandleFunc("GET /api/v1/events", func(w http.ResponseWriter, r *http.Request) {
+		for {
+			_ = http.NewResponseController(w).Flush()
+			select {
+			case event := <-d.events:
+				text, _ := json.Marshal(event)
+				fmt.Fprintf(w, "data: %s\n\n", text)
+			case <-r.Context().Done():
+				return
+			}
+		}
+	})
+	server.Start()
+	t.Cleanup(func() {
+		server.CloseClientConnections()
+		server.Close()
+	})
+	return server
+}
+
+func logIn(p *browser.Page, url string) {
+	p.Goto(url)
+	p.Await("the page asks for a token", "document.activeElement?.id == 'token'")
+	p.Type("t0ken")
+	p.Press("Enter")
+	p.Await("the page shows the cluster", "Number(document.querySelector('#verdict').textContent) >= 1")
+}
+
+// The node of the page does not answer one request, and the next node is lost: it answers nothing, and refuses no connection.
+func TestThePageStaysWithTheNodeThatAnswers(t *testing.T) {
+	lost, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer lost.Close()
+	for name, fail := range map[string]func(http.ResponseWriter, *http.Request){
+		"no answer": func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() },
+		"half an answer": func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Content-Length", "1000")
+			_, _ = io.WriteString(w, `{"success": true, "data": {`)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := open(t)
+			d := &ramd{other: lost.Addr().String(), fail: fail}
+			logIn(p, d.start(t).URL)
+			p.Await("the page looks again and again", "Number(document.querySelector('#verdict').textContent) >= 5 && document.querySelector('#connection').hidden")
+		})
+	}
+}
+
+func TestATokenGoesToOtherHostsOverTLSOnly(t *testing.T) {
+	p := open(t)
+	p.Goto((&ramd{}).start(t).URL)
+	p.Await("the page asks for a token", "document.activeElement?.id == 'token'")
+	got := p.Eval(`import("/page/cluster.js").then(async (cluster) => {
+		const asked = [];
+		window.fetch = async (url) => { asked.push(url); throw new Error("no network"); };
+		cluster.knows(["10.0.0.12:8080", "127.0.0.2:8080", "127.0.0.3.example.com:8080", "[fd00::3]:8080"]);
+		for (let i = 0; i < 4; i++) {
+			cluster.turnToNext();
+			await cluster.read("").catch(() => {});
+		}
+		return asked.join(" ");
+	})`)
+	want := "https://10.0.0.12:8080/api/v1/ http://127.0.0.2:8080/api/v1/ https://127.0.0.3.example.com:8080/api/v1/ https://[fd00::3]:8080/api/v1/"
+	if got != want {
+		t.Errorf("the page asks\n%s, want\n%s", strings.ReplaceAll(got, " ", "\n"), strings.ReplaceAll(want, " ", "\n"))
+	}
+}
+
+func TestAHiddenPageDoesNotLookAtEachEvent(t *testing.T) {
+	p := open(t)
+	d := &ramd{events: make(chan state.Event)}
+	logIn(p, d.start(t).URL)
+	p.Eval("Object.defineProperty(document, 'hidden', { value: true })")
+	const events = 20
+	for seq := range uint64(events) {
+		d.events <- state.Event{Seq: seq + 1, At: time.Now(), Severity: state.Info, Message: "something happens"}
+		p.Await("the event is shown", fmt.Sprintf("document.querySelectorAll('#events li').length == %d", seq+1))
+		time.Sleep(100 * time.Millisecond)
+	}
+	if p.Eval("Number(document.querySelector('#verdict').textContent) < 10") != "true" {
+		t.Errorf("it has looked %s times at %d events", p.Eval("document.querySelector('#verdict').textContent"), events)
+	}
+}

@@ -1,0 +1,107 @@
+package patroni
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/status"
+)
+
+// Cluster is the answer to GET /cluster.
+type Cluster struct {
+	Members             []Member    `json:"members"`
+	Scope               string      `json:"scope"`
+	Pause               bool        `json:"pause,omitempty"`
+	ScheduledSwitchover *Switchover `json:"scheduled_switchover,omitempty"`
+}
+
+// Member is one node of the cluster.
+type Member struct {
+	Name           string         `json:"name"`
+	Role           string         `json:"role"`
+	State          string         `json:"state"`
+	APIURL         string         `json:"api_url"`
+	Host           string         `json:"host"`
+	Port           int            `json:"port"`
+	Timeline       pg.Timeline    `json:"timeline,omitempty"`
+	PendingRestart bool           `json:"pending_restart,omitempty"`
+	Tags           map[string]any `json:"tags,omitempty"`
+	*Positions
+}
+
+// Positions say where the WAL of a standby ends, and how many bytes it is behind the primary. Each lag is a number, or
+// "unknown", which is also the text of an LSN then.
+type Positions struct {
+	ReceiveLSN string `json:"receive_lsn"`
+	ReceiveLag any    `json:"receive_lag"`
+	ReplayLSN  string `json:"replay_lsn"`
+	ReplayLag  any    `json:"replay_lag"`
+	LSN        string `json:"lsn"`
+	Lag        any    `json:"lag"`
+}
+
+// Switchover is one that begins at a given time.
+type Switchover struct {
+	At   string `json:"at"`
+	From string `json:"from,omitempty"`
+	To   string `json:"to,omitempty"`
+}
+
+// DescribeCluster returns the nodes with data whose ramd answers. Patroni does not list a member whose host is lost either,
+// and checks count on that. The leader has the arguments: the nodes as status.Of describes them, and their latest reports.
+func (f Facts) DescribeCluster(nodes []status.NodeStatus, reports map[string]state.Report) Cluster {
+	rec := f.record()
+	c := Cluster{Members: []Member{}, Scope: rec.Cluster, Pause: rec.Pause != nil}
+	for _, n := range nodes {
+		member, joined := rec.Members[n.Name]
+		if joined && n.State != status.NodeUnreachable && n.Role != state.RoleWitness {
+			m := f.describeMember(n, member, reports[n.Name])
+			if n.Name != rec.Primary {
+				m.Positions = positions(n, reports[rec.Primary].Server)
+			}
+			c.Members = append(c.Members, m)
+		}
+	}
+	slices.SortFunc(c.Members, func(a, b Member) int { return cmp.Compare(a.Name, b.Name) })
+	if s := rec.Scheduled; s != nil {
+		c.ScheduledSwitchover = &Switchover{At: s.At.Format(time.RFC3339), From: s.From, To: s.To}
+	}
+	return c
+}
+
+func (f Facts) describeMember(n status.NodeStatus, member state.Member, r state.Report) Member {
+	m := Member{
+		Name: n.Name, Role: roleLeader, State: serverState(r), Host: n.Host, Port: n.Port, Timeline: n.Timeline, PendingRestart: n.PendingRestart,
+		APIURL: transport.URL(transport.Address(member.Host, member.APIPort), "/patroni"),
+	}
+	if f.record().Spec != nil {
+		own, _ := f.record().Spec.Node(n.Name)
+		m.Tags = tagsOf(own)
+	}
+	if n.Name != f.record().Primary {
+		m.Role, m.State = replicaRole(f.record(), n.Name), cmp.Or(replicationState(r), m.State)
+	}
+	return m
+}
+
+// unknown stands in the place of a position or a lag that is not known.
+const unknown = "unknown"
+
+// positions returns where a standby is. All of it is from the report of the primary, and so of one moment.
+func positions(n status.NodeStatus, primary pg.Server) *Positions {
+	p := &Positions{ReceiveLSN: unknown, ReceiveLag: unknown, ReplayLSN: unknown, ReplayLag: unknown, LSN: unknown, Lag: unknown}
+	if n.LSN == "" || n.LagBytes < 0 {
+		return p
+	}
+	p.ReceiveLSN, p.ReceiveLag, p.LSN, p.Lag = n.LSN, n.LagBytes, n.LSN, n.LagBytes
+	for _, s := range primary.Senders {
+		if s.Application == pg.ApplicationName(n.Name) && s.ReplayLSN != 0 {
+			p.ReplayLSN, p.ReplayLag = s.ReplayLSN.String(), int64(s.ReplayLSN.Behind(primary.LSN))
+		}
+	}
+	return p
+}

@@ -1,0 +1,138 @@
+package specfile_test
+
+import (
+	"context"
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ramhq/ram/spec/specfile"
+)
+
+// evaluate is the argument with which the test program is the other process of an Evaluator.
+const evaluate = "evaluate"
+
+func TestMain(m *testing.M) {
+	if len(os.Args) == 2 && os.Args[1] == evaluate {
+		os.Exit(specfile.ServeEvaluation(os.Stdin, os.Stdout))
+	}
+	os.Exit(m.Run())
+}
+
+func newEvaluator(t *testing.T) *specfile.Evaluator {
+	t.Helper()
+	program, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &specfile.Evaluator{Command: []string{program, evaluate}}
+}
+
+// explosions are expressions that no bound on a single function stops.
+var explosions = map[string]string{
+	"text that doubles": "locals {\n" + doubled(`"${local.%s}${local.%s}"`, 40) + "}\n",
+	"many variables":    "locals {\n  n0 = [for a in range(1000) : [for b in range(1000) : env(\"${a}_${b}\", \"\")]]\n}\n",
+	"lists that double": "locals {\n" + doubled(`[local.%s, local.%s]`, 60) + "}\n",
+}
+
+func doubled(expression string, times int) string {
+	var text strings.Builder
+	text.WriteString("  n0 = \"xxxxxxxxxxxxxxxx\"\n")
+	for i := 1; i < times; i++ {
+		before := "n" + string(rune('A'+(i-2)/26)) + string(rune('a'+(i-2)%26))
+		if i == 1 {
+			before = "n0"
+		}
+		name := "n" + string(rune('A'+(i-1)/26)) + string(rune('a'+(i-1)%26))
+		text.WriteString("  " + name + " = " + strings.ReplaceAll(expression, "%s", before) + "\n")
+	}
+	return text.String()
+}
+
+func TestAnExplodingSpecEndsWithAnErrorInAProcessOfItsOwn(t *testing.T) {
+	for name, text := range explosions {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			path := filepath.Join(inDir(t, "-- cluster.hcl --\n"+clusterIn(`"x"`)+text), "cluster.hcl")
+			opts := specfile.Options{Evaluator: newEvaluator(t)}
+			began := time.Now()
+			_, _, err := specfile.Load(t.Context(), []string{path}, opts)
+			t.Logf("%s: %v", time.Since(began).Round(time.Millisecond), err)
+			if !errors.Is(err, specfile.ErrTooExpensive) {
+				t.Errorf("%v", err)
+			}
+			command := opts.Evaluator.Command
+			opts.Evaluator.Command = []string{"/nonexistent"} // another evaluation would fail with another error
+			if _, _, again := specfile.Load(t.Context(), []string{path}, opts); !errors.Is(again, specfile.ErrTooExpensive) {
+				t.Errorf("the same spec was computed again: %v", again)
+			}
+			opts.Evaluator.Command = command
+			if err := os.WriteFile(path, []byte(clusterIn(`"y"`)), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			if loaded, _, err := specfile.Load(t.Context(), []string{path}, opts); err != nil || loaded.Spec == nil || loaded.Spec.Nodes[0].Zone != "y" {
+				t.Errorf("after the correction: %v", err)
+			}
+		})
+	}
+}
+
+func TestAnotherProcessComputesTheSameSpec(t *testing.T) {
+	examples, err := filepath.Glob("../../examples/*.hcl")
+	if err != nil || len(examples) < 3 {
+		t.Fatal(err, examples)
+	}
+	t.Setenv("ZONE", "north")
+	dir := inDir(t, "-- cluster.hcl --\n"+clusterIn(`"${env("ZONE")}${file("zone.txt")}${env("NO_SUCH", "-")}"`)+"-- zone.txt --\n1")
+	e := newEvaluator(t)
+	for _, path := range append(examples, "../../examples/split", dir) {
+		here, findings, err := specfile.Load(t.Context(), []string{path}, specfile.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for range 2 {
+			there, found, err := specfile.Load(t.Context(), []string{path}, specfile.Options{Evaluator: e})
+			if diff := cmp.Diff(here, there); err != nil || diff != "" || cmp.Diff(findings, found) != "" {
+				t.Errorf("%s: %v\n%s%s", path, err, diff, cmp.Diff(findings, found))
+			}
+			if here.Spec != nil && here.Spec.Digest() != there.Spec.Digest() {
+				t.Errorf("%s: another digest", path)
+			}
+		}
+	}
+	if err := os.WriteFile(filepath.Join(dir, "zone.txt"), []byte("2"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if loaded, _, err := specfile.Load(t.Context(), []string{dir}, specfile.Options{Evaluator: e}); err != nil || loaded.Spec.Nodes[0].Zone != "north2-" {
+		t.Errorf("after an included file has changed: %v %+v", err, loaded.Spec)
+	}
+}
+
+func TestANamedPipeKeepsNobodyWaiting(t *testing.T) {
+	dir := inDir(t, "-- cluster.hcl --\n"+clusterIn(`file("pipe")`))
+	pipe := filepath.Join(dir, "pipe")
+	if out, err := exec.Command("mkfifo", pipe).CombinedOutput(); err != nil {
+		t.Fatal(err, string(out))
+	}
+	_, diagnostics, err := specfile.Load(t.Context(), []string{filepath.Join(dir, "cluster.hcl")}, specfile.Options{})
+	if err != nil || !strings.Contains(diagnostics.Error(), "not a regular file") {
+		t.Errorf("%v %s", err, diagnostics.Error())
+	}
+	if _, _, err := specfile.Load(t.Context(), []string{pipe}, specfile.Options{Guarded: true}); err == nil || !strings.Contains(err.Error(), "not a regular file") {
+		t.Errorf("as the spec of ramd: %v", err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+	defer cancel()
+	if _, _, err := specfile.Load(ctx, []string{pipe}, specfile.Options{}); !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("as the spec of ramctrl: %v", err)
+	}
+	if w, err := os.OpenFile(pipe, os.O_RDWR, 0); err == nil {
+		w.Close() // lets the reader go
+	}
+}

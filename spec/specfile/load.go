@@ -1,0 +1,131 @@
+// Package specfile reads specs from files, directories and standard input for package hclspec,
+// with variables, environment and included files, and writes formatted specs back.
+package specfile
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/ramhq/ram/spec"
+	"github.com/ramhq/ram/spec/hclspec"
+	"github.com/ramhq/ram/spec/ramdconf"
+)
+
+// Stdin is the path that means standard input.
+const Stdin = "-"
+
+// Options are what comes from the command line. The zero value has no
+// variables and no standard input, and reads the environment of the process.
+type Options struct {
+	// Vars are "name=value", as --var gives them; later ones win.
+	Vars []string
+	// VarFiles are paths of files of HCL attributes; later ones win.
+	VarFiles []string
+	// Stdin is read for the path "-". Nil has no standard input.
+	Stdin io.Reader
+	// LookupEnv answers env(). Nil is os.LookupEnv.
+	LookupEnv func(name string) (string, bool)
+	// Guarded says that people may change the spec who may not read all that this process can. Then a spec does not
+	// get at files that only root may read.
+	Guarded bool
+	// Evaluator computes the spec in a process of its own. Nil computes it in this process, which has to end soon if
+	// the error is ErrTooExpensive.
+	Evaluator *Evaluator
+}
+
+// Loaded is a spec with the files from which it was made.
+type Loaded struct {
+	// Spec is nil when a diagnostic is an error.
+	Spec *spec.Cluster
+	// Sources are the files of the spec in the order in which they were read.
+	// They hold no values of variables.
+	Sources []hclspec.Source
+	// Files are all files that were read, with variable files and those that file() has read or
+	// could not read: absolute and sorted. A change of any of them may change the spec.
+	Files []string
+	// Dirs are the directories whose *.hcl files are the spec, absolute and sorted. A
+	// new file in one of them changes the spec.
+	Dirs []string
+	// Older is the INI file of the older ramd from which the spec was made. Its Spec is nil if there was none.
+	Older ramdconf.Import
+}
+
+// Text is the source that is kept with a revision. Several files are joined, each below a comment
+// with its name. The defaults of sensitive variables are left out.
+func (l Loaded) Text() string {
+	if len(l.Sources) == 1 {
+		return string(hclspec.WithoutSensitiveDefaults(l.Sources[0].Text))
+	}
+	var text strings.Builder
+	for _, source := range l.Sources {
+		fmt.Fprintf(&text, "# file: %s\n%s", filepath.Base(source.Name), hclspec.WithoutSensitiveDefaults(source.Text))
+		if !strings.HasSuffix(text.String(), "\n") {
+			text.WriteByte('\n')
+		}
+	}
+	return text.String()
+}
+
+// Load reads one spec from all paths together. A path is a file, a directory, whose *.hcl files
+// are read in the order of their names, or "-". An INI file of the older ramd becomes a spec. Mistakes in the spec are in the diagnostics. The
+// error says that something could not be read, or that the spec cannot be computed within bounds; Loaded has the names of
+// the files even then.
+func Load(ctx context.Context, paths []string, opts Options) (Loaded, hclspec.Diagnostics, error) {
+	var loaded Loaded
+	var diagnostics hclspec.Diagnostics
+	var err error
+	read := make(chan struct{})
+	go func() {
+		defer close(read)
+		loaded, diagnostics, err = load(ctx, paths, opts)
+	}()
+	select {
+	case <-read:
+		return loaded, diagnostics, err
+	case <-ctx.Done(): // a named pipe or a terminal can keep its reader for ever
+		return Loaded{}, nil, fmt.Errorf("the spec was not read: %w", ctx.Err())
+	}
+}
+
+func load(ctx context.Context, paths []string, opts Options) (Loaded, hclspec.Diagnostics, error) {
+	disk := newDisk(opts)
+	sources, err := disk.sources(paths)
+	if err != nil {
+		return disk.loaded(nil, sources), nil, err
+	}
+	parse := hclspec.Options{
+		Env:      opts.LookupEnv,
+		ReadFile: disk.include,
+	}
+	if parse.Env == nil {
+		parse.Env = os.LookupEnv
+	}
+	if parse.Vars, err = splitVars(opts.Vars); err != nil {
+		return disk.loaded(nil, sources), nil, err
+	}
+	for _, path := range opts.VarFiles {
+		text, err := disk.read(path)
+		if err != nil {
+			return disk.loaded(nil, sources), nil, fmt.Errorf("variable file: %w", err)
+		}
+		parse.VarFiles = append(parse.VarFiles, hclspec.Source{Name: path, Text: text})
+	}
+	cluster, diagnostics, err := opts.Evaluator.Parse(ctx, sources, parse)
+	return disk.loaded(cluster, sources), diagnostics, err
+}
+
+func splitVars(vars []string) (map[string]string, error) {
+	values := make(map[string]string, len(vars))
+	for _, v := range vars {
+		name, value, ok := strings.Cut(v, "=")
+		if name = strings.TrimSpace(name); !ok || name == "" {
+			return nil, fmt.Errorf("--var %s has no value; write --var name=value", name)
+		}
+		values[name] = value
+	}
+	return values, nil
+}
