@@ -14,9 +14,25 @@ import (
 // is wrong, in the order of the text. If there are syntax errors, they are only these. Otherwise they include the problems that
 // spec.Cluster.Validate finds. If there is an error, the cluster is nil.
 func Parse(sources []Source, opts Options) (*spec.Cluster, Diagnostics) {
+	result := Evaluate(sources, opts)
+	return result.Cluster, result.Diagnostics
+}
+
+// Result is the outcome of [Evaluate].
+type Result struct {
+	// Cluster is nil if Diagnostics has an error.
+	Cluster     *spec.Cluster `json:"cluster,omitempty"`
+	Diagnostics Diagnostics   `json:"diagnostics,omitempty"`
+	// Variables are the values of the spec's variables by name, as HCL expressions. A value that may be a secret is
+	// [spec.Mask]. It is nil if Cluster is.
+	Variables map[string]string `json:"variables,omitempty"`
+}
+
+// Evaluate is like [Parse], and also returns the values of the variables.
+func Evaluate(sources []Source, opts Options) Result {
 	r := newReader(sources, opts)
 	if !r.parseSyntax(sources) {
-		return nil, r.findings()
+		return Result{Diagnostics: r.findings()}
 	}
 	r.scope = newScope(opts)
 	r.checkTopLevel(sources)
@@ -30,10 +46,10 @@ func Parse(sources []Source, opts Options) (*spec.Cluster, Diagnostics) {
 	}
 	findings := r.findings()
 	if findings.HasErrors() {
-		return nil, findings
+		return Result{Diagnostics: findings}
 	}
 	c.NormalizeParameterNames()
-	return c, findings
+	return Result{Cluster: c, Diagnostics: findings, Variables: r.publicVariables()}
 }
 
 func (r *reader) parseSyntax(sources []Source) bool {

@@ -3,11 +3,13 @@ package hclspec
 import (
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 
 	"github.com/hashicorp/hcl/v2"
 	"github.com/hashicorp/hcl/v2/ext/typeexpr"
 	"github.com/hashicorp/hcl/v2/hclsyntax"
+	"github.com/hashicorp/hcl/v2/hclwrite"
 	"github.com/zclconf/go-cty/cty"
 	"github.com/zclconf/go-cty/cty/convert"
 
@@ -55,6 +57,28 @@ func (r *reader) readVariables(blocks []*hclsyntax.Block) {
 	}
 	r.scope.changed()
 }
+
+// publicVariables returns [Result.Variables].
+func (r *reader) publicVariables() map[string]string {
+	if len(r.scope.variables) == 0 {
+		return nil
+	}
+	texts := make(map[string]string, len(r.scope.variables))
+	for name, value := range r.scope.variables {
+		texts[name] = spec.Mask
+		if value.ContainsMarked() || !value.IsWhollyKnown() {
+			continue
+		}
+		text := string(hclwrite.TokensForValue(value).Bytes())
+		if r.secret.Redact(text) == text && !secretKey.MatchString(text) {
+			texts[name] = text
+		}
+	}
+	return texts
+}
+
+// secretKey matches the text of a value that contains a credential under a key or an option, as in ldapbindpasswd=x.
+var secretKey = regexp.MustCompile(`(?i)(passw|passphrase|secret|token)\w*"?\s*=`)
 
 func (r *reader) readVariable(b *hclsyntax.Block) *variable {
 	if len(b.Labels) != 1 || !hclsyntax.ValidIdentifier(b.Labels[0]) {

@@ -1,6 +1,8 @@
 package specfile
 
 import (
+	"cmp"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -29,17 +31,65 @@ const (
 type disk struct {
 	stdin     io.Reader
 	guarded   bool
+	root      string // absolute; empty if there is none
+	confined  bool
 	readFiles map[string]bool
 	listed    map[string]bool
-	// dirs are the directories of the spec's files. file() reads only what is in them or below.
+	// dirs are the directories of the spec's files. file() reads only what is in them or below, or in root.
 	dirs     []string
 	included map[string]bool
+	digests  map[string]string // Inputs.Files
 	// older is what an INI file of the older ramd has become; its Spec is nil if there was none.
 	older ramdconf.Import
 }
 
 func newDisk(opts Options) *disk {
-	return &disk{stdin: opts.Stdin, guarded: opts.Guarded, readFiles: map[string]bool{}, listed: map[string]bool{}, included: map[string]bool{}}
+	d := &disk{
+		stdin: opts.Stdin, guarded: opts.Guarded, confined: opts.Confined,
+		readFiles: map[string]bool{}, listed: map[string]bool{}, included: map[string]bool{}, digests: map[string]string{},
+	}
+	if opts.Root != "" || opts.Confined {
+		d.root = absolute(opts.Root)
+	}
+	return d
+}
+
+// locate returns the absolute path of a file that the caller or the spec names.
+func (d *disk) locate(path string) string {
+	if d.confined && !filepath.IsAbs(path) {
+		return filepath.Join(d.root, path)
+	}
+	return absolute(path)
+}
+
+// within returns the path of a file relative to dir, and whether it is lexically inside dir.
+func (d *disk) within(dir, path string) (string, bool) {
+	inside, err := filepath.Rel(dir, d.locate(path))
+	if d.confined && !filepath.IsLocal(path) {
+		return "", false
+	}
+	return inside, dir != "" && err == nil && filepath.IsLocal(inside)
+}
+
+// open opens a file or directory that the caller names, without blocking.
+func (d *disk) open(path string) (*os.File, error) {
+	if !d.confined {
+		return os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	}
+	return openInside(d.root, path, path)
+}
+
+// stat returns information about a file that the caller names.
+func (d *disk) stat(path string) (fs.FileInfo, error) {
+	if !d.confined {
+		return os.Stat(path)
+	}
+	f, err := d.open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return f.Stat()
 }
 
 func (d *disk) loaded(cluster *spec.Cluster, sources []hclspec.Source) Loaded {
@@ -48,8 +98,8 @@ func (d *disk) loaded(cluster *spec.Cluster, sources []hclspec.Source) Loaded {
 
 // read reads a file that the command line names.
 func (d *disk) read(path string) ([]byte, error) {
-	d.readFiles[absolute(path)] = true
-	if !d.guarded {
+	d.readFiles[d.locate(path)] = true
+	if !d.guarded && !d.confined {
 		f, err := os.Open(path)
 		if err != nil {
 			return nil, err
@@ -57,59 +107,95 @@ func (d *disk) read(path string) ([]byte, error) {
 		defer f.Close()
 		return io.ReadAll(io.LimitReader(f, maxFileBytes))
 	}
-	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	f, err := d.open(path)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
 	text, info, err := readRegular(f)
-	if err == nil && onlyRootMayRead(info) && !isInside(path, info) {
+	if err == nil && !d.confined && onlyRootMayRead(info) && !isInside(path, info) {
 		return nil, fmt.Errorf("%s is a link to a file elsewhere that only root may read", path)
 	}
 	return text, err
 }
 
-// include reads a file for file(): one in a directory of the spec's files or below. Links do not lead out of it.
+// include reads a file for file(): one inside the root, or in a directory of the spec's files or below.
 func (d *disk) include(path string) ([]byte, error) {
-	refuse := func(why string) ([]byte, error) {
-		return nil, &fs.PathError{Op: "open", Path: path, Err: errors.New(why)}
-	}
 	if d.included[path] = true; len(d.included) > maxIncluded {
-		return refuse("the spec reads too many files")
+		return nil, denied(path, "the spec reads too many files")
 	}
-	for _, dir := range d.dirs {
-		inside, err := filepath.Rel(dir, absolute(path))
-		if err != nil || !filepath.IsLocal(inside) {
-			continue
-		}
-		if strings.HasPrefix(inside, ".") || strings.Contains(inside, "/.") {
-			return refuse("file() does not read hidden files")
-		}
-		d.readFiles[absolute(path)] = true
-		text, info, err := readInside(dir, inside)
-		if cause := (*fs.PathError)(nil); errors.As(err, &cause) {
-			return nil, &fs.PathError{Op: "open", Path: path, Err: cause.Err}
-		}
-		if err == nil && d.guarded && onlyRootMayRead(info) {
-			return refuse("only root may read it, and the spec is kept and shown by ramd; give it a group if the spec needs it (chgrp postgres, chmod 0640)")
-		}
-		return text, err
-	}
-	return refuse("file() reads only files in the spec's directory and below")
-}
-
-func readInside(dir, name string) ([]byte, fs.FileInfo, error) {
-	root, err := os.OpenRoot(dir)
+	base, inside, err := d.reach(path)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	defer root.Close()
-	f, err := root.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	d.readFiles[d.locate(path)] = true
+	f, err := openInside(base, inside, path)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	defer f.Close()
-	return readRegular(f)
+	text, info, err := readRegular(f)
+	if err != nil {
+		return nil, renamed(err, path)
+	}
+	if d.guarded && !d.confined && onlyRootMayRead(info) {
+		return nil, denied(path, "only root may read it, and the spec is kept and shown by ramd; "+
+			"give it a group if the spec needs it (chgrp postgres, chmod 0640)")
+	}
+	d.digests[inside] = fmt.Sprintf("%x", sha256.Sum256(text))
+	return text, nil
+}
+
+// reach checks that the spec may read path. It returns the directory that symbolic links must not leave, and the path
+// relative to that directory.
+func (d *disk) reach(path string) (base, inside string, err error) {
+	found, hidden := false, true
+	for _, dir := range append(slices.Clip(d.dirs), d.root) {
+		if rel, ok := d.within(dir, path); ok {
+			if !found || dir == d.root {
+				base, inside, found = dir, rel, true
+			}
+			hidden = hidden && rel != "." && strings.Contains("/"+rel, "/.")
+		}
+	}
+	switch {
+	case !found && d.root == "":
+		return "", "", denied(path, "a spec reads only files in the spec's directory and below")
+	case !found:
+		return "", "", denied(path, "a spec reads only files inside its repository")
+	case hidden || linksIntoGit(base, inside):
+		return "", "", denied(path, "a spec does not read hidden files")
+	}
+	return base, inside, nil
+}
+
+// linksIntoGit reports whether symbolic links lead into a .git directory, in which CI systems store credentials.
+func linksIntoGit(base, inside string) bool {
+	target, _ := filepath.EvalSymlinks(filepath.Join(base, inside))
+	return slices.Contains(strings.Split(target, "/"), ".git")
+}
+
+func denied(path, reason string) error {
+	return &fs.PathError{Op: "open", Path: path, Err: errors.New(reason)}
+}
+
+// renamed replaces the path in an error.
+func renamed(err error, path string) error {
+	if cause, ok := errors.AsType[*fs.PathError](err); ok {
+		return &fs.PathError{Op: "open", Path: path, Err: cause.Err}
+	}
+	return err
+}
+
+// openInside opens a file without blocking and without leaving dir. Errors call it shown.
+func openInside(dir, name, shown string) (*os.File, error) {
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return nil, renamed(err, shown)
+	}
+	defer root.Close()
+	f, err := root.OpenFile(cmp.Or(name, "."), os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	return f, renamed(err, shown)
 }
 
 func readRegular(f *os.File) ([]byte, fs.FileInfo, error) {
@@ -158,13 +244,13 @@ func (d *disk) sources(paths []string) ([]hclspec.Source, error) {
 			return sources, fmt.Errorf("the files of the spec have more than %d MB together; leave out what is no spec", maxTotalBytes>>20)
 		}
 		sources = append(sources, source)
-		d.dirs = append(d.dirs, absolute(filepath.Dir(source.Name)))
+		d.dirs = append(d.dirs, d.locate(filepath.Dir(source.Name)))
 	}
 	return sources, nil
 }
 
 func (d *disk) source(path string) (hclspec.Source, error) {
-	if path == Stdin {
+	if path == Stdin && !d.confined {
 		if d.stdin == nil {
 			return hclspec.Source{}, errors.New("standard input cannot be read here; name a file")
 		}
@@ -200,7 +286,7 @@ func (d *disk) expand(paths []string) ([]string, error) {
 			return nil, err
 		}
 		for _, file := range inside {
-			if key := absolute(file); !seen[key] {
+			if key := d.locate(file); !seen[key] {
 				seen[key] = true
 				files = append(files, file)
 			}
@@ -210,19 +296,19 @@ func (d *disk) expand(paths []string) ([]string, error) {
 }
 
 func (d *disk) list(path string) ([]string, error) {
-	if path == Stdin {
+	if path == Stdin && !d.confined {
 		return []string{path}, nil
 	}
-	info, err := os.Stat(path)
+	info, err := d.stat(path)
 	if err != nil {
-		d.readFiles[absolute(path)] = true
+		d.readFiles[d.locate(path)] = true
 		return nil, fmt.Errorf("read spec: %w", err)
 	}
 	if !info.IsDir() {
 		return []string{path}, nil
 	}
-	d.listed[absolute(path)] = true
-	entries, err := os.ReadDir(path) // sorted by name
+	d.listed[d.locate(path)] = true
+	entries, err := os.ReadDir(d.locate(path)) // sorted by name
 	if err != nil {
 		return nil, fmt.Errorf("read spec: %w", err)
 	}
@@ -232,7 +318,8 @@ func (d *disk) list(path string) ([]string, error) {
 		if filepath.Ext(name) != ".hcl" || strings.HasPrefix(entry.Name(), ".") {
 			continue
 		}
-		if info, err := os.Stat(name); err == nil && !info.IsDir() {
+		// In a confined tree, a link that cannot be followed is reported when it is read.
+		if info, err := d.stat(name); err == nil && !info.IsDir() || err != nil && d.confined {
 			files = append(files, name)
 		}
 	}

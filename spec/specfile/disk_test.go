@@ -1,11 +1,16 @@
 package specfile_test
 
 import (
+	"crypto/sha256"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/specfile"
 )
 
@@ -81,5 +86,81 @@ func TestAGuardedSpecDoesNotGetWhatOnlyRootMayRead(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), "only root may read") || strings.Contains(err.Error()+diagnostics.Error(), "s3cret") {
 			t.Errorf("%s, with a link to a secret file as a spec: %v %s", spec, err, diagnostics.Error())
 		}
+	}
+}
+
+func TestASpecReadsInsideItsRoot(t *testing.T) {
+	dir := inDir(t, "-- secret --\ns3cret\n-- repo/.git/config --\ns3cret\n-- repo/shared/zone --\nnorth\n-- repo/db/x --\n")
+	root := filepath.Join(dir, "repo")
+	for link, target := range map[string]string{"out": "../../secret", "in": "../shared/zone", "git": "../.git/config"} {
+		if err := os.Symlink(target, filepath.Join(root, "db", link)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got := specfile.WorkTree(filepath.Join(root, "db", "x")); got != root {
+		t.Errorf("the work tree is %q", got)
+	}
+	for name, want := range map[string]string{
+		"../shared/zone": "",
+		"in":             "",
+		"../../secret":   "only files inside its repository",
+		"/etc/passwd":    "only files inside its repository",
+		"out":            "path escapes from parent",
+		"../.git/config": "hidden files",
+		"git":            "hidden files",
+	} {
+		if err := os.WriteFile(filepath.Join(root, "db", "c.hcl"), []byte(clusterIn(`file("`+name+`")`)), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		for path, confined := range map[string]bool{"db": true, filepath.Join(root, "db"): false} {
+			loaded, diagnostics, err := specfile.Load(t.Context(), []string{path}, specfile.Options{Root: root, Confined: confined})
+			text := diagnostics.Error()
+			if err != nil || (want == "") != (loaded.Spec != nil) || !strings.Contains(text, want) || confined && strings.Contains(text, dir) {
+				t.Errorf("%s in %s: %v %s", name, path, err, text)
+			}
+		}
+	}
+}
+
+func TestAConfinedLoadCannotNameFilesOutsideTheRoot(t *testing.T) {
+	dir := inDir(t, "-- out.hcl --\n"+clusterIn(`"x"`)+"-- out.vars --\n-- repo/c.hcl --\n"+clusterIn(`"x"`)+"-- repo/db/x --\n")
+	root := filepath.Join(dir, "repo")
+	for link, target := range map[string]string{"db/link.hcl": "../../out.hcl", "link.vars": "../out.vars"} {
+		if err := os.Symlink(target, filepath.Join(root, link)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, paths := range [][]string{
+		{"../out.hcl"}, {filepath.Join(dir, "out.hcl")}, {"db"}, {".."}, {"c.hcl", "../out.vars"}, {"c.hcl", "link.vars"},
+	} {
+		_, _, err := specfile.Load(t.Context(), paths[:1], specfile.Options{Root: root, Confined: true, VarFiles: paths[1:]})
+		if err == nil || !strings.Contains(err.Error(), "path escapes") {
+			t.Errorf("%v: %v", paths, err)
+		}
+	}
+}
+
+func TestInputsRecordVariablesAndFilesWithoutSecrets(t *testing.T) {
+	root := inDir(t, `-- env/prod.vars --
+size  = 3
+key   = "s3cret"
+extra = { password = "s3cret" }
+-- shared/zone --
+-- db/c.hcl --
+variable "size" {}
+variable "extra" {}
+variable "key" { sensitive = true }
+`+clusterIn(`file("../shared/zone")`))
+	opts := specfile.Options{Root: root, Confined: true, VarFiles: []string{"env/prod.vars"}}
+	loaded, diagnostics, err := specfile.Load(t.Context(), []string{"db"}, opts)
+	if err != nil || loaded.Spec == nil {
+		t.Fatal(err, diagnostics.Error())
+	}
+	want := specfile.Inputs{
+		Variables: map[string]string{"size": "3", "key": spec.Mask, "extra": spec.Mask},
+		Files:     map[string]string{"shared/zone": fmt.Sprintf("%x", sha256.Sum256(nil))},
+	}
+	if diff := cmp.Diff(want, loaded.Inputs); diff != "" {
+		t.Errorf("inputs (-want +got):\n%s", diff)
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"runtime/metrics"
 	"time"
 
-	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/hclspec"
 )
 
@@ -27,19 +26,12 @@ var (
 	errTooBig  = fmt.Errorf("%w: they take more than %d MB of memory; simplify its functions, for expressions and local values", ErrTooExpensive, maxMemory>>20)
 )
 
-// Parse is hclspec.Parse within bounds: it returns when the context ends, and ErrTooExpensive for a spec that needs too
-// much memory or time. The computation cannot be stopped, so the process has to end soon after an error.
-func Parse(ctx context.Context, sources []hclspec.Source, opts hclspec.Options) (*spec.Cluster, hclspec.Diagnostics, error) {
-	type result struct {
-		cluster     *spec.Cluster
-		diagnostics hclspec.Diagnostics
-	}
-	computed := make(chan result, 1)
+// Evaluate is [hclspec.Evaluate] within bounds: it returns when the context ends, and ErrTooExpensive for a spec that
+// needs too much memory or time. The computation cannot be stopped, so the process has to end soon after an error.
+func Evaluate(ctx context.Context, sources []hclspec.Source, opts hclspec.Options) (hclspec.Result, error) {
+	computed := make(chan hclspec.Result, 1)
 	before := heapBytes()
-	go func() {
-		cluster, diagnostics := hclspec.Parse(sources, opts)
-		computed <- result{cluster, diagnostics}
-	}()
+	go func() { computed <- hclspec.Evaluate(sources, opts) }()
 	tooLate := time.NewTimer(maxDuration)
 	defer tooLate.Stop()
 	look := time.NewTicker(lookInterval)
@@ -47,14 +39,14 @@ func Parse(ctx context.Context, sources []hclspec.Source, opts hclspec.Options) 
 	for {
 		select {
 		case r := <-computed:
-			return r.cluster, r.diagnostics, nil
+			return r, nil
 		case <-ctx.Done():
-			return nil, nil, ctx.Err()
+			return hclspec.Result{}, ctx.Err()
 		case <-tooLate.C:
-			return nil, nil, errTooSlow
+			return hclspec.Result{}, errTooSlow
 		case <-look.C:
 			if heapBytes() > before+maxMemory {
-				return nil, nil, errTooBig
+				return hclspec.Result{}, errTooBig
 			}
 		}
 	}

@@ -16,7 +16,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/hclspec"
 )
 
@@ -68,35 +67,34 @@ type message struct {
 	Found    bool   `json:"found,omitempty"`
 
 	// The response.
-	Done        bool                `json:"done,omitempty"`
-	Cluster     *spec.Cluster       `json:"cluster,omitempty"`
-	Diagnostics hclspec.Diagnostics `json:"diagnostics,omitempty"`
+	Done   bool           `json:"done,omitempty"`
+	Result hclspec.Result `json:"result,omitzero"`
 	// Error is why there is no answer, or no response.
 	Error string `json:"error,omitempty"`
 }
 
-// Parse does what the function Parse does. A nil Evaluator does it in this process.
-func (e *Evaluator) Parse(ctx context.Context, sources []hclspec.Source, opts hclspec.Options) (*spec.Cluster, hclspec.Diagnostics, error) {
+// Evaluate does what the function Evaluate does. A nil Evaluator does it in this process.
+func (e *Evaluator) Evaluate(ctx context.Context, sources []hclspec.Source, opts hclspec.Options) (hclspec.Result, error) {
 	if e == nil {
-		return Parse(ctx, sources, opts)
+		return Evaluate(ctx, sources, opts)
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	request, err := json.Marshal(message{Sources: sources, Vars: opts.Vars, VarFiles: opts.VarFiles})
 	if err != nil {
-		return nil, nil, err
+		return hclspec.Result{}, err
 	}
 	if e.last == nil || !e.last.holds(sha256.Sum256(request), opts) {
 		e.last = nil
 		next := &evaluation{request: sha256.Sum256(request), answers: map[question][sha256.Size]byte{}}
 		next.err = next.run(ctx, e.Command, request, opts)
 		if next.err != nil && !errors.Is(next.err, ErrTooExpensive) {
-			return nil, nil, next.err
+			return hclspec.Result{}, next.err
 		}
 		next.tryAgain = time.Now().Add(failurePause)
 		e.last = next
 	}
-	return e.last.response.Cluster, e.last.response.Diagnostics, e.last.err
+	return e.last.response.Result, e.last.err
 }
 
 // holds reports whether a computation of the same request would get the same answers. A watched file is read every few
@@ -214,7 +212,7 @@ func ServeEvaluation(stdin io.Reader, stdout io.Writer) int {
 		}
 		return answer
 	}
-	cluster, diagnostics, err := Parse(context.Background(), request.Sources, hclspec.Options{
+	result, err := Evaluate(context.Background(), request.Sources, hclspec.Options{
 		Vars: request.Vars, VarFiles: request.VarFiles,
 		Env: func(name string) (string, bool) {
 			a := ask(message{Env: name})
@@ -228,7 +226,7 @@ func ServeEvaluation(stdin io.Reader, stdout io.Writer) int {
 			return a.Text, nil
 		},
 	})
-	response := message{Done: true, Cluster: cluster, Diagnostics: diagnostics}
+	response := message{Done: true, Result: result}
 	if err != nil {
 		response.Error = err.Error()
 	}

@@ -25,6 +25,12 @@ type Options struct {
 	Vars []string
 	// VarFiles are paths of files of HCL attributes; later ones win.
 	VarFiles []string
+	// Root is the directory inside which file() and modules may read, usually the root of a repository: see [WorkTree].
+	// Symbolic links cannot lead out of it. The directories of the spec's own files are readable in any case.
+	Root string
+	// Confined treats Root as the whole file system, for a tree that is not trusted. The paths given to [Load] and
+	// VarFiles are then relative to Root and cannot lead out of it, and diagnostics name files relative to it.
+	Confined bool
 	// Stdin is read for the path "-". Nil has no standard input.
 	Stdin io.Reader
 	// LookupEnv answers env(). Nil is os.LookupEnv.
@@ -50,8 +56,35 @@ type Loaded struct {
 	// Dirs are the directories whose *.hcl files are the spec, absolute and sorted. A
 	// new file in one of them changes the spec.
 	Dirs []string
+	// Inputs are the values and files on which Spec depends, besides Sources. They are empty if Spec is nil.
+	Inputs Inputs
 	// Older is the INI file of the older ramd from which the spec was made. Its Spec is nil if there was none.
 	Older ramdconf.Import
+}
+
+// Inputs records what an evaluation read. It contains no secrets, so it can be stored with a revision and displayed.
+type Inputs struct {
+	// Variables are the values of all variables by name, as HCL expressions. A value that may be a secret is [spec.Mask].
+	Variables map[string]string
+	// Files are the SHA-256 digests, in hexadecimal, of the files that were read by file() or as part of a module. The
+	// keys are paths relative to [Options.Root], or else to the directory of the spec.
+	Files map[string]string
+}
+
+// WorkTree returns the absolute path of the Git work tree that contains path, or "" if there is none. It does not run
+// git. For [Stdin] it begins at the working directory.
+func WorkTree(path string) string {
+	if path == Stdin {
+		path = "."
+	}
+	for dir := absolute(path); ; dir = filepath.Dir(dir) {
+		if _, err := os.Lstat(filepath.Join(dir, ".git")); err == nil {
+			return dir
+		}
+		if dir == filepath.Dir(dir) {
+			return ""
+		}
+	}
 }
 
 // Text is the source that is kept with a revision. Several files are joined, each below a comment
@@ -114,8 +147,15 @@ func load(ctx context.Context, paths []string, opts Options) (Loaded, hclspec.Di
 		}
 		parse.VarFiles = append(parse.VarFiles, hclspec.Source{Name: path, Text: text})
 	}
-	cluster, diagnostics, err := opts.Evaluator.Parse(ctx, sources, parse)
-	return disk.loaded(cluster, sources), diagnostics, err
+	result, err := opts.Evaluator.Evaluate(ctx, sources, parse)
+	if err != nil {
+		return disk.loaded(nil, sources), nil, err
+	}
+	loaded := disk.loaded(result.Cluster, sources)
+	if loaded.Spec != nil {
+		loaded.Inputs = Inputs{Variables: result.Variables, Files: disk.digests}
+	}
+	return loaded, result.Diagnostics, nil
 }
 
 func splitVars(vars []string) (map[string]string, error) {

@@ -20,7 +20,9 @@ func (d *dev) load(ctx context.Context, path string, f upFlags) (*spec.Cluster, 
 	if path == specfile.Stdin {
 		return nil, errors.New("the ramds cannot read the spec from standard input: write it to a file")
 	}
-	loaded, findings, err := specfile.Load(ctx, []string{path}, specfile.Options{Vars: f.vars, VarFiles: f.varFiles, LookupEnv: d.LookupEnv})
+	loaded, findings, err := specfile.Load(ctx, []string{path}, specfile.Options{
+		Vars: f.vars, VarFiles: f.varFiles, Root: specfile.WorkTree(path), LookupEnv: d.LookupEnv,
+	})
 	if err != nil {
 		return nil, err
 	}

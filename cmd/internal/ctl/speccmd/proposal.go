@@ -81,8 +81,8 @@ func readSavedPlan(path string) (savedPlan, bool, error) {
 // ownSource returns the text from which the spec was read, or nothing if that cannot be checked without variables and
 // other files. The history then shows the spec itself: it must not show a text that was never applied.
 func (s savedPlan) ownSource(ctx context.Context) string {
-	written, diagnostics, err := specfile.Parse(ctx, []hclspec.Source{{Name: "saved plan", Text: []byte(s.Source)}}, hclspec.Options{})
-	if err != nil || diagnostics.HasErrors() || written.Digest() != s.Spec.Digest() {
+	written, err := specfile.Evaluate(ctx, []hclspec.Source{{Name: "saved plan", Text: []byte(s.Source)}}, hclspec.Options{})
+	if err != nil || written.Cluster == nil || written.Cluster.Digest() != s.Spec.Digest() {
 		return ""
 	}
 	return s.Source

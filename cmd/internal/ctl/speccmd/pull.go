@@ -161,6 +161,6 @@ func (a app) means(ctx context.Context, path string, f specFlags, text []byte, d
 	if err := errors.Join(err, try.Close()); err != nil {
 		return false
 	}
-	read, findings, err := specfile.Load(ctx, []string{try.Name()}, a.specOptions(f))
+	read, findings, err := specfile.Load(ctx, []string{try.Name()}, a.specOptions(path, f))
 	return err == nil && !findings.HasErrors() && read.Spec.PublicDigest() == digest
 }

@@ -51,13 +51,15 @@ func (a app) path(f specFlags, args []string) (string, error) {
 	return "", nil
 }
 
-func (a app) specOptions(f specFlags) specfile.Options {
-	return specfile.Options{Vars: f.vars, VarFiles: f.varFiles, Stdin: a.Sys.Stdin, LookupEnv: a.Sys.LookupEnv}
+func (a app) specOptions(path string, f specFlags) specfile.Options {
+	return specfile.Options{
+		Vars: f.vars, VarFiles: f.varFiles, Root: specfile.WorkTree(path), Stdin: a.Sys.Stdin, LookupEnv: a.Sys.LookupEnv,
+	}
 }
 
 // load reads a spec, and writes findings to standard error. A spec with errors is refused.
 func (a app) load(ctx context.Context, path string, f specFlags) (specfile.Loaded, error) {
-	loaded, findings, err := specfile.Load(ctx, []string{path}, a.specOptions(f))
+	loaded, findings, err := specfile.Load(ctx, []string{path}, a.specOptions(path, f))
 	if err != nil {
 		return loaded, err
 	}

@@ -101,7 +101,7 @@ func (a app) validatedPaths(f specFlags, args []string) ([]string, error) {
 
 func (a app) validateOne(ctx context.Context, path string, f specFlags) (validatedSpec, error) {
 	v := validatedSpec{Path: path, Diagnostics: hclspec.Diagnostics{}}
-	loaded, findings, err := specfile.Load(ctx, []string{path}, a.specOptions(f))
+	loaded, findings, err := specfile.Load(ctx, []string{path}, a.specOptions(path, f))
 	if err != nil {
 		v.Error = err.Error()
 		return v, err
