@@ -5,7 +5,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-readonly document=$PWD/cmd/internal/api/openapi.json client=$PWD/testscripts/openapi/client
+readonly document=$PWD/cmd/internal/server/httpapi/openapi.json client=$PWD/testscripts/openapi/client
 PATH=$PWD/bin:$PATH
 work=$(mktemp -d)
 chmod 755 "$work" # PostgreSQL runs as another user

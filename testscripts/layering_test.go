@@ -35,14 +35,12 @@ var levels = [][]string{
 	9:  {"pg/instance", "pg/pgraft"},
 	10: {"reconcile/agent", "reconcile/leader"},
 	11: {"cmd/internal/base/..."},
-	12: {"cmd/internal/server/metrics"},
-	13: {"cmd/internal/server/page", "cmd/internal/server/patroni"},
-	14: {"cmd/internal/api"},
-	15: {"cmd/internal/render", "cmd/internal/cluster/...", "cmd/internal/node/..."},
-	16: {"cmd/internal/server/..."},
-	17: {"cmd/internal/ramd/...", "cmd/internal/ctl/..."},
-	18: {"cmd/internal/ramd", "cmd/internal/ctl"},
-	19: {"cmd/ramctrl", "cmd/ramd", "cmd/packages"},
+	12: {"cmd/internal/api"},
+	13: {"cmd/internal/render", "cmd/internal/cluster/...", "cmd/internal/node/..."},
+	14: {"cmd/internal/server/..."},
+	15: {"cmd/internal/ramd/...", "cmd/internal/ctl/..."},
+	16: {"cmd/internal/ramd", "cmd/internal/ctl"},
+	17: {"cmd/ramctrl", "cmd/ramd", "cmd/packages"},
 }
 
 // Packages of the levels from firstIO to lastIO touch files, processes and the network. The loops on the level
@@ -89,6 +87,18 @@ func TestLayeringImportsGoDownOnly(t *testing.T) {
 	for _, p := range listPackages(t) {
 		for _, violation := range importViolations(p) {
 			t.Error(violation)
+		}
+	}
+}
+
+func TestLayeringRamctrlLinksNoServer(t *testing.T) {
+	out, err := exec.Command("go", "list", "-deps", "../cmd/ramctrl").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name := range strings.FieldsSeq(string(out)) {
+		if strings.HasPrefix(name, modulePath+"/cmd/internal/server/") {
+			t.Errorf("ramctrl links %s: move the shared declarations to cmd/internal/api", name)
 		}
 	}
 }

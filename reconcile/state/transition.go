@@ -20,6 +20,10 @@ var (
 	ErrNotFormed = errors.New("the cluster has not been formed yet")
 )
 
+// ErrLeadershipLost is returned by a store that rejects a command because its node is no longer the leader. The
+// command had no effect, so it is safe to retry.
+var ErrLeadershipLost = errors.New("nothing was changed, try again: the cluster is electing a new Raft leader")
+
 // Transition applies a command to a record and returns the new record. It never changes rec; on an
 // error it returns rec itself. It is deterministic: the same commands in the same order give the same
 // record. While the record has format 1, every member relies on that; see RecordFormat.

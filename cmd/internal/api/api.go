@@ -1,5 +1,5 @@
 // Package api is the HTTP interface of ramd: the table of routes, the types of requests and
-// answers, the server, and the client that ramctrl uses. README.md is its reference.
+// responses, and the client that ramctrl uses. Package httpapi serves it. README.md is its reference.
 package api
 
 import (

@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"net/http"
 	"time"
 
 	"github.com/ramhq/ram/reconcile/failover"
@@ -85,22 +84,3 @@ type Backend interface {
 	Health(ctx context.Context) Health
 	RamdHealth(ctx context.Context) (RamdHealth, error)
 }
-
-// Forwarder sends requests to the leader.
-type Forwarder interface {
-	// Leads reports whether this node is the leader. It may wait until a new leader has heard from the nodes.
-	Leads() bool
-	// StillLeads reports at once whether this node is the leader and knows what the nodes have reported to it.
-	StillLeads() bool
-	// Forward sends the request to the leader and copies the answer to w. It returns false, and
-	// has written nothing, if there is no leader or if this node has become the leader.
-	Forward(w http.ResponseWriter, r *http.Request) bool
-}
-
-// Auditor writes the audit log.
-type Auditor interface {
-	Audit(entry AuditEntry)
-}
-
-// ClientHeader contains the client's address in a request that one ramd forwards to another.
-const ClientHeader = "X-Ram-Client"

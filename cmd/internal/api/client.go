@@ -95,8 +95,8 @@ func (c *Client) proofWith(token string) proof {
 
 // renewToken reports whether the token was replaced, after a request that had no effect because of it.
 func (c *Client) renewToken(err error) bool {
-	var nobody *unreachableError
-	if c.config.CurrentToken == nil || !errors.Is(err, ErrUnauthorized) && !(errors.As(err, &nobody) && nobody.unproven()) {
+	var Public *unreachableError
+	if c.config.CurrentToken == nil || !errors.Is(err, ErrUnauthorized) && !(errors.As(err, &Public) && Public.unproven()) {
 		return false
 	}
 	token, err := c.config.CurrentToken()

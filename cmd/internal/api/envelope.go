@@ -58,6 +58,8 @@ func HTTPStatus(err error) int {
 		return e.Status
 	case errors.Is(err, state.ErrStale), errors.Is(err, state.ErrOlderMembers):
 		return http.StatusConflict
+	case errors.Is(err, state.ErrLeadershipLost):
+		return http.StatusMisdirectedRequest
 	case errors.Is(err, state.ErrNotFormed), errors.Is(err, context.DeadlineExceeded):
 		return http.StatusServiceUnavailable
 	}

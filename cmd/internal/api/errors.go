@@ -39,8 +39,8 @@ var (
 	errNotSent = errors.New("not sent")
 )
 
-// noSuchPath begins the answer to a request that has no route. Earlier versions say it too.
-const noSuchPath = "no such path: "
+// NoSuchPath begins the answer to a request that has no route. Earlier versions say it too.
+const NoSuchPath = "no such path: "
 
 var statusErrors = map[int]error{
 	http.StatusUnauthorized:       ErrUnauthorized,
@@ -74,7 +74,7 @@ func (e *Error) Error() string {
 // Is reports whether target is the error that stands for the status.
 func (e *Error) Is(target error) bool {
 	if target == ErrUnknownRequest {
-		return e.Status == http.StatusNotFound && strings.HasPrefix(e.Message, noSuchPath)
+		return e.Status == http.StatusNotFound && strings.HasPrefix(e.Message, NoSuchPath)
 	}
 	known, ok := statusErrors[e.Status]
 	return ok && (known == target || known == ErrStalePlan && target == ErrConflict || known == errLeaderChanging && target == ErrUnavailable)

@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 
-	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/raftstore"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -29,9 +27,6 @@ func (s Store) Propose(ctx context.Context, cmd state.Command) error {
 	_, err := s.ProposeRecord(ctx, cmd)
 	return err
 }
-
-// errLeadershipLost makes ramctrl repeat its request, which is safe because nothing was changed.
-var errLeadershipLost = api.Errorf(http.StatusMisdirectedRequest, "nothing was changed, try again: the cluster is electing a new Raft leader")
 
 // ProposeRecord does what Propose does, and returns the record that the command has made.
 func (s Store) ProposeRecord(ctx context.Context, cmd state.Command) (*state.Record, error) {
@@ -82,7 +77,7 @@ func (s Store) encode(ctx context.Context, cmd state.Command) ([]byte, error) {
 func proposalError(err error) error {
 	leadsNoMore := errors.Is(err, raftstore.ErrNotLeader) || errors.Is(err, raftstore.ErrClosed)
 	if leadsNoMore && !errors.Is(err, raftstore.ErrOutcomeUnknown) {
-		return fmt.Errorf("%w: %w", errLeadershipLost, err)
+		return fmt.Errorf("%w: %w", state.ErrLeadershipLost, err)
 	}
 	return err
 }

@@ -76,7 +76,7 @@ func shorten(texts ...*string) {
 	}
 }
 
-// Audit implements api.Auditor.
+// Audit implements httpapi.Auditor.
 func (a *auditLog) Audit(entry api.AuditEntry) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

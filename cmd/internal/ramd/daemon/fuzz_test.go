@@ -12,6 +12,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/server/httpapi"
 )
 
 // FuzzRequestsWithoutAToken sends requests that strangers may send to the API port of a member. None of them may
@@ -26,7 +27,7 @@ func FuzzRequestsWithoutAToken(f *testing.F) {
 	d := &Daemon{log: zerolog.Nop(), audit: audit}
 	d.start = member.start
 	access := localBackend{Backend: member.operator, membership: member, daemon: d}
-	member.apiHandler = (&api.Server{Backend: access, Access: access, Forward: member.link, Audit: audit}).Handler()
+	member.apiHandler = (&httpapi.Server{Backend: access, Access: access, Forward: member.link, Audit: audit, Local: access.localState}).Handler()
 	d.membership.Store(member)
 	handler, rec := d.requestHandler(), member.store.Record()
 

@@ -9,10 +9,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/server/clients"
+	"github.com/ramhq/ram/cmd/internal/server/httpapi"
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -28,7 +28,9 @@ func (d *Daemon) requestHandler() http.Handler {
 		return nil
 	})
 	none := noMembership{cluster: d.start.Spec.Name, node: d.start.Node.Name, isMember: func() bool { return d.interrupted.Load() != nil }}
-	starting := (&api.Server{Backend: none, Access: none, Forward: none, Audit: d.audit, Metrics: d.answerMetrics}).Handler()
+	starting := (&httpapi.Server{
+		Backend: none, Access: none, Forward: none, Audit: d.audit, Local: none.localState, Metrics: d.answerMetrics,
+	}).Handler()
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		m := d.membership.Load()
 		peer.RemoveClaims(r, m != nil && m.identity.AcceptsPlain())
@@ -45,7 +47,7 @@ func (d *Daemon) requestHandler() http.Handler {
 		if m := d.membership.Load(); m != nil {
 			handler = m.apiHandler
 		}
-		d.requests.Serve(handler, w, r, api.MayWait(r))
+		d.requests.Serve(handler, w, r, httpapi.MayWait(r))
 	})
 }
 

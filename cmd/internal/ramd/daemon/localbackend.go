@@ -15,6 +15,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/server/clients"
 	"github.com/ramhq/ram/cmd/internal/server/hostinfo"
+	"github.com/ramhq/ram/cmd/internal/server/httpapi"
 	"github.com/ramhq/ram/cmd/internal/server/operator"
 	"github.com/ramhq/ram/cmd/internal/server/patroni"
 	"github.com/ramhq/ram/pg"
@@ -23,7 +24,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// localBackend implements api.Backend and api.Access for a node with a membership. It adds to
+// localBackend implements api.Backend and httpapi.Access for a node with a membership. It adds to
 // operator.Backend what is about this ramd alone.
 type localBackend struct {
 	*operator.Backend
@@ -31,7 +32,7 @@ type localBackend struct {
 	daemon     *Daemon
 }
 
-// HolderOf implements api.Access.
+// HolderOf implements httpapi.Access.
 func (b localBackend) HolderOf(secret string) (access.Holder, error) {
 	rec := b.Store.Record()
 	if !rec.Formed() {
@@ -141,7 +142,9 @@ func (b localBackend) Stop(_ context.Context, r api.StopRequest) error {
 }
 
 // Health implements api.Backend.
-func (b localBackend) Health(context.Context) api.Health {
+func (b localBackend) Health(context.Context) api.Health { return b.localState().Health }
+
+func (b localBackend) localState() httpapi.LocalState {
 	m, rec := b.membership, b.Store.Record()
 	promoted := m.agent.JustPromoted() // first, so that a report from before the promotion is never taken for a later one
 	r := m.agent.CurrentReport()
@@ -171,11 +174,14 @@ func (b localBackend) Health(context.Context) api.Health {
 	return h
 }
 
-func unknownHealth(node string) api.Health {
-	return api.Health{Node: node, Role: state.RoleUnknown, State: string(pg.ServerStopped), Facts: patroni.Facts{Node: node}}
+func unknownHealth(node string) httpapi.LocalState {
+	return httpapi.LocalState{
+		Health: api.Health{Node: node, Role: state.RoleUnknown, State: string(pg.ServerStopped)},
+		Facts:  patroni.Facts{Node: node},
+	}
 }
 
-// noMembership implements api.Backend, api.Access and api.Forwarder while this ramd has no
+// noMembership implements api.Backend, httpapi.Access and api.Forwarder while this ramd has no
 // membership. Only health checks reach the Backend then: every other request needs a token,
 // and there is none.
 type noMembership struct {
@@ -193,7 +199,7 @@ func (n noMembership) RamdHealth(context.Context) (api.RamdHealth, error) {
 	return api.RamdHealth{Node: n.node, Cluster: n.cluster, Phase: "forming", Reason: "the cluster has not been formed yet, or this ramd has not joined it"}, nil
 }
 
-// HolderOf implements api.Access.
+// HolderOf implements httpapi.Access.
 func (n noMembership) HolderOf(string) (access.Holder, error) {
 	if n.isMember() {
 		return access.Holder{}, peer.ErrStarting
@@ -202,7 +208,9 @@ func (n noMembership) HolderOf(string) (access.Holder, error) {
 }
 
 // Health implements api.Backend.
-func (n noMembership) Health(context.Context) api.Health { return unknownHealth(n.node) }
+func (n noMembership) Health(context.Context) api.Health { return n.localState().Health }
+
+func (n noMembership) localState() httpapi.LocalState { return unknownHealth(n.node) }
 
 // Leads implements api.Forwarder.
 func (noMembership) Leads() bool { return false }

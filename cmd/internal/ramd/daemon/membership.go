@@ -13,7 +13,6 @@ import (
 	"github.com/rs/zerolog"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/base/logs"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
@@ -23,6 +22,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ramd/notifier"
 	"github.com/ramhq/ram/cmd/internal/ramd/specwatch"
 	"github.com/ramhq/ram/cmd/internal/server/clients"
+	"github.com/ramhq/ram/cmd/internal/server/httpapi"
 	"github.com/ramhq/ram/cmd/internal/server/operator"
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/raftstore"
@@ -38,7 +38,7 @@ type membership struct {
 	opts    Options
 	logs    *logs.Log
 	log     zerolog.Logger
-	audit   api.Auditor
+	audit   httpapi.Auditor
 	// auditedChange is the latest change of a watched spec file in the audit log, for each node.
 	auditedChange sync.Map
 	sensitive     sensitiveCache

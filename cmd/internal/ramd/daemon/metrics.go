@@ -32,7 +32,7 @@ func (d *Daemon) metricsPage(ctx context.Context) *metrics.Page {
 		n.Failovers = d.failovers.Count(n.Record.Decisions)
 		n.AddTo(own)
 		if m.host != nil {
-			localBackend{Backend: m.operator, membership: m, daemon: d}.Health(ctx).Facts.AddMetrics(page)
+			localBackend{Backend: m.operator, membership: m, daemon: d}.localState().Facts.AddMetrics(page)
 			metrics.AddStatistics(page, own, n.Report.Server, m.host.Statistics(ctx))
 		}
 		if n.Leads {

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/base/buildinfo"
 	"github.com/ramhq/ram/cmd/internal/base/logs"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
@@ -23,6 +22,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ramd/notifier"
 	"github.com/ramhq/ram/cmd/internal/ramd/specwatch"
 	"github.com/ramhq/ram/cmd/internal/server/clients"
+	"github.com/ramhq/ram/cmd/internal/server/httpapi"
 	"github.com/ramhq/ram/cmd/internal/server/operator"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/clock"
@@ -98,8 +98,9 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 		RemoveKept: m.removeKeptOn, CheckRestore: m.askToCheckRestore,
 	}
 	requests := localBackend{Backend: m.operator, membership: m, daemon: d}
-	m.apiHandler = (&api.Server{
+	m.apiHandler = (&httpapi.Server{
 		Backend: requests, Access: requests, Forward: informedLink{m.link}, Audit: d.audit, Metrics: d.answerMetrics,
+		Local:           requests.localState,
 		Nodes:           m.addresses,
 		AskedForPrimary: func(r *http.Request) { m.balancers.Add(r.RemoteAddr, time.Now()) },
 		InClearText: func(r *http.Request) bool {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/server/httpapi"
 	"github.com/ramhq/ram/reconcile/access"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -37,7 +38,7 @@ func TestStreamOfEventsGoesOnUntilRamdEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		listener, served := make(pipes), make(chan error, 1)
-		server := &api.Server{Backend: hourly{}, Access: hourly{}, Forward: hourly{}}
+		server := &httpapi.Server{Backend: hourly{}, Access: hourly{}, Forward: hourly{}}
 		go func() { served <- serve(ctx, listener, server.Handler(), nil) }()
 		connect := func() (ours io.ReadWriteCloser) {
 			near, far := net.Pipe()

@@ -21,6 +21,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/server/httpapi"
 	"github.com/ramhq/ram/cmd/internal/server/page"
 	"github.com/ramhq/ram/spec"
 )
@@ -207,7 +208,7 @@ func IsLocal(r *http.Request) bool {
 // isHealthCheck reports whether a load balancer may have sent a request: the paths of the API, of the metrics, of the files
 // of the live page and for Patroni's other programs are not for them.
 func isHealthCheck(r *http.Request) bool {
-	return !strings.HasPrefix(r.URL.Path, api.Root) && !strings.HasPrefix(r.URL.Path, page.Prefix) && r.URL.Path != MetricsPath && !api.IsPatroniPath(r.URL.Path)
+	return !strings.HasPrefix(r.URL.Path, api.Root) && !strings.HasPrefix(r.URL.Path, page.Prefix) && r.URL.Path != MetricsPath && !httpapi.IsPatroniPath(r.URL.Path)
 }
 
 // MetricsPath is the path of the metrics.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
+	"github.com/ramhq/ram/cmd/internal/server/httpapi"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/access"
@@ -83,7 +84,7 @@ func TestOnlyAnAdminsPlanIsTriedOnTheHosts(t *testing.T) {
 		},
 		AskPrimary: func(context.Context, string) pg.PrimaryOnly { return pg.PrimaryOnly{} },
 	}}
-	server := httptest.NewServer((&api.Server{Backend: b, Access: b, Forward: b, Audit: b}).Handler())
+	server := httptest.NewServer((&httpapi.Server{Backend: b, Access: b, Forward: b, Audit: b}).Handler())
 	defer server.Close()
 	want := *w.Record.Spec
 	want.Postgres.Parameters = map[string]string{"shared_preload_libraries": "evil"}

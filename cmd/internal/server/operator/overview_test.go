@@ -12,6 +12,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
+	"github.com/ramhq/ram/cmd/internal/server/httpapi"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/access"
 	"github.com/ramhq/ram/reconcile/reconciletest"
@@ -45,7 +46,7 @@ func settled(t *testing.T, change func(*state.Record)) (*Backend, *httptest.Serv
 		AskPrimary: func(context.Context, string) pg.PrimaryOnly { return pg.PrimaryOnly{} },
 	}
 	e := everybody{b}
-	server := httptest.NewServer((&api.Server{Backend: e, Access: e, Forward: e, Audit: e}).Handler())
+	server := httptest.NewServer((&httpapi.Server{Backend: e, Access: e, Forward: e, Audit: e}).Handler())
 	t.Cleanup(server.Close)
 	return b, server
 }

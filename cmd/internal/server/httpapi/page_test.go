@@ -1,4 +1,4 @@
-package api
+package httpapi
 
 import (
 	"io/fs"
@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/server/page"
 )
 
@@ -18,6 +19,7 @@ func askPage(clear bool, method, path string, header http.Header) *httptest.Resp
 		Backend: &methods{}, Access: &recorder{}, Forward: &recorder{}, Audit: &recorder{},
 		Nodes:       func() []string { return []string{"10.0.0.11:8080", "10.0.0.12:8080", "[fd00::3]:8080"} },
 		InClearText: func(*http.Request) bool { return clear },
+		Local:       fixed(LocalState{}),
 	}
 	r := httptest.NewRequest(method, path, nil)
 	r.Host = "10.0.0.11:8080"
@@ -78,7 +80,7 @@ var references = regexp.MustCompile(`(?:src|href)="([^"]*)"|from "\./([^"]*)"`)
 var outside = regexp.MustCompile(`https?://[^$]|@import|\burl\(|innerHTML|eval\(|<style|\sstyle=|\son[a-z]+=|<script[^>]*>[^<]`)
 
 func TestFilesOfThePage(t *testing.T) {
-	files := os.DirFS("../server/page/files")
+	files := os.DirFS("../page/files")
 	names, err := fs.Glob(files, "*")
 	if err != nil || len(names) < 5 {
 		t.Fatalf("files: %v, %v", names, err)
@@ -123,7 +125,7 @@ func TestOnlyPagesOfNodesMayReadAnswers(t *testing.T) {
 	for origin, may := range map[string]bool{"https://10.0.0.12:8080": true, "http://10.0.0.12:8080": true, "https://10.0.0.12": false, "https://example.com": false, "null": false} {
 		asked := http.Header{"Origin": {origin}, "Access-Control-Request-Method": {"GET"}, "Authorization": {"Bearer viewer"}}
 		for _, method := range []string{http.MethodGet, http.MethodOptions} {
-			w := askPage(false, method, Prefix+"/status", asked)
+			w := askPage(false, method, api.Prefix+"/status", asked)
 			if got := w.Header().Get("Access-Control-Allow-Origin"); (got == origin) != may || !may && got != "" {
 				t.Errorf("%s from %s: Access-Control-Allow-Origin is %q", method, origin, got)
 			}
@@ -137,7 +139,7 @@ func TestOnlyPagesOfNodesMayReadAnswers(t *testing.T) {
 // A browser asks first whether it may send the token. When the answer comes, it is too late to refuse it.
 func TestNoPageMaySendATokenInClearText(t *testing.T) {
 	asked := http.Header{"Origin": {"http://10.0.0.12:8080"}, "Access-Control-Request-Method": {"GET"}, "Access-Control-Request-Headers": {"authorization"}}
-	w := askPage(true, http.MethodOptions, Prefix+"/status", asked)
+	w := askPage(true, http.MethodOptions, api.Prefix+"/status", asked)
 	for name := range w.Header() {
 		if strings.HasPrefix(name, "Access-Control-") {
 			t.Errorf("%s: %s", name, w.Header().Get(name))

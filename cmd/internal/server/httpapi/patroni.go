@@ -1,10 +1,11 @@
-package api
+package httpapi
 
 import (
 	"context"
 	"encoding/json"
 	"net/http"
 
+	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/server/patroni"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
@@ -13,8 +14,8 @@ import (
 // patroniPath is a path of Patroni's REST API that returns what a program of Patroni's users reads. It needs no token.
 type patroniPath struct {
 	path       string
-	answeredBy answeredBy
-	document   func(context.Context, Backend) (any, error)
+	answeredBy api.AnsweredBy
+	document   func(context.Context, *Server) (any, error)
 	// answer has the type of the document.
 	answer any
 	// what says in words what it returns.
@@ -23,10 +24,10 @@ type patroniPath struct {
 
 // patroniPaths are those that are not health checks.
 var patroniPaths = []patroniPath{
-	{"/patroni", thisNode, describeNode, patroni.Node{}, "The node that receives the request, as health checks return it."},
-	{"/cluster", leader, describeCluster, patroni.Cluster{}, "The nodes that have data and whose ramd answers."},
-	{"/history", thisNode, describeHistory, []patroni.Switch{}, "The latest changes of the primary."},
-	{"/config", thisNode, describeConfig, patroni.Config{}, "The number of the spec in force, and what anybody may know of it."},
+	{"/patroni", api.ThisNode, describeNode, patroni.Node{}, "The node that receives the request, as health checks return it."},
+	{"/cluster", api.Leader, describeCluster, patroni.Cluster{}, "The nodes that have data and whose ramd answers."},
+	{"/history", api.ThisNode, describeHistory, []patroni.Switch{}, "The latest changes of the primary."},
+	{"/config", api.ThisNode, describeConfig, patroni.Config{}, "The number of the spec in force, and what anybody may know of it."},
 }
 
 // IsPatroniPath reports whether a path is one of Patroni's that are not health checks.
@@ -42,15 +43,15 @@ func IsPatroniPath(path string) bool {
 func (s *Server) addPatroniPaths(mux *http.ServeMux) {
 	for _, p := range patroniPaths {
 		var handler http.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			document, err := p.document(r.Context(), s.Backend)
+			document, err := p.document(r.Context(), s)
 			if err != nil {
-				WriteError(w, err)
+				api.WriteError(w, err)
 				return
 			}
 			writePlain(w, http.StatusOK, document)
 		})
-		if p.answeredBy == leader {
-			handler = ForwardToLeader(s.Forward, handler)
+		if p.answeredBy == api.Leader {
+			handler = api.ForwardToLeader(s.Forward, handler)
 		}
 		mux.Handle("GET "+p.path, handler)
 	}
@@ -63,12 +64,12 @@ func writePlain(w http.ResponseWriter, status int, document any) {
 	_ = json.NewEncoder(w).Encode(document)
 }
 
-func describeNode(ctx context.Context, b Backend) (any, error) {
-	return b.Health(ctx).document(), nil
+func describeNode(_ context.Context, s *Server) (any, error) {
+	return s.Local().document(), nil
 }
 
-func describeCluster(ctx context.Context, b Backend) (any, error) {
-	infos, err := b.Nodes(ctx)
+func describeCluster(ctx context.Context, s *Server) (any, error) {
+	infos, err := s.Backend.Nodes(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -76,17 +77,17 @@ func describeCluster(ctx context.Context, b Backend) (any, error) {
 	for i, n := range infos {
 		nodes[i], reports[n.Name] = n.NodeStatus, n.Report
 	}
-	return b.Health(ctx).Facts.DescribeCluster(nodes, reports), nil
+	return s.Local().Facts.DescribeCluster(nodes, reports), nil
 }
 
-func describeHistory(ctx context.Context, b Backend) (any, error) {
-	return b.Health(ctx).Facts.History(), nil
+func describeHistory(_ context.Context, s *Server) (any, error) {
+	return s.Local().Facts.History(), nil
 }
 
-func describeConfig(ctx context.Context, b Backend) (any, error) {
-	config, exists := b.Health(ctx).Facts.Config()
+func describeConfig(_ context.Context, s *Server) (any, error) {
+	config, exists := s.Local().Facts.Config()
 	if !exists {
-		return nil, Errorf(http.StatusServiceUnavailable, "the cluster has no spec yet: run ramctrl apply")
+		return nil, api.Errorf(http.StatusServiceUnavailable, "the cluster has no spec yet: run ramctrl apply")
 	}
 	return config, nil
 }

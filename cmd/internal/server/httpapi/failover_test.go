@@ -1,4 +1,4 @@
-package api
+package httpapi
 
 import (
 	"context"
@@ -15,6 +15,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/reconcile/access"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/state"
@@ -22,43 +23,43 @@ import (
 
 // recorder is a backend that notes the requests about failover. It also replaces the other parts of a Server.
 type recorder struct {
-	Backend
+	api.Backend
 	asked []string
-	audit []AuditEntry
+	audit []api.AuditEntry
 	// follows is true on a node that becomes the leader when a request should be forwarded.
 	follows bool
 }
 
-func (r *recorder) Preflight(_ context.Context, cause state.FailoverKind, f FailoverRequest) (failover.Preview, error) {
+func (r *recorder) Preflight(_ context.Context, cause state.FailoverKind, f api.FailoverRequest) (failover.Preview, error) {
 	r.asked = append(r.asked, fmt.Sprintf("preflight %s %s %t", cause, f.To, f.AcceptLoss))
 	return failover.Preview{Kind: cause, Term: 4, To: "b", At: f.At}, nil
 }
 
-func (r *recorder) Failover(_ context.Context, cause state.FailoverKind, f FailoverRequest) (FailoverAnswer, error) {
+func (r *recorder) Failover(_ context.Context, cause state.FailoverKind, f api.FailoverRequest) (api.FailoverAnswer, error) {
 	r.asked = append(r.asked, fmt.Sprintf("%s %s %t %s", cause, f.To, f.AcceptLoss, f.By))
 	if f.Term != nil && *f.Term != 4 {
-		return FailoverAnswer{}, Errorf(http.StatusConflict, "term %d is over", *f.Term)
+		return api.FailoverAnswer{}, api.Errorf(http.StatusConflict, "term %d is over", *f.Term)
 	}
-	return FailoverAnswer{Term: 5, OldPrimary: "a", Target: "b", Event: 40}, nil
+	return api.FailoverAnswer{Term: 5, OldPrimary: "a", Target: "b", Event: 40}, nil
 }
 
-func (r *recorder) CancelSwitchover(_ context.Context, c CancelSwitchoverRequest) (CancelSwitchoverAnswer, error) {
+func (r *recorder) CancelSwitchover(_ context.Context, c api.CancelSwitchoverRequest) (api.CancelSwitchoverAnswer, error) {
 	r.asked = append(r.asked, "cancel "+c.By)
-	return CancelSwitchoverAnswer{Scheduled: state.ScheduledSwitchover{By: "bob"}}, nil
+	return api.CancelSwitchoverAnswer{Scheduled: state.ScheduledSwitchover{By: "bob"}}, nil
 }
 
-func (r *recorder) Decision(_ context.Context, event uint64) (DecisionAnswer, error) {
+func (r *recorder) Decision(_ context.Context, event uint64) (api.DecisionAnswer, error) {
 	r.asked = append(r.asked, fmt.Sprintf("verdict %d", event))
-	return DecisionAnswer{DecisionRecord: state.DecisionRecord{Event: 41, Decision: state.Decision{Choose: "b"}}, Began: &state.Event{Seq: 40}}, nil
+	return api.DecisionAnswer{DecisionRecord: state.DecisionRecord{Event: 41, Decision: state.Decision{Choose: "b"}}, Began: &state.Event{Seq: 40}}, nil
 }
 
 func (r *recorder) HolderOf(secret string) (access.Holder, error) {
 	switch role := access.Role(secret); role {
 	case "t0ken":
-		return access.Holder{Token: "admin.token", Role: Admin}, nil
+		return access.Holder{Token: "admin.token", Role: api.Admin}, nil
 	case "expired":
 		return access.Holder{Token: "ci"}, errors.New("token ci has expired")
-	case Viewer, Operator, Admin:
+	case api.Viewer, api.Operator, api.Admin:
 		return access.Holder{Token: "of-" + secret, Role: role}, nil
 	}
 	return access.Holder{}, access.ErrUnknown
@@ -68,19 +69,19 @@ func (r *recorder) Leads() bool { return !r.follows }
 
 func (r *recorder) StillLeads() bool { return !r.follows }
 
-func (r *recorder) Audit(e AuditEntry) { r.audit = append(r.audit, e) }
+func (r *recorder) Audit(e api.AuditEntry) { r.audit = append(r.audit, e) }
 
 func (r *recorder) Forward(http.ResponseWriter, *http.Request) bool {
 	r.follows = false
 	return false
 }
 
-func serve(t *testing.T) (*recorder, *httptest.Server, *Client) {
+func serve(t *testing.T) (*recorder, *httptest.Server, *api.Client) {
 	t.Helper()
 	r := &recorder{}
 	s := httptest.NewServer((&Server{Backend: r, Access: r, Forward: r, Audit: r}).Handler())
 	t.Cleanup(s.Close)
-	client, err := NewClient(ClientConfig{Addrs: []string{s.URL}, Token: "t0ken"})
+	client, err := api.NewClient(api.ClientConfig{Addrs: []string{s.URL}, Token: "t0ken"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,18 +91,18 @@ func serve(t *testing.T) (*recorder, *httptest.Server, *Client) {
 func TestFailoverOverTheNetwork(t *testing.T) {
 	ctx := t.Context()
 	r, _, client := serve(t)
-	if p, err := client.Preflight(ctx, state.KindFailover, FailoverRequest{To: "b", AcceptLoss: true}); err != nil || p.To != "b" || p.Term != 4 {
+	if p, err := client.Preflight(ctx, state.KindFailover, api.FailoverRequest{To: "b", AcceptLoss: true}); err != nil || p.To != "b" || p.Term != 4 {
 		t.Errorf("%+v, %v", p, err)
 	}
-	answer, err := client.Failover(ctx, state.KindSwitchover, FailoverRequest{To: "b", By: "ann"})
+	answer, err := client.Failover(ctx, state.KindSwitchover, api.FailoverRequest{To: "b", By: "ann"})
 	if err != nil || answer.Term != 5 || answer.Event != 40 {
 		t.Errorf("%+v, %v", answer, err)
 	}
 	at := time.Date(2026, 1, 31, 3, 0, 0, 0, time.UTC)
-	if p, err := client.Preflight(ctx, state.KindSwitchover, FailoverRequest{At: at}); err != nil || !p.At.Equal(at) {
+	if p, err := client.Preflight(ctx, state.KindSwitchover, api.FailoverRequest{At: at}); err != nil || !p.At.Equal(at) {
 		t.Errorf("%+v, %v", p, err)
 	}
-	if c, err := client.CancelSwitchover(ctx, CancelSwitchoverRequest{By: "ann"}); err != nil || c.Scheduled.By != "bob" {
+	if c, err := client.CancelSwitchover(ctx, api.CancelSwitchoverRequest{By: "ann"}); err != nil || c.Scheduled.By != "bob" {
 		t.Errorf("%+v, %v", c, err)
 	}
 	if v, err := client.Decision(ctx, 0); err != nil || v.Event != 41 || v.Began == nil || v.Began.Seq != 40 {
@@ -114,7 +115,7 @@ func TestFailoverOverTheNetwork(t *testing.T) {
 	if diff := cmp.Diff(want, r.asked); diff != "" {
 		t.Error(diff)
 	}
-	if len(r.audit) != 2 || r.audit[1].Path != Prefix+"/switchover/cancel" || r.audit[0].Path != Prefix+"/switchover" || r.audit[0].Status != http.StatusOK || r.audit[0].Who != "admin.token" || r.audit[0].By != "ann" {
+	if len(r.audit) != 2 || r.audit[1].Path != api.Prefix+"/switchover/cancel" || r.audit[0].Path != api.Prefix+"/switchover" || r.audit[0].Status != http.StatusOK || r.audit[0].Who != "admin.token" || r.audit[0].By != "ann" {
 		t.Errorf("audited: %+v", r.audit)
 	}
 }
@@ -122,7 +123,7 @@ func TestFailoverOverTheNetwork(t *testing.T) {
 func TestNewLeaderAnswersByItself(t *testing.T) {
 	r, _, client := serve(t)
 	r.follows = true
-	if _, err := client.Failover(t.Context(), state.KindSwitchover, FailoverRequest{}); err != nil || len(r.asked) != 1 {
+	if _, err := client.Failover(t.Context(), state.KindSwitchover, api.FailoverRequest{}); err != nil || len(r.asked) != 1 {
 		t.Errorf("asked for %q, %v", r.asked, err)
 	}
 }
@@ -147,7 +148,7 @@ func TestWrongFailoverRequestsAreRefused(t *testing.T) {
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			r, s, _ := serve(t)
-			request, err := http.NewRequestWithContext(t.Context(), rule.method, s.URL+Prefix+rule.path, strings.NewReader(rule.body))
+			request, err := http.NewRequestWithContext(t.Context(), rule.method, s.URL+api.Prefix+rule.path, strings.NewReader(rule.body))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -157,7 +158,7 @@ func TestWrongFailoverRequestsAreRefused(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer response.Body.Close()
-			var envelope Envelope
+			var envelope api.Envelope
 			if err := json.NewDecoder(response.Body).Decode(&envelope); err != nil {
 				t.Fatal(err)
 			}
@@ -170,12 +171,12 @@ func TestWrongFailoverRequestsAreRefused(t *testing.T) {
 
 func TestAuditNamesTheClientOfAForwardedRequest(t *testing.T) {
 	r, s, _ := serve(t)
-	request, err := http.NewRequestWithContext(t.Context(), http.MethodPost, s.URL+Prefix+"/failover", strings.NewReader("{}"))
+	request, err := http.NewRequestWithContext(t.Context(), http.MethodPost, s.URL+api.Prefix+"/failover", strings.NewReader("{}"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	request.Header.Set("Authorization", "Bearer t0ken")
-	request.Header.Set(ClientHeader, "10.0.0.99:4711")
+	request.Header.Set(api.ClientHeader, "10.0.0.99:4711")
 	response, err := s.Client().Do(request)
 	if err != nil {
 		t.Fatal(err)
@@ -190,7 +191,7 @@ func TestFailoverNeedsAToken(t *testing.T) {
 	r, s, _ := serve(t)
 	for _, call := range []string{"POST /failover", "POST /switchover", "POST /switchover/cancel", "GET /preflight/failover", "GET /verdicts/latest"} {
 		method, path, _ := strings.Cut(call, " ")
-		request, err := http.NewRequestWithContext(t.Context(), method, s.URL+Prefix+path, strings.NewReader("{}"))
+		request, err := http.NewRequestWithContext(t.Context(), method, s.URL+api.Prefix+path, strings.NewReader("{}"))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -208,7 +209,7 @@ func TestFailoverNeedsAToken(t *testing.T) {
 func TestEveryAnswerIsAWholeEnvelope(t *testing.T) {
 	_, s, _ := serve(t)
 	for _, path := range []string{"/verdicts/latest", "/verdicts/none", "/nowhere"} {
-		request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, s.URL+Prefix+path, nil)
+		request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, s.URL+api.Prefix+path, nil)
 		if err != nil {
 			t.Fatal(err)
 		}

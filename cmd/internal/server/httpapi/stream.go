@@ -1,49 +1,38 @@
-package api
+package httpapi
 
 import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"strings"
 	"time"
+
+	"github.com/ramhq/ram/cmd/internal/api"
 )
 
 const (
-	// eventsPath is the route that returns a list of events, or a stream of them.
-	eventsPath  = "/events"
-	eventStream = "text/event-stream"
-
 	// streamKeepAlive is how long a stream may be silent. Proxies end connections on which nothing happens, often after a minute.
 	streamKeepAlive = 15 * time.Second
 	// streamWriteTimeout is how long a client may take no data. One that was ended goes on later where it was.
 	streamWriteTimeout = 30 * time.Second
 	// streamRetry is how long a browser waits before it connects again.
 	streamRetry = time.Second
-
-	// TokenCookie is the cookie with the token of a browser, which can send no header with its request for a stream.
-	TokenCookie = "ramd_token"
 )
 
-// wantsStream reports whether a request is for server-sent events, as browsers and curl -N ask for them.
-func wantsStream(r *http.Request) bool {
-	return r.Method == http.MethodGet && r.URL.Path == Prefix+eventsPath && strings.Contains(r.Header.Get("Accept"), eventStream)
-}
-
 // MayWait reports whether the answer to a request may wait until something happens.
-func MayWait(r *http.Request) bool { return r.URL.Path == Prefix+eventsPath }
+func MayWait(r *http.Request) bool { return r.URL.Path == api.Prefix+api.EventsPath }
 
 // orStream passes on requests for a list of events, and answers those for a stream. The node that receives the request
 // answers it, because every node has the events, and a stream then outlives the leader.
-func (s *Server) orStream(events route, list http.Handler) http.Handler {
+func (s *Server) orStream(events api.Route, list http.Handler) http.Handler {
 	stream := s.authorised(events, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if err := events.checkQuery(r); err != nil {
-			WriteError(w, err)
+		if err := events.CheckQuery(r); err != nil {
+			api.WriteError(w, err)
 			return
 		}
 		s.streamEvents(w, r)
 	}))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if wantsStream(r) {
+		if api.WantsStream(r) {
 			stream.ServeHTTP(w, r)
 			return
 		}
@@ -58,13 +47,13 @@ func (s *Server) streamEvents(w http.ResponseWriter, r *http.Request) {
 	if last := r.Header.Get("Last-Event-ID"); last != "" {
 		q.Set("after", last)
 	}
-	after, limit, err := eventRange(q)
+	after, limit, err := api.EventRange(q)
 	if err != nil {
-		WriteError(w, err)
+		api.WriteError(w, err)
 		return
 	}
 	out := &streamWriter{w: w, conn: http.NewResponseController(w)}
-	w.Header().Set("Content-Type", eventStream)
+	w.Header().Set("Content-Type", api.EventStream)
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("X-Accel-Buffering", "no") // nginx would collect events before it passes them on
 	for err = out.send(fmt.Sprintf("retry: %d\n\n", streamRetry.Milliseconds())); err == nil; {
@@ -72,7 +61,7 @@ func (s *Server) streamEvents(w http.ResponseWriter, r *http.Request) {
 		if failed != nil || r.Context().Err() != nil {
 			return
 		}
-		if holder, refused := s.Access.HolderOf(secretIn(r)); refused != nil || !holder.Role.Includes(Viewer) {
+		if holder, refused := s.Access.HolderOf(api.SecretIn(r)); refused != nil || !holder.Role.Includes(api.Viewer) {
 			return
 		}
 		text := ": nothing new\n\n"

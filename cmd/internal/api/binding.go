@@ -20,8 +20,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// operation reads a request, calls the backend and returns the data of the answer.
-type operation struct {
+// binding reads a request, calls the backend and returns the data of the answer.
+type binding struct {
 	// Request is the type of the JSON body, or nil if there is none.
 	Request reflect.Type
 	// Query lists the parameters of the URL.
@@ -31,16 +31,17 @@ type operation struct {
 	// Repeatable is set if a POST has the same effect twice as once.
 	Repeatable bool
 
-	run func(Backend, *http.Request) (any, error)
+	// Call decodes the request and calls the backend. It returns an *Error with status 4xx for a malformed request.
+	Call func(Backend, *http.Request) (any, error)
 }
 
-func (o operation) repeatable() operation {
+func (o binding) repeatable() binding {
 	o.Repeatable = true
 	return o
 }
 
-// checkQuery refuses a URL with parameters that the request does not have: what they ask for would not be done.
-func (o operation) checkQuery(r *http.Request) error {
+// CheckQuery refuses a URL with parameters that the request does not have: what they ask for would not be done.
+func (o binding) CheckQuery(r *http.Request) error {
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
 		return Errorf(http.StatusBadRequest, "the parameters in the URL cannot be read: %s", err)
@@ -57,16 +58,16 @@ func (o operation) checkQuery(r *http.Request) error {
 }
 
 // withBody is for functions that read the body by themselves.
-func (o operation) withBody(of reflect.Type) operation {
+func (o binding) withBody(of reflect.Type) binding {
 	o.Request = of
 	return o
 }
 
-// query makes an operation without a body, from a function that reads the URL by itself.
-func query[Out any](f func(Backend, *http.Request) (Out, error), parameters ...string) operation {
-	return operation{
+// query makes a binding without a body, from a function that reads the URL by itself.
+func query[Out any](f func(Backend, *http.Request) (Out, error), parameters ...string) binding {
+	return binding{
 		Query: parameters, Answer: reflect.TypeFor[Out](),
-		run: func(b Backend, r *http.Request) (any, error) {
+		Call: func(b Backend, r *http.Request) (any, error) {
 			out, err := f(b, r)
 			// An empty list is [] and never null, so that clients need no case for it.
 			if list := reflect.ValueOf(&out).Elem(); list.Kind() == reflect.Slice && list.IsNil() {
@@ -77,13 +78,13 @@ func query[Out any](f func(Backend, *http.Request) (Out, error), parameters ...s
 	}
 }
 
-// read makes an operation without parameters.
-func read[Out any](f func(Backend, context.Context) (Out, error)) operation {
+// read makes a binding without parameters.
+func read[Out any](f func(Backend, context.Context) (Out, error)) binding {
 	return query(func(b Backend, r *http.Request) (Out, error) { return f(b, r.Context()) })
 }
 
-// numbered makes an operation on the {number} in the path.
-func numbered[Out any](f func(Backend, context.Context, uint64) (Out, error)) operation {
+// numbered makes a binding on the {number} in the path.
+func numbered[Out any](f func(Backend, context.Context, uint64) (Out, error)) binding {
 	return query(func(b Backend, r *http.Request) (out Out, err error) {
 		n, err := strconv.ParseUint(r.PathValue("number"), 10, 64)
 		if err != nil {
@@ -94,15 +95,15 @@ func numbered[Out any](f func(Backend, context.Context, uint64) (Out, error)) op
 }
 
 const (
-	// maxBody limits a request's body, in bytes. A spec of a thousand nodes is much smaller.
-	maxBody = 16 << 20
+	// MaxBody limits a request's body, in bytes. A spec of a thousand nodes is much smaller.
+	MaxBody = 16 << 20
 	// maxDiscarded is how much is received of a body that is refused. A client that is still sending when
 	// the connection is closed never sees why.
 	maxDiscarded = 64 << 20
 )
 
-// body makes an operation with a JSON body. An empty body stands for the zero value.
-func body[In, Out any](f func(Backend, context.Context, In) (Out, error)) operation {
+// body makes a binding with a JSON body. An empty body stands for the zero value.
+func body[In, Out any](f func(Backend, context.Context, In) (Out, error)) binding {
 	o := query(func(b Backend, r *http.Request) (out Out, err error) {
 		var in In
 		if err := decodeBody(r, &in); err != nil {
@@ -123,9 +124,9 @@ func decodeBody(r *http.Request, in any) error {
 			return Errorf(http.StatusUnsupportedMediaType, "the request has the content type %q: send JSON, with the header Content-Type: application/json", sent)
 		}
 	}
-	err := error(&http.MaxBytesError{Limit: maxBody})
-	if r.ContentLength <= maxBody {
-		decoder := json.NewDecoder(http.MaxBytesReader(nil, r.Body, maxBody))
+	err := error(&http.MaxBytesError{Limit: MaxBody})
+	if r.ContentLength <= MaxBody {
+		decoder := json.NewDecoder(http.MaxBytesReader(nil, r.Body, MaxBody))
 		decoder.DisallowUnknownFields()
 		err = decoder.Decode(in)
 	}
@@ -140,8 +141,8 @@ func decodeBody(r *http.Request, in any) error {
 	return Errorf(http.StatusBadRequest, "request body: %s", err)
 }
 
-// command makes an operation with a JSON body and without data in the answer.
-func command[In any](f func(Backend, context.Context, In) error) operation {
+// command makes a binding with a JSON body and without data in the answer.
+func command[In any](f func(Backend, context.Context, In) error) binding {
 	return body(func(b Backend, ctx context.Context, in In) (struct{}, error) { return struct{}{}, f(b, ctx, in) })
 }
 
@@ -160,43 +161,6 @@ func changePrimary(kind state.FailoverKind) func(Backend, context.Context, Failo
 		}
 		return b.Failover(ctx, kind, r)
 	}
-}
-
-// maxWait limits how long a request may wait for events.
-const maxWait = time.Minute
-
-// eventRange reads after which event, and how many at a time, a client wants events.
-func eventRange(q url.Values) (after uint64, limit int, err error) {
-	number := func(name string) (uint64, error) {
-		if q.Get(name) == "" {
-			return 0, nil
-		}
-		n, err := strconv.ParseUint(q.Get(name), 10, 32)
-		if err != nil {
-			return 0, Errorf(http.StatusBadRequest, "%s: %q is not a number", name, q.Get(name))
-		}
-		return n, nil
-	}
-	if after, err = number("after"); err != nil {
-		return 0, 0, err
-	}
-	most, err := number("limit")
-	return after, int(most), err
-}
-
-func events(b Backend, r *http.Request) (EventsAnswer, error) {
-	q := r.URL.Query()
-	after, limit, err := eventRange(q)
-	if err != nil {
-		return EventsAnswer{}, err
-	}
-	var wait time.Duration
-	if text := q.Get("wait"); text != "" {
-		if wait, err = time.ParseDuration(text); err != nil {
-			return EventsAnswer{}, Errorf(http.StatusBadRequest, "wait: %q is not a duration", text)
-		}
-	}
-	return b.Events(r.Context(), after, limit, min(wait, maxWait))
 }
 
 func preflight(b Backend, r *http.Request) (failover.Preview, error) {

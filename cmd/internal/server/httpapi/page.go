@@ -1,10 +1,11 @@
-package api
+package httpapi
 
 import (
 	"net/http"
 	"slices"
 	"strings"
 
+	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/server/page"
 )
 
@@ -33,7 +34,7 @@ func (s *Server) shareWithNodes(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		origin := r.Header.Get("Origin")
 		_, addr, _ := strings.Cut(origin, "://")
-		isOfNode := s.Nodes != nil && addr != "" && strings.HasPrefix(r.URL.Path, Prefix) && slices.Contains(s.Nodes(), addr)
+		isOfNode := s.Nodes != nil && addr != "" && strings.HasPrefix(r.URL.Path, api.Prefix) && slices.Contains(s.Nodes(), addr)
 		if !isOfNode || s.InClearText != nil && s.InClearText(r) {
 			next.ServeHTTP(w, r)
 			return

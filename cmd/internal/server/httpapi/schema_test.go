@@ -1,4 +1,4 @@
-package api
+package httpapi
 
 import (
 	"encoding"
@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -30,7 +31,7 @@ func (w *schemaWriter) of(t reflect.Type) object {
 		return object{{"type", "integer"}, {"format", "int64"}, {"description", "In nanoseconds."}}
 	case t == reflect.TypeFor[state.Record]() || t == reflect.TypeFor[state.Observed]():
 		return object{{"type", "object"}, {"description", "Its content differs between versions of ram."}}
-	case t == reflect.TypeFor[NodeRef]():
+	case t == reflect.TypeFor[api.NodeRef]():
 		return object{{"oneOf", []object{{{"type", "integer"}, {"minimum", 1}}, {{"type", "string"}}}}}
 	case t == reflect.TypeFor[json.RawMessage]() || t.Kind() == reflect.Interface:
 		return object{}
@@ -144,7 +145,7 @@ func orNull(t reflect.Type, schema object) object {
 
 // ownPackage is the path of this package, and module that of the whole.
 var (
-	ownPackage = reflect.TypeFor[Envelope]().PkgPath()
+	ownPackage = reflect.TypeFor[api.Envelope]().PkgPath()
 	module     = strings.TrimSuffix(ownPackage, "/cmd/internal/api")
 )
 
@@ -154,7 +155,7 @@ func (w *schemaWriter) comment(t reflect.Type, of string) string {
 		return ""
 	}
 	if w.comments[t.PkgPath()] == nil {
-		w.comments[t.PkgPath()] = readComments(w.t, filepath.Join("../../..", inModule))
+		w.comments[t.PkgPath()] = readComments(w.t, filepath.Join("../../../..", inModule))
 	}
 	return w.comments[t.PkgPath()][of]
 }

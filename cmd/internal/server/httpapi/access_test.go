@@ -1,4 +1,4 @@
-package api
+package httpapi
 
 import (
 	"context"
@@ -9,26 +9,27 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/reconcile/access"
 )
 
 // ask sends a request with a token to a server that carries out everything.
-func ask(t *testing.T, r route, token string) (called []string, audit []AuditEntry, status int, message string) {
+func ask(t *testing.T, r api.Route, token string) (called []string, audit []api.AuditEntry, status int, message string) {
 	t.Helper()
 	return askBy(t, "", r, token)
 }
 
 // askBy is ask with the beginning of the URL.
-func askBy(t *testing.T, server string, r route, token string) (called []string, audit []AuditEntry, status int, message string) {
+func askBy(t *testing.T, server string, r api.Route, token string) (called []string, audit []api.AuditEntry, status int, message string) {
 	t.Helper()
 	b, rest := &methods{}, &recorder{}
-	request := httptest.NewRequest(r.Method, server+Prefix+pathExample(r), nil)
+	request := httptest.NewRequest(r.Method, server+api.Prefix+pathExample(r), nil)
 	if token != "" {
 		request.Header.Set("Authorization", "Bearer "+token+".authority")
 	}
 	w := httptest.NewRecorder()
 	(&Server{Backend: b, Access: rest, Forward: rest, Audit: rest, InClearText: inClearText}).Handler().ServeHTTP(w, request)
-	var envelope Envelope
+	var envelope api.Envelope
 	if err := json.Unmarshal(w.Body.Bytes(), &envelope); err != nil {
 		t.Fatalf("%s %s: %v", r.Method, r.Path, err)
 	}
@@ -39,8 +40,8 @@ func askBy(t *testing.T, server string, r route, token string) (called []string,
 func inClearText(r *http.Request) bool { return r.URL.Scheme == "http" }
 
 func TestTokensInClearTextAreRefused(t *testing.T) {
-	for _, r := range routes {
-		if r.Role == nobody {
+	for _, r := range api.Routes {
+		if r.Role == api.Public {
 			continue
 		}
 		for token, want := range map[string]int{"": http.StatusUnauthorized, "wrong": http.StatusUnauthorized, string(access.Admin): http.StatusForbidden} {
@@ -56,8 +57,8 @@ func TestTokensInClearTextAreRefused(t *testing.T) {
 }
 
 func TestEachRouteAsksForItsRole(t *testing.T) {
-	for _, r := range routes {
-		if r.Role == nobody {
+	for _, r := range api.Routes {
+		if r.Role == api.Public {
 			if called, audit, status, _ := ask(t, r, ""); status != http.StatusOK || len(called) != 1 || len(audit) > 0 {
 				t.Errorf("%s %s without a token: HTTP %d, it called %q, and the audit log has %+v", r.Method, r.Path, status, called, audit)
 			}
@@ -74,7 +75,7 @@ func TestEachRouteAsksForItsRole(t *testing.T) {
 			case !enough && !strings.Contains(message, "a token with the role "+string(r.Role)):
 				t.Errorf("%s %s as %s: %q does not name the role that is needed", r.Method, r.Path, role, message)
 			}
-			if audited := len(audit) == 1 && audit[0].Who == "of-"+string(role) && audit[0].Status == status; audited != (r.Role != Viewer) {
+			if audited := len(audit) == 1 && audit[0].Who == "of-"+string(role) && audit[0].Status == status; audited != (r.Role != api.Viewer) {
 				t.Errorf("%s %s as %s: the audit log has %+v", r.Method, r.Path, role, audit)
 			}
 		}
@@ -93,14 +94,14 @@ type remover struct {
 	by string
 }
 
-func (b *remover) RemoveNode(_ context.Context, r RemoveNodeRequest) (NodesChanged, error) {
+func (b *remover) RemoveNode(_ context.Context, r api.RemoveNodeRequest) (api.NodesChanged, error) {
 	b.by = r.By
-	return NodesChanged{}, nil
+	return api.NodesChanged{}, nil
 }
 
 func TestARemovalBearsTheNameOfTheToken(t *testing.T) {
 	b, rest := &remover{}, &recorder{}
-	request := httptest.NewRequest(http.MethodDelete, Prefix+"/cluster/remove-node?node_id=4", strings.NewReader(`{"by": "ann"}`))
+	request := httptest.NewRequest(http.MethodDelete, api.Prefix+"/cluster/remove-node?node_id=4", strings.NewReader(`{"by": "ann"}`))
 	request.Header.Set("Authorization", "Bearer "+string(access.Admin))
 	(&Server{Backend: b, Access: rest, Forward: rest, Audit: rest}).Handler().ServeHTTP(httptest.NewRecorder(), request)
 	if b.by != "of-admin (ann)" || len(rest.audit) != 1 || rest.audit[0].By != "ann" {

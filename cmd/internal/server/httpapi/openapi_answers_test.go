@@ -1,4 +1,4 @@
-package api
+package httpapi
 
 import (
 	"net/http"
@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/testscripts/openapi"
 )
 
@@ -14,14 +15,14 @@ import (
 func TestAnswersAreAsOpenAPIDescribesThem(t *testing.T) {
 	r := &recorder{}
 	metrics := func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Content-Type", "text/plain") }
-	handler := (&Server{Backend: &methods{}, Access: r, Forward: r, Audit: r, Metrics: metrics}).Handler()
+	handler := (&Server{Backend: &methods{}, Access: r, Forward: r, Audit: r, Metrics: metrics, Local: fixed(LocalState{})}).Handler()
 	document := httptest.NewRecorder()
 	handler.ServeHTTP(document, httptest.NewRequest(http.MethodGet, openAPIPath, nil))
 	requests, err := openapi.Requests(document.Body.Bytes())
 	if err != nil {
 		t.Fatal(err)
 	}
-	tooLarge := strings.Repeat(" ", maxBody+1)
+	tooLarge := strings.Repeat(" ", api.MaxBody+1)
 	functions := map[string]string{} // of generated clients, by their names without underscores
 	for _, described := range requests {
 		name := strings.ToLower(strings.ReplaceAll(described.OperationID, "_", ""))
@@ -68,25 +69,6 @@ func TestAnswersAreAsOpenAPIDescribesThem(t *testing.T) {
 		want("an unknown parameter", refused, http.StatusBadRequest)
 		if !strings.Contains(refused.Body.String(), "no_such_parameter") {
 			t.Errorf("%s %s does not name the unknown parameter: %s", described.Method, described.Path, refused.Body)
-		}
-	}
-}
-
-// A client can send a body without saying how long it is.
-func TestABodyOfUnknownLengthIsLimited(t *testing.T) {
-	request := httptest.NewRequest(http.MethodPost, Prefix+"/apply", strings.NewReader(strings.Repeat(" ", maxBody+1)+"{}"))
-	request.ContentLength = -1
-	if err := decodeBody(request, &ApplyRequest{}); HTTPStatus(err) != http.StatusRequestEntityTooLarge {
-		t.Error(err)
-	}
-}
-
-func TestANodeIsNamedByNumberOrName(t *testing.T) {
-	for text, want := range map[string]NodeRef{`{"node_id": 4}`: "4", `{"node_id": "4"}`: "4", `{"node_id": "db-4"}`: "db-4", `{}`: "", `{"node_id": 1.5}`: "!", `{"node_id": []}`: "!"} {
-		var in RemoveNodeRequest
-		err := decodeBody(httptest.NewRequest(http.MethodPost, "/", strings.NewReader(text)), &in)
-		if want == "!" && HTTPStatus(err) != http.StatusBadRequest || want != "!" && (err != nil || in.Node != want) {
-			t.Errorf("%s: %q, %v", text, in.Node, err)
 		}
 	}
 }

@@ -1,33 +1,25 @@
-package api
+package httpapi
 
 import (
-	"context"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// oneNode is a backend that returns the given health.
-type oneNode struct {
-	Backend
-	health Health
-}
-
-func (n oneNode) Health(context.Context) Health { return n.health }
-
 func TestHealthChecksMeanWhatTheyMeanInPatroni(t *testing.T) {
-	primary := Health{Role: state.RolePrimary, Running: true, Tags: map[string]string{"rack": "r1"}}
-	synchronous := Health{Role: state.RoleStandby, Running: true, Sync: true, Lag: pg.MB}
+	primary := LocalState{Health: api.Health{Role: state.RolePrimary, Running: true, Tags: map[string]string{"rack": "r1"}}}
+	synchronous := LocalState{Health: api.Health{Role: state.RoleStandby, Running: true, Sync: true, Lag: pg.MB}}
 	synchronous.Facts.Report.Server = pg.Server{State: pg.ServerRunning, Recovery: true, Receiver: &pg.WALReceiver{Status: "streaming"}}
-	standby := Health{Role: state.RoleStandby, Running: true, Lag: 20 * pg.MB, Tags: map[string]string{"rack": "r1"}}
-	reserved := Health{Role: state.RoleStandby, Running: true, Tags: map[string]string{"noloadbalance": "true"}}
-	stopped := Health{Role: state.RoleUnknown}
-	witness := Health{Role: state.RoleWitness}
+	standby := LocalState{Health: api.Health{Role: state.RoleStandby, Running: true, Lag: 20 * pg.MB, Tags: map[string]string{"rack": "r1"}}}
+	reserved := LocalState{Health: api.Health{Role: state.RoleStandby, Running: true, Tags: map[string]string{"noloadbalance": "true"}}}
+	stopped := LocalState{Health: api.Health{Role: state.RoleUnknown}}
+	witness := LocalState{Health: api.Health{Role: state.RoleWitness}}
 	for _, test := range []struct {
 		paths string
 		want  string // of the primary, a standby in the sync set that streams, another one, one with the tag noloadbalance, a stopped node, a witness
@@ -51,9 +43,9 @@ func TestHealthChecksMeanWhatTheyMeanInPatroni(t *testing.T) {
 		for path := range strings.FieldsSeq(test.paths) {
 			for _, method := range []string{http.MethodGet, http.MethodHead, http.MethodOptions} {
 				var got []string
-				for _, h := range []Health{primary, synchronous, standby, reserved, stopped, witness} {
+				for _, h := range []LocalState{primary, synchronous, standby, reserved, stopped, witness} {
 					w := httptest.NewRecorder()
-					s := &Server{Backend: oneNode{health: h}, Access: &recorder{}, Forward: &recorder{}, Audit: &recorder{}}
+					s := &Server{Local: fixed(h), Access: &recorder{}, Forward: &recorder{}, Audit: &recorder{}}
 					s.Handler().ServeHTTP(w, httptest.NewRequest(method, path, nil))
 					got = append(got, fmt.Sprint(w.Code))
 				}
@@ -69,8 +61,8 @@ func TestHealthChecksMeanWhatTheyMeanInPatroni(t *testing.T) {
 func TestAFullDiskIsUnhealthyAndLeavesAPrimaryItsSessions(t *testing.T) {
 	for path, want := range map[string]int{"/health": http.StatusServiceUnavailable, "/primary": http.StatusOK, "/read-only": http.StatusOK, "/readiness": http.StatusOK} {
 		w := httptest.NewRecorder()
-		full := oneNode{health: Health{Role: state.RolePrimary, Running: true, Reason: "only 1 MB free"}}
-		s := &Server{Backend: full, Access: &recorder{}, Forward: &recorder{}, Audit: &recorder{}}
+		full := LocalState{Health: api.Health{Role: state.RolePrimary, Running: true, Reason: "only 1 MB free"}}
+		s := &Server{Local: fixed(full), Access: &recorder{}, Forward: &recorder{}, Audit: &recorder{}}
 		s.Handler().ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
 		if w.Code != want || !strings.Contains(w.Body.String(), `"reason":"only 1 MB free"`) {
 			t.Errorf("%s: %d, want %d: %s", path, w.Code, want, w.Body)
@@ -81,11 +73,13 @@ func TestAFullDiskIsUnhealthyAndLeavesAPrimaryItsSessions(t *testing.T) {
 func TestAStandbyWithoutNewsOfThePrimaryMeetsNoLimitOfLag(t *testing.T) {
 	for path, want := range map[string]int{"/replica": http.StatusOK, "/replica?lag=16MB": http.StatusServiceUnavailable} {
 		w := httptest.NewRecorder()
-		cutOff := oneNode{health: Health{Role: state.RoleStandby, Running: true, LagUnknown: true}}
-		s := &Server{Backend: cutOff, Access: &recorder{}, Forward: &recorder{}, Audit: &recorder{}}
+		cutOff := LocalState{Health: api.Health{Role: state.RoleStandby, Running: true, LagUnknown: true}}
+		s := &Server{Local: fixed(cutOff), Access: &recorder{}, Forward: &recorder{}, Audit: &recorder{}}
 		s.Handler().ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
 		if w.Code != want {
 			t.Errorf("%s: %d, want %d", path, w.Code, want)
 		}
 	}
 }
+
+func fixed(local LocalState) func() LocalState { return func() LocalState { return local } }

@@ -1,4 +1,4 @@
-package api
+package httpapi
 
 import (
 	"encoding/json"
@@ -15,6 +15,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/server/patroni"
 )
 
@@ -27,7 +28,7 @@ func TestOpenAPIIsUpToDate(t *testing.T) {
 		openAPI = []byte(want)
 	}
 	if diff := cmp.Diff(strings.Split(want, "\n"), strings.Split(string(openAPI), "\n")); diff != "" {
-		t.Errorf("openapi.json is out of date; run go test ./cmd/internal/api -update (-want +got):\n%s", diff)
+		t.Errorf("openapi.json is out of date; run go test ./cmd/internal/server/httpapi -update (-want +got):\n%s", diff)
 	}
 }
 
@@ -79,10 +80,10 @@ func openAPIDocument(t *testing.T) object {
 		}
 		operations[path] = append(operations[path], member{strings.ToLower(method), operation})
 	}
-	for _, r := range routes {
-		add(r.Method, Prefix+r.Path, w.operation(r, r.Method, Prefix+r.Path))
+	for _, r := range api.Routes {
+		add(r.Method, api.Prefix+r.Path, w.operation(r, r.Method, api.Prefix+r.Path))
 		for _, a := range aliases {
-			if a.routeMethod == r.Method && a.routePath == Prefix+r.Path {
+			if a.routeMethod == r.Method && a.routePath == api.Prefix+r.Path {
 				add(a.method, a.path, w.operation(r, a.method, a.path))
 			}
 		}
@@ -113,7 +114,7 @@ func openAPIDocument(t *testing.T) object {
 		{"openapi", "3.1.0"},
 		{"info", object{
 			{"title", "ram"},
-			{"version", strings.TrimPrefix(Prefix, "/api/")},
+			{"version", strings.TrimPrefix(api.Prefix, "/api/")},
 			{"summary", "Runs clusters of PostgreSQL"},
 			{"description", "Every node answers. Answers are in an envelope that says whether the request was carried out, and why not. Unknown fields and parameters in a request are an error; answers may get more fields."},
 			{"license", object{{"name", "Apache 2.0"}, {"identifier", "Apache-2.0"}}},
@@ -132,7 +133,7 @@ func openAPIDocument(t *testing.T) object {
 
 // envelopes returns the schemas of what is around the data of an answer, and of an answer without data.
 func (w *schemaWriter) envelopes() object {
-	properties, required := w.fields(reflect.TypeFor[Envelope]())
+	properties, required := w.fields(reflect.TypeFor[api.Envelope]())
 	withData := object{{"type", "object"}, {"required", required}, {"properties", properties}}
 	required = slices.DeleteFunc(slices.Clone(required), func(name string) bool { return name == "data" })
 	return object{
@@ -194,18 +195,18 @@ func topicOf(t *testing.T, path string) string {
 var inPath = regexp.MustCompile(`\{(\w+)\}`)
 
 // operation describes a route at one of its paths.
-func (w *schemaWriter) operation(r route, method, path string) object {
+func (w *schemaWriter) operation(r api.Route, method, path string) object {
 	needs := fmt.Sprintf("Needs a token with the role %s.", r.Role)
-	if r.Role == nobody {
+	if r.Role == api.Public {
 		needs = "Needs no token."
 	}
 	o := object{
-		{"operationId", operationID(method, strings.Replace(path, Prefix, "", 1))},
+		{"operationId", operationID(method, strings.Replace(path, api.Prefix, "", 1))},
 		{"tags", []string{topicOf(w.t, r.Path)}},
 		{"summary", r.Summary},
 		{"description", needs + fmt.Sprintf(" Answered by: %s.", r.AnsweredBy)},
 	}
-	if r.Role == nobody {
+	if r.Role == api.Public {
 		o = append(o, member{"security", []object{}})
 	}
 	hasBody := r.Request != nil && method == http.MethodPost
@@ -229,7 +230,7 @@ func (w *schemaWriter) operation(r route, method, path string) object {
 		{{"type", "object"}, {"required", []string{"data"}}, {"properties", object{{"data", w.of(r.Answer)}}}},
 	}}}
 	responses := object{{"200", content("The request was carried out.", answer)}}
-	return append(o, member{"responses", append(responses, errorResponses(r.errors(hasBody, len(list) > 0))...)})
+	return append(o, member{"responses", append(responses, errorResponses(errorStatuses(r, hasBody, len(list) > 0))...)})
 }
 
 func errorResponses(statuses []int) (responses object) {
@@ -251,13 +252,13 @@ func (w *schemaWriter) parameter(name, in string) object {
 	return append(head, about...)
 }
 
-// errors returns the statuses other than 200 that a request can have.
-func (r route) errors(hasBody, hasParameters bool) []int {
+// errorStatuses returns the statuses other than 200 that a request can have.
+func errorStatuses(r api.Route, hasBody, hasParameters bool) []int {
 	can := map[int]bool{
-		http.StatusBadRequest: true, http.StatusUnauthorized: r.Role != nobody, http.StatusForbidden: true,
+		http.StatusBadRequest: true, http.StatusUnauthorized: r.Role != api.Public, http.StatusForbidden: true,
 		http.StatusNotFound: hasBody || hasParameters, http.StatusConflict: r.Method != http.MethodGet, http.StatusPreconditionFailed: r.Path == "/apply",
 		http.StatusRequestEntityTooLarge: hasBody, http.StatusUnsupportedMediaType: hasBody,
-		http.StatusMisdirectedRequest: r.AnsweredBy == leader, http.StatusTooManyRequests: true, http.StatusServiceUnavailable: r.Role != nobody,
+		http.StatusMisdirectedRequest: r.AnsweredBy == api.Leader, http.StatusTooManyRequests: true, http.StatusServiceUnavailable: r.Role != api.Public,
 	}
 	maps.DeleteFunc(can, func(_ int, is bool) bool { return !is })
 	return slices.Sorted(maps.Keys(can))

@@ -1,4 +1,4 @@
-package api
+package httpapi
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/reconcile/access"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -23,16 +24,16 @@ type feed struct {
 	revoked time.Duration
 }
 
-func (f *feed) Events(ctx context.Context, after uint64, _ int, wait time.Duration) (EventsAnswer, error) {
+func (f *feed) Events(ctx context.Context, after uint64, _ int, wait time.Duration) (api.EventsAnswer, error) {
 	next := f.began.Add(time.Duration(after) * time.Minute)
 	select {
 	case <-time.After(min(wait, time.Until(next))):
 	case <-ctx.Done():
 	}
 	if time.Now().Before(next) {
-		return EventsAnswer{Last: after}, nil
+		return api.EventsAnswer{Last: after}, nil
 	}
-	return EventsAnswer{Events: []state.Event{{Seq: after + 1, Message: "hello\nworld"}}, Last: after + 1}, nil
+	return api.EventsAnswer{Events: []state.Event{{Seq: after + 1, Message: "hello\nworld"}}, Last: after + 1}, nil
 }
 
 func (f *feed) HolderOf(secret string) (access.Holder, error) {

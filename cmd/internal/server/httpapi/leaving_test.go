@@ -1,4 +1,4 @@
-package api
+package httpapi
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/reconcile/status"
 )
 
@@ -35,27 +36,27 @@ func (l *leaving) Status(context.Context) (status.Status, error) {
 	return status.Status{Cluster: "seen by a node that knows nothing"}, nil
 }
 
-func (l *leaving) Nodes(context.Context) ([]NodeInfo, error) {
+func (l *leaving) Nodes(context.Context) ([]api.NodeInfo, error) {
 	l.leads = false
 	return nil, nil
 }
 
-func (l *leaving) Events(context.Context, uint64, int, time.Duration) (EventsAnswer, error) {
+func (l *leaving) Events(context.Context, uint64, int, time.Duration) (api.EventsAnswer, error) {
 	l.leads = false
-	return EventsAnswer{}, nil
+	return api.EventsAnswer{}, nil
 }
 
-func (l *leaving) Plan(context.Context, PlanRequest) (PlanAnswer, error) {
+func (l *leaving) Plan(context.Context, api.PlanRequest) (api.PlanAnswer, error) {
 	l.leads = false
-	return PlanAnswer{}, nil
+	return api.PlanAnswer{}, nil
 }
 
-func (l *leaving) Apply(_ context.Context, r ApplyRequest) (ApplyAnswer, error) {
+func (l *leaving) Apply(_ context.Context, r api.ApplyRequest) (api.ApplyAnswer, error) {
 	l.leads = false
 	if r.Base == nil {
-		return ApplyAnswer{}, nil
+		return api.ApplyAnswer{}, nil
 	}
-	return ApplyAnswer{}, Errorf(http.StatusPreconditionFailed, "the plan is stale")
+	return api.ApplyAnswer{}, api.Errorf(http.StatusPreconditionFailed, "the plan is stale")
 }
 
 func TestAFormerLeaderSaysNothingThatItDoesNotKnow(t *testing.T) {
@@ -76,7 +77,7 @@ func TestAFormerLeaderSaysNothingThatItDoesNotKnow(t *testing.T) {
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			l := &leaving{&recorder{}, true, rule.hasLeader}
-			request := httptest.NewRequestWithContext(t.Context(), rule.method, Prefix+rule.path, strings.NewReader(rule.body))
+			request := httptest.NewRequestWithContext(t.Context(), rule.method, api.Prefix+rule.path, strings.NewReader(rule.body))
 			request.Header.Set("Authorization", "Bearer t0ken")
 			request.Header.Set("Content-Type", "application/json")
 			answer := httptest.NewRecorder()
@@ -91,10 +92,10 @@ func TestAFormerLeaderSaysNothingThatItDoesNotKnow(t *testing.T) {
 func TestARequestForwardedToAFormerLeaderIsSentAgain(t *testing.T) {
 	for client, want := range map[string]int{"": http.StatusServiceUnavailable, "10.0.0.9:4711": http.StatusMisdirectedRequest} {
 		l := &leaving{recorder: &recorder{}}
-		request := httptest.NewRequestWithContext(t.Context(), http.MethodPost, Prefix+"/apply", strings.NewReader("{}"))
+		request := httptest.NewRequestWithContext(t.Context(), http.MethodPost, api.Prefix+"/apply", strings.NewReader("{}"))
 		request.Header.Set("Authorization", "Bearer t0ken")
 		request.Header.Set("Content-Type", "application/json")
-		request.Header.Set(ClientHeader, client)
+		request.Header.Set(api.ClientHeader, client)
 		answer := httptest.NewRecorder()
 		(&Server{Backend: l, Access: l, Forward: l, Audit: l}).Handler().ServeHTTP(answer, request)
 		if answer.Code != want {

@@ -1,17 +1,23 @@
-package api
+// Package httpapi serves ramd's API port: the routes of package api with authentication, forwarding and auditing, the
+// health checks for load balancers, Patroni's paths, the live page and the OpenAPI document.
+package httpapi
 
 import (
 	"net/http"
 	"slices"
 	"strings"
+
+	"github.com/ramhq/ram/cmd/internal/api"
 )
 
 // Server answers operators and load balancers.
 type Server struct {
-	Backend Backend
+	Backend api.Backend
 	Access  Access
-	Forward Forwarder
+	Forward api.Forwarder
 	Audit   Auditor
+	// Local returns the state of the local node. Health checks and Patroni's paths require it.
+	Local func() LocalState
 	// InClearText reports whether a request has come from another host without TLS. Such a request is refused. Without
 	// this function none is.
 	InClearText func(*http.Request) bool
@@ -25,17 +31,17 @@ type Server struct {
 }
 
 // metricsPath is where metrics are on the API port, for programs that know only that one.
-const metricsPath = Root + "metrics"
+const metricsPath = api.Root + "metrics"
 
 // Handler returns the handler of all routes and health checks.
 func (s *Server) Handler() http.Handler {
 	mux := http.NewServeMux()
-	for _, r := range routes {
+	for _, r := range api.Routes {
 		handler := s.handler(r)
-		if r.Path == eventsPath {
+		if r.Path == api.EventsPath {
 			handler = s.orStream(r, handler)
 		}
-		mux.Handle(r.Method+" "+Prefix+r.Path, handler)
+		mux.Handle(r.Method+" "+api.Prefix+r.Path, handler)
 	}
 	for _, a := range aliases {
 		mux.HandleFunc(a.method+" "+a.path, func(w http.ResponseWriter, r *http.Request) {
@@ -53,12 +59,12 @@ func (s *Server) Handler() http.Handler {
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		allowed := allowedMethods(mux, r)
 		if len(allowed) == 0 {
-			WriteError(w, Errorf(http.StatusNotFound, noSuchPath+"%s", r.URL.Path))
+			api.WriteError(w, api.Errorf(http.StatusNotFound, api.NoSuchPath+"%s", r.URL.Path))
 			return
 		}
 		list := strings.Join(allowed, ", ")
 		w.Header().Set("Allow", list)
-		WriteError(w, Errorf(http.StatusMethodNotAllowed, "%s does not support %s: use %s", r.URL.Path, r.Method, list))
+		api.WriteError(w, api.Errorf(http.StatusMethodNotAllowed, "%s does not support %s: use %s", r.URL.Path, r.Method, list))
 	})
 	return s.shareWithNodes(mux)
 }
@@ -75,76 +81,55 @@ func allowedMethods(mux *http.ServeMux, r *http.Request) []string {
 }
 
 // handler checks the token, has the right node answer, and writes the answer.
-func (s *Server) handler(r route) http.Handler {
+func (s *Server) handler(r api.Route) http.Handler {
 	h := s.answer(r)
 	switch r.AnsweredBy {
-	case leader:
-		h = ForwardToLeader(s.Forward, h)
-	case preferLeader:
+	case api.Leader:
+		h = api.ForwardToLeader(s.Forward, h)
+	case api.PreferLeader:
 		h = s.preferLeader(h)
-	case thisNode:
+	case api.ThisNode:
 	}
 	return s.authorised(r, h)
 }
 
 // answer carries out a request and writes the envelope.
-func (s *Server) answer(route route) http.Handler {
+func (s *Server) answer(route api.Route) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var data any
 		var err error
-		if route.Role != nobody { // monitors add parameters of their own to health checks
-			err = route.checkQuery(r)
+		if route.Role != api.Public { // monitors add parameters of their own to health checks
+			err = route.CheckQuery(r)
 		}
-		led := route.AnsweredBy == leader && route.Path != eventsPath || route.AnsweredBy == preferLeader && s.Forward.StillLeads()
+		led := route.AnsweredBy == api.Leader && route.Path != api.EventsPath || route.AnsweredBy == api.PreferLeader && s.Forward.StillLeads()
 		if err == nil {
-			data, err = route.run(s.Backend, r)
+			data, err = route.Call(s.Backend, r)
 		}
 		if led && !s.Forward.StillLeads() {
 			if r.Method == http.MethodGet && s.Forward.Forward(w, r) {
 				return
 			}
-			err = route.endedWithoutLead(err)
+			err = endedWithoutLead(route, err)
 		}
-		s.audit(route, r, HolderIn(r.Context()).Token, err)
+		s.audit(route, r, api.HolderIn(r.Context()).Token, err)
 		if err != nil {
-			WriteError(w, err)
+			api.WriteError(w, err)
 			return
 		}
-		WriteData(w, data)
+		api.WriteData(w, data)
 	})
 }
 
 // endedWithoutLead returns the result of a request during which this node has stopped to lead; err is nil if it was carried
 // out. A former leader knows nothing of the nodes, so that what it has read or refused may be wrong. Only the events are on
 // every node.
-func (r route) endedWithoutLead(err error) error {
-	status := HTTPStatus(err)
-	isReading := r.AnsweredBy == leader && r.Role == Viewer
+func endedWithoutLead(r api.Route, err error) error {
+	status := api.HTTPStatus(err)
+	isReading := r.AnsweredBy == api.Leader && r.Role == api.Viewer
 	if isReading && err == nil || status >= 400 && status < 500 {
-		return errLeaderLeft
+		return api.ErrLeaderLeft
 	}
 	return err
-}
-
-var errLeaderLeft = Errorf(http.StatusMisdirectedRequest, "the Raft leader has changed during this request, and nothing was done: send it again")
-
-// ForwardToLeader forwards requests to the leader, and passes them to next if this node is the leader or
-// becomes it in the meantime. Without a leader it answers with status 503. A request that another node has forwarded to
-// a former leader gets 421, after which clients send it again.
-func ForwardToLeader(f Forwarder, next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch {
-		case f.Leads():
-			next.ServeHTTP(w, r)
-		case f.Forward(w, r):
-		case f.Leads():
-			next.ServeHTTP(w, r)
-		case r.Header.Get(ClientHeader) != "":
-			WriteError(w, errLeaderLeft)
-		default:
-			WriteError(w, Errorf(http.StatusServiceUnavailable, "the cluster has no leader: a majority of the voters must be up; try again in a few seconds"))
-		}
-	})
 }
 
 // preferLeader forwards requests to the leader, and passes them to next if this node is the leader
@@ -155,4 +140,18 @@ func (s *Server) preferLeader(next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 		}
 	})
+}
+
+// alias is another method and path of a route.
+type alias struct{ method, path, routeMethod, routePath string }
+
+// aliases are what programs for similar daemons ask for. All paths are whole.
+var aliases = []alias{
+	{"GET", api.Prefix + "/cluster/status", "GET", api.Prefix + "/status"},
+	{"GET", api.Prefix + "/node/info", "GET", api.Prefix + "/info"},
+	{"DELETE", api.Prefix + "/cluster/remove-node", "POST", api.Prefix + "/cluster/remove-node"},
+	{"GET", api.Prefix + "/backup/list", "GET", api.Prefix + "/backups"},
+	{"POST", api.Prefix + "/backup/create", "POST", api.Prefix + "/backup"},
+	{"GET", api.Root + "cluster/status", "GET", api.Prefix + "/status"},
+	{"GET", api.Root + "node/health", "GET", api.Prefix + "/node/health"},
 }

@@ -1,4 +1,4 @@
-package api
+package httpapi
 
 import (
 	"encoding"
@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path"
+	"path/filepath"
 	"reflect"
 	"strings"
 	"testing"
@@ -13,16 +14,19 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/server/patroni"
 )
 
 var update = flag.Bool("update", false, "rewrite README.md")
 
+const referenceFile = "../../api/README.md"
+
 const introduction = `# The HTTP API of ramd
 
-Written by a test from the routes and types of this package. After a change there: ` + "`go test ./cmd/internal/api -update`" + `.
+Written by a test from the routes and types of this package. After a change there: ` + "`go test ./cmd/internal/server/httpapi -update`" + `.
 
-Every node answers at its API port (` + "`ports.api`, " + DefaultPort + ` by default). Send ` + "`Authorization: Bearer TOKEN`" + ` with the ` + "`admin.token`" + `
+Every node answers at its API port (` + "`ports.api`, " + api.DefaultPort + ` by default). Send ` + "`Authorization: Bearer TOKEN`" + ` with the ` + "`admin.token`" + `
 in ramd's data directory, or with a token of ` + "`ramctrl token create`" + `. Use https, and verify the node with the ` + "`ca.crt`" + ` in that directory: from other hosts, a token is
 refused with http, because others on the network can read it. ramctrl is a client of this API.
 
@@ -67,16 +71,16 @@ var statuses = []struct {
 func TestReferenceIsUpToDate(t *testing.T) {
 	want := reference(t)
 	if *update {
-		if err := os.WriteFile("README.md", []byte(want), 0o644); err != nil {
+		if err := os.WriteFile(referenceFile, []byte(want), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
-	got, err := os.ReadFile("README.md")
+	got, err := os.ReadFile(referenceFile)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(want, string(got)); diff != "" {
-		t.Errorf("README.md is out of date; run go test ./cmd/internal/api -update (-want +got):\n%s", diff)
+		t.Errorf("README.md is out of date; run go test ./cmd/internal/server/httpapi -update (-want +got):\n%s", diff)
 	}
 }
 
@@ -87,9 +91,9 @@ func reference(t *testing.T) string {
 		fmt.Fprintf(&b, "| %d | %s |\n", s.code, s.meaning)
 	}
 	b.WriteString(afterStatuses)
-	w := &typeWriter{comments: readComments(t, ".")}
-	fmt.Fprintf(&b, "| below `%s` | role | answered by | request | answer | |\n|---|---|---|---|---|---|\n", Prefix)
-	for _, r := range routes {
+	w := &typeWriter{comments: readComments(t, filepath.Dir(referenceFile))}
+	fmt.Fprintf(&b, "| below `%s` | role | answered by | request | answer | |\n|---|---|---|---|---|---|\n", api.Prefix)
+	for _, r := range api.Routes {
 		request := strings.Join(r.Query, ", ")
 		if r.Request != nil {
 			request = w.name(r.Request)
@@ -97,7 +101,7 @@ func reference(t *testing.T) string {
 			request = "`?" + strings.Join(r.Query, "=` `") + "=`"
 		}
 		role := string(r.Role)
-		if r.Role == nobody {
+		if r.Role == api.Public {
 			role = "no token"
 		}
 		fmt.Fprintf(&b, "| `%s %s` | %s | %s | %s | %s | %s |\n", r.Method, r.Path, role, r.AnsweredBy, request, w.name(r.Answer), r.Summary)
@@ -139,7 +143,7 @@ func (w *typeWriter) name(t reflect.Type) string {
 		return "nanoseconds"
 	case t.Kind() == reflect.Pointer:
 		return w.name(t.Elem())
-	case t == reflect.TypeFor[NodeRef]():
+	case t == reflect.TypeFor[api.NodeRef]():
 		return "number or string"
 	case t.Implements(text) || t.Kind() == reflect.String:
 		return "string"
@@ -154,7 +158,7 @@ func (w *typeWriter) name(t reflect.Type) string {
 	case t.Name() == "":
 		return ""
 	}
-	own := reflect.TypeFor[Envelope]().PkgPath()
+	own := reflect.TypeFor[api.Envelope]().PkgPath()
 	if t.PkgPath() != own {
 		module := strings.TrimSuffix(own, "cmd/internal/api")
 		return fmt.Sprintf("[%s.%s](../../../%s)", path.Base(t.PkgPath()), t.Name(), strings.TrimPrefix(t.PkgPath(), module))

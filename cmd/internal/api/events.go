@@ -1,0 +1,61 @@
+package api
+
+import (
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+)
+
+const (
+	// EventsPath is the route that returns a list of events, or a stream of them.
+	EventsPath = "/events"
+	// EventStream is the media type of server-sent events.
+	EventStream = "text/event-stream"
+
+	// TokenCookie is the cookie with the token of a browser, which can send no header with its request for a stream.
+	TokenCookie = "ramd_token"
+)
+
+// WantsStream reports whether a request is for server-sent events, as browsers and curl -N ask for them.
+func WantsStream(r *http.Request) bool {
+	return r.Method == http.MethodGet && r.URL.Path == Prefix+EventsPath && strings.Contains(r.Header.Get("Accept"), EventStream)
+}
+
+// maxWait limits how long a request may wait for events.
+const maxWait = time.Minute
+
+// EventRange reads after which event, and how many at a time, a client wants events.
+func EventRange(q url.Values) (after uint64, limit int, err error) {
+	number := func(name string) (uint64, error) {
+		if q.Get(name) == "" {
+			return 0, nil
+		}
+		n, err := strconv.ParseUint(q.Get(name), 10, 32)
+		if err != nil {
+			return 0, Errorf(http.StatusBadRequest, "%s: %q is not a number", name, q.Get(name))
+		}
+		return n, nil
+	}
+	if after, err = number("after"); err != nil {
+		return 0, 0, err
+	}
+	most, err := number("limit")
+	return after, int(most), err
+}
+
+func events(b Backend, r *http.Request) (EventsAnswer, error) {
+	q := r.URL.Query()
+	after, limit, err := EventRange(q)
+	if err != nil {
+		return EventsAnswer{}, err
+	}
+	var wait time.Duration
+	if text := q.Get("wait"); text != "" {
+		if wait, err = time.ParseDuration(text); err != nil {
+			return EventsAnswer{}, Errorf(http.StatusBadRequest, "wait: %q is not a duration", text)
+		}
+	}
+	return b.Events(r.Context(), after, limit, min(wait, maxWait))
+}

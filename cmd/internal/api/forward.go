@@ -1,0 +1,39 @@
+package api
+
+import "net/http"
+
+// Forwarder sends requests to the leader.
+type Forwarder interface {
+	// Leads reports whether this node is the leader. It may wait until a new leader has heard from the nodes.
+	Leads() bool
+	// StillLeads reports at once whether this node is the leader and knows what the nodes have reported to it.
+	StillLeads() bool
+	// Forward sends the request to the leader and copies the answer to w. It returns false, and
+	// has written nothing, if there is no leader or if this node has become the leader.
+	Forward(w http.ResponseWriter, r *http.Request) bool
+}
+
+// ClientHeader contains the client's address in a request that one ramd forwards to another.
+const ClientHeader = "X-Ram-Client"
+
+// ErrLeaderLeft rejects a request that had no effect because the leader changed. Clients retry it.
+var ErrLeaderLeft = Errorf(http.StatusMisdirectedRequest, "the Raft leader has changed during this request, and nothing was done: send it again")
+
+// ForwardToLeader forwards requests to the leader, and passes them to next if this node is the leader or
+// becomes it in the meantime. Without a leader it answers with status 503. A request that another node has forwarded to
+// a former leader gets 421, after which clients send it again.
+func ForwardToLeader(f Forwarder, next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case f.Leads():
+			next.ServeHTTP(w, r)
+		case f.Forward(w, r):
+		case f.Leads():
+			next.ServeHTTP(w, r)
+		case r.Header.Get(ClientHeader) != "":
+			WriteError(w, ErrLeaderLeft)
+		default:
+			WriteError(w, Errorf(http.StatusServiceUnavailable, "the cluster has no leader: a majority of the voters must be up; try again in a few seconds"))
+		}
+	})
+}

@@ -1,0 +1,221 @@
+package httpapi
+
+import (
+	"context"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/status"
+)
+
+// methods is a backend that notes which of its methods are called.
+type methods struct{ called []string }
+
+func noted[T any](m *methods, name string) (out T, err error) {
+	m.called = append(m.called, name)
+	return out, nil
+}
+
+func (m *methods) Status(_ context.Context) (status.Status, error) {
+	return noted[status.Status](m, "Status")
+}
+
+func (m *methods) Nodes(_ context.Context) ([]api.NodeInfo, error) {
+	return noted[[]api.NodeInfo](m, "Nodes")
+}
+
+func (m *methods) Overview(_ context.Context, _ *time.Location) (api.Overview, error) {
+	return noted[api.Overview](m, "Overview")
+}
+
+func (m *methods) Preview(_ context.Context, _ api.Action, _ string) (api.PreviewAnswer, error) {
+	return noted[api.PreviewAnswer](m, "Preview")
+}
+
+func (m *methods) Replication(_ context.Context) (status.Replication, error) {
+	return noted[status.Replication](m, "Replication")
+}
+
+func (m *methods) SetReplication(_ context.Context, _ bool, _ api.ReplicationRequest) error {
+	_, err := noted[struct{}](m, "SetReplication")
+	return err
+}
+
+func (m *methods) AddNode(_ context.Context, _ api.AddNodeRequest) (api.NodesChanged, error) {
+	return noted[api.NodesChanged](m, "AddNode")
+}
+
+func (m *methods) RemoveNode(_ context.Context, _ api.RemoveNodeRequest) (api.NodesChanged, error) {
+	return noted[api.NodesChanged](m, "RemoveNode")
+}
+
+func (m *methods) Plan(_ context.Context, _ api.PlanRequest) (api.PlanAnswer, error) {
+	return noted[api.PlanAnswer](m, "Plan")
+}
+
+func (m *methods) Apply(_ context.Context, _ api.ApplyRequest) (api.ApplyAnswer, error) {
+	return noted[api.ApplyAnswer](m, "Apply")
+}
+
+func (m *methods) Observed(_ context.Context) (api.ObservedFile, error) {
+	return noted[api.ObservedFile](m, "Observed")
+}
+
+func (m *methods) Spec(_ context.Context) (api.SpecAnswer, error) {
+	return noted[api.SpecAnswer](m, "Spec")
+}
+
+func (m *methods) History(_ context.Context) ([]state.Revision, error) {
+	return noted[[]state.Revision](m, "History")
+}
+
+func (m *methods) Revision(_ context.Context, _ uint64) (state.Revision, error) {
+	return noted[state.Revision](m, "Revision")
+}
+
+func (m *methods) Events(_ context.Context, _ uint64, _ int, _ time.Duration) (api.EventsAnswer, error) {
+	return noted[api.EventsAnswer](m, "Events")
+}
+
+func (m *methods) Runs(_ context.Context) ([]state.Run, error) {
+	return noted[[]state.Run](m, "Runs")
+}
+
+func (m *methods) Run(_ context.Context, _ uint64) (api.RunAnswer, error) {
+	return noted[api.RunAnswer](m, "Run")
+}
+
+func (m *methods) Ask(_ context.Context, _ state.Trigger, _ api.NodesRequest) (api.RunStarted, error) {
+	return noted[api.RunStarted](m, "Ask")
+}
+
+func (m *methods) Clean(_ context.Context, _ api.CleanRequest) (api.CleanAnswer, error) {
+	return noted[api.CleanAnswer](m, "Clean")
+}
+
+func (m *methods) Admit(_ context.Context, _ api.AdmitRequest) error {
+	_, err := noted[struct{}](m, "Admit")
+	return err
+}
+
+func (m *methods) RotateSecrets(_ context.Context, _ api.RotateSecretsRequest) (api.RotationStarted, error) {
+	return noted[api.RotationStarted](m, "RotateSecrets")
+}
+
+func (m *methods) Pause(_ context.Context, _ bool, _ api.PauseRequest) error {
+	_, err := noted[struct{}](m, "Pause")
+	return err
+}
+
+func (m *methods) Credentials(_ context.Context) (api.Credentials, error) {
+	return noted[api.Credentials](m, "Credentials")
+}
+
+func (m *methods) Preflight(_ context.Context, _ state.FailoverKind, _ api.FailoverRequest) (failover.Preview, error) {
+	return noted[failover.Preview](m, "Preflight")
+}
+
+func (m *methods) Failover(_ context.Context, _ state.FailoverKind, _ api.FailoverRequest) (api.FailoverAnswer, error) {
+	return noted[api.FailoverAnswer](m, "Failover")
+}
+
+func (m *methods) CancelSwitchover(_ context.Context, _ api.CancelSwitchoverRequest) (api.CancelSwitchoverAnswer, error) {
+	return noted[api.CancelSwitchoverAnswer](m, "CancelSwitchover")
+}
+
+func (m *methods) Decision(_ context.Context, _ uint64) (api.DecisionAnswer, error) {
+	return noted[api.DecisionAnswer](m, "Decision")
+}
+
+func (m *methods) Backups(_ context.Context, _ string) ([]api.BackupInfo, error) {
+	return noted[[]api.BackupInfo](m, "Backups")
+}
+
+func (m *methods) Backup(_ context.Context, _, _ string) (api.BackupDetail, error) {
+	return noted[api.BackupDetail](m, "Backup")
+}
+
+func (m *methods) CreateBackup(_ context.Context, _ api.CreateBackupRequest) (api.JobAnswer, error) {
+	return noted[api.JobAnswer](m, "CreateBackup")
+}
+
+func (m *methods) VerifyBackup(_ context.Context, _ api.VerifyBackupRequest) (api.JobAnswer, error) {
+	return noted[api.JobAnswer](m, "VerifyBackup")
+}
+
+func (m *methods) DeleteBackups(_ context.Context, _ api.DeleteBackupsRequest) (api.JobAnswer, error) {
+	return noted[api.JobAnswer](m, "DeleteBackups")
+}
+
+func (m *methods) RestorePoint(_ context.Context, _ api.RestorePointRequest) (api.JobAnswer, error) {
+	return noted[api.JobAnswer](m, "RestorePoint")
+}
+
+func (m *methods) CancelJob(_ context.Context, _ api.CancelJobRequest) (api.JobAnswer, error) {
+	return noted[api.JobAnswer](m, "CancelJob")
+}
+
+func (m *methods) Restore(_ context.Context, _ api.RestoreRequest) (api.RestoreAnswer, error) {
+	return noted[api.RestoreAnswer](m, "Restore")
+}
+
+func (m *methods) TakeOver(_ context.Context, _ api.TakeoverRequest) (api.TakeoverAnswer, error) {
+	return noted[api.TakeoverAnswer](m, "TakeOver")
+}
+
+func (m *methods) Jobs(_ context.Context) ([]api.JobAnswer, error) {
+	return noted[[]api.JobAnswer](m, "Jobs")
+}
+
+func (m *methods) Job(_ context.Context, _ uint64) (api.JobAnswer, error) {
+	return noted[api.JobAnswer](m, "Job")
+}
+
+func (m *methods) Tokens(_ context.Context) ([]api.TokenInfo, error) {
+	return noted[[]api.TokenInfo](m, "Tokens")
+}
+
+func (m *methods) CreateToken(_ context.Context, _ api.CreateTokenRequest) (api.TokenMade, error) {
+	return noted[api.TokenMade](m, "CreateToken")
+}
+
+func (m *methods) RotateToken(_ context.Context, _ api.RotateTokenRequest) (api.TokenMade, error) {
+	return noted[api.TokenMade](m, "RotateToken")
+}
+
+func (m *methods) RevokeToken(_ context.Context, _ api.RevokeTokenRequest) error {
+	_, err := noted[struct{}](m, "RevokeToken")
+	return err
+}
+
+func (m *methods) AuditLog(_ context.Context, _ api.AuditRequest) (api.AuditAnswer, error) {
+	return noted[api.AuditAnswer](m, "AuditLog")
+}
+
+func (m *methods) TestNotify(_ context.Context, _ api.TestNotifyRequest) ([]api.NotifyTested, error) {
+	return noted[[]api.NotifyTested](m, "TestNotify")
+}
+
+func (m *methods) SetLogLevel(_ context.Context, _ api.LogLevelRequest) (api.LogLevelAnswer, error) {
+	return noted[api.LogLevelAnswer](m, "SetLogLevel")
+}
+
+func (m *methods) Info(_ context.Context) (api.Info, error) {
+	return noted[api.Info](m, "Info")
+}
+
+func (m *methods) Stop(_ context.Context, _ api.StopRequest) error {
+	_, err := noted[struct{}](m, "Stop")
+	return err
+}
+
+func (m *methods) Health(_ context.Context) api.Health {
+	m.called = append(m.called, "Health")
+	return api.Health{}
+}
+
+func (m *methods) RamdHealth(_ context.Context) (api.RamdHealth, error) {
+	return noted[api.RamdHealth](m, "RamdHealth")
+}

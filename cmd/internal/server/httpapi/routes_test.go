@@ -1,0 +1,108 @@
+package httpapi
+
+import (
+	"bufio"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+)
+
+func TestEachBackendMethodHasARoute(t *testing.T) {
+	routed := make(map[string]bool)
+	for _, r := range api.Routes {
+		b := &methods{}
+		server := &Server{Backend: b, Access: &recorder{}, Forward: &recorder{}, Audit: &recorder{}}
+		request := httptest.NewRequest(r.Method, api.Prefix+pathExample(r), nil)
+		request.Header.Set("Authorization", "Bearer t0ken")
+		w := httptest.NewRecorder()
+		server.Handler().ServeHTTP(w, request)
+		if w.Code != http.StatusOK || len(b.called) != 1 {
+			t.Errorf("%s %s: HTTP %d, calls %q of the backend", r.Method, r.Path, w.Code, b.called)
+			continue
+		}
+		routed[b.called[0]] = true
+	}
+	for i := range reflect.TypeFor[api.Backend]().NumMethod() {
+		if name := reflect.TypeFor[api.Backend]().Method(i).Name; !routed[name] {
+			t.Errorf("no route calls Backend.%s", name)
+		}
+	}
+}
+
+func TestRequestsWithoutARoute(t *testing.T) {
+	for _, test := range []struct {
+		request, allow string
+		status         int
+	}{
+		{"GET /api/v1/nowhere", "", http.StatusNotFound},
+		{"GET /api/v2/status", "", http.StatusNotFound},
+		{"GET /api/v1/apply", "POST", http.StatusMethodNotAllowed},
+		{"POST /api/v1/status", "GET, HEAD", http.StatusMethodNotAllowed},
+		{"DELETE /api/v1/backups/latest", "GET, HEAD", http.StatusMethodNotAllowed},
+		{"POST /primary", "GET, HEAD, OPTIONS", http.StatusMethodNotAllowed},
+	} {
+		method, path, _ := strings.Cut(test.request, " ")
+		r := &recorder{}
+		w := httptest.NewRecorder()
+		server := &Server{Backend: r, Access: r, Forward: r, Audit: r}
+		server.Handler().ServeHTTP(w, httptest.NewRequest(method, path, nil))
+		var envelope api.Envelope
+		if err := json.Unmarshal(w.Body.Bytes(), &envelope); err != nil || envelope.Message == "" {
+			t.Errorf("%s: %s, %v", test.request, w.Body, err)
+		}
+		if w.Code != test.status || w.Header().Get("Allow") != test.allow {
+			t.Errorf("%s: HTTP %d, Allow %q", test.request, w.Code, w.Header().Get("Allow"))
+		}
+	}
+}
+
+func TestAuditSaysWhatWasDone(t *testing.T) {
+	r, _, client := serve(t)
+	if _, err := client.CancelSwitchover(t.Context(), api.CancelSwitchoverRequest{}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := client.Decision(t.Context(), 0); err != nil {
+		t.Fatal(err)
+	}
+	if len(r.audit) != 1 || r.audit[0].Action != "Cancel the scheduled switchover." || r.audit[0].Who != "admin.token" {
+		t.Errorf("audited: %+v", r.audit)
+	}
+}
+
+// A client such as curl reads the answer when it has sent everything.
+func TestTheReasonArrivesWhenABodyIsRefused(t *testing.T) {
+	_, server, _ := serve(t)
+	conn, err := net.Dial("tcp", server.Listener.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	const size = api.MaxBody + 24<<20
+	if _, err := fmt.Fprintf(conn, "POST /api/v1/apply HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer t0ken\r\nContent-Length: %d\r\n\r\n", size); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := io.WriteString(conn, `{"source":"`+strings.Repeat("x", size-11)); err != nil {
+		t.Fatalf("the connection was closed before the request was sent: %v", err)
+	}
+	answer, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer answer.Body.Close()
+	if text, _ := io.ReadAll(answer.Body); answer.StatusCode != http.StatusRequestEntityTooLarge || !strings.Contains(string(text), "request body") {
+		t.Errorf("%s: %s", answer.Status, text)
+	}
+}
+
+// pathExample is a path that the pattern of a route matches.
+func pathExample(r api.Route) string {
+	return strings.NewReplacer("{number}", "7", "{event}", "7", "{id}", "latest", "{cause}", "failover", "{action}", "restart").Replace(r.Path)
+}
