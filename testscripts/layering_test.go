@@ -31,7 +31,7 @@ var levels = [][]string{
 	5:  {"reconcile"},
 	6:  {"reconcile/status", "reconcile/sim"},
 	7:  {"spec/hclspec", "raftstore", "pg/guard", "pg/backup", "spec/ramdconf", "spec/hostfile"},
-	8:  {"pg/backup/...", "pg/instance/...", "spec/specfile"},
+	8:  {"pg/backup/...", "pg/instance/...", "spec/specfile", "spec/gitrepo"},
 	9:  {"pg/instance", "pg/pgraft"},
 	10: {"reconcile/agent", "reconcile/leader"},
 	11: {"cmd/internal/base/..."},
@@ -64,7 +64,7 @@ var sameLevel = map[string]string{
 // testOnly packages and what is below them may import anything; nothing that
 // ships may import them. The simulation has a level too: it may reach the
 // decisions only.
-var testOnly = []string{"reconcile/sim", "reconcile/reconciletest", "pg/pgtest", "testscripts", "examples"}
+var testOnly = []string{"reconcile/sim", "reconcile/reconciletest", "pg/pgtest", "spec/gitrepo/gittest", "testscripts", "examples"}
 
 // pure packages decide by their arguments alone. True: seeded randomness is
 // allowed, as the simulation's schedules need it.
