@@ -54,6 +54,10 @@ type Config struct {
 	// and may be nil.
 	NodeOf func(net.Conn) string
 
+	// OnCommit is called with the duration of each Propose whose command was committed, possibly from several
+	// goroutines at once. It may be nil.
+	OnCommit func(time.Duration)
+
 	// tick replaces clock.Ticker.Wait unless it is nil. Tests set it, because synctest cannot control a kernel timer.
 	tick func(ctx context.Context, interval time.Duration) bool
 }

@@ -27,8 +27,9 @@ func (s *Store) Propose(ctx context.Context, command []byte) (result any, err er
 		return future
 	})
 	if err == nil {
-		s.commits.count.Add(1)
-		s.commits.total.Add(int64(time.Since(began)))
+		if s.onCommit != nil {
+			s.onCommit(time.Since(began))
+		}
 		select {
 		case s.proposed <- struct{}{}:
 		default:
@@ -41,12 +42,6 @@ func (s *Store) Propose(ctx context.Context, command []byte) (result any, err er
 		return nil, s.translate(err)
 	}
 	return nil, fmt.Errorf("%w (%w)", ErrOutcomeUnknown, s.translate(err))
-}
-
-// Commits returns how many commands this node has had committed since it opened the store, and how long Propose took for
-// them altogether.
-func (s *Store) Commits() (count uint64, total time.Duration) {
-	return s.commits.count.Load(), time.Duration(s.commits.total.Load())
 }
 
 // commitNotice is the pause after which the followers are told of the last commit.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -47,10 +46,7 @@ type Store struct {
 	appending *semaphore.Weighted
 
 	membership sync.Mutex // held during a change of the members
-	commits    struct {   // see Commits
-		count atomic.Uint64
-		total atomic.Int64
-	}
+	onCommit   func(time.Duration)
 
 	mu           sync.Mutex // guards what follows
 	leadership   leadership
@@ -69,7 +65,7 @@ func Open(ctx context.Context, cfg Config) (_ *Store, err error) {
 		return nil, err
 	}
 	s := &Store{
-		name: cfg.Name, logger: cfg.Logger, timeouts: cfg.Timeouts, tick: cfg.tick,
+		name: cfg.Name, logger: cfg.Logger, timeouts: cfg.Timeouts, tick: cfg.tick, onCommit: cfg.OnCommit,
 		proposed: make(chan struct{}, 1), raftLeading: make(chan bool, 1), raftLeader: make(chan raft.Observation, 1),
 		ended: make(chan struct{}), stopped: make(chan struct{}), appending: semaphore.NewWeighted(allEntries),
 	}

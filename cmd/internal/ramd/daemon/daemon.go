@@ -47,14 +47,14 @@ type Daemon struct {
 	// credentials are for the calls between members.
 	credentials *transport.Credentials
 	// joining are those for ramds that are no members yet; nil if this host has no cluster key.
-	joining   *transport.Credentials
-	identity  atomic.Pointer[peer.IdentityFile] // of the latest membership
-	limits    *clients.Limits
-	started   time.Time
-	audit     *auditLog
-	requests  metrics.Requests
-	failovers *metrics.Failovers
-	sensitive sensitiveCache
+	joining     *transport.Credentials
+	identity    atomic.Pointer[peer.IdentityFile] // of the latest membership
+	limits      *clients.Limits
+	started     time.Time
+	audit       *auditLog
+	instruments metrics.Instruments
+	failovers   *metrics.Failovers
+	sensitive   sensitiveCache
 
 	membership  atomic.Pointer[membership]   // nil while there is none
 	interrupted atomic.Pointer[interruption] // the latest one of this node's present membership, or nil

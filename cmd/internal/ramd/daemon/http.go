@@ -47,7 +47,7 @@ func (d *Daemon) requestHandler() http.Handler {
 		if m := d.membership.Load(); m != nil {
 			handler = m.apiHandler
 		}
-		d.requests.Serve(handler, w, r, httpapi.MayWait(r))
+		d.instruments.Serve(handler, w, r, httpapi.MayWait(r))
 	})
 }
 

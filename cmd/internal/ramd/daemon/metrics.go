@@ -2,8 +2,11 @@ package daemon
 
 import (
 	"context"
+	"fmt"
 	"net/http"
 	"time"
+
+	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/cmd/internal/base/buildinfo"
 	"github.com/ramhq/ram/cmd/internal/server/clients"
@@ -19,8 +22,15 @@ func (d *Daemon) metricsHandler() http.Handler {
 }
 
 func (d *Daemon) answerMetrics(w http.ResponseWriter, r *http.Request) {
-	w.Header().Set("Content-Type", metrics.ContentType)
-	_, _ = d.metricsPage(r.Context()).WriteTo(w)
+	d.metricsPage(r.Context()).Handler(metricsErrorLog{d.log}).ServeHTTP(w, r)
+}
+
+// metricsErrorLog logs samples that were omitted from a scrape.
+type metricsErrorLog struct{ log zerolog.Logger }
+
+// Println implements promhttp.Logger.
+func (l metricsErrorLog) Println(v ...any) {
+	l.log.Debug().Str("error", fmt.Sprint(v...)).Msg("metrics are incomplete")
 }
 
 func (d *Daemon) metricsPage(ctx context.Context) *metrics.Page {
@@ -41,12 +51,11 @@ func (d *Daemon) metricsPage(ctx context.Context) *metrics.Page {
 			}
 		}
 	}
-	d.requests.AddTo(own)
+	d.instruments.AddTo(own)
 	for reason, count := range d.limits.Refused() {
 		own.With("reason", clients.Reason(reason).String()).
 			Counter("ramd_requests_refused_total", "Requests that were refused before anybody looked at them, by reason.", float64(count))
 	}
-	metrics.AddProcess(page, d.started)
 	return page
 }
 
@@ -56,7 +65,6 @@ func (m *membership) metrics() metrics.Node {
 		Now: time.Now(), Member: m.raft.IsMember(), Leads: m.leader.Leads(), HasQuorum: m.raft.HasQuorum(), Applied: m.raft.Applied(),
 		LeaderChanges: m.lastLeader.changed(), Record: m.store.Record(), Certificates: certificatesInUse(m.credentials, time.Now()),
 	}
-	n.Commits, n.CommitTime = m.raft.Commits()
 	if m.host != nil {
 		report := m.agent.CurrentReport()
 		n.Report, n.Lease, n.Certificates = &report, m.host.LeaseLeft(), report.Certificates

@@ -54,7 +54,7 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 	fsm := statestore.NewFSM()
 	dialer := memberDialer{start: d.start.Spec, record: fsm.Record}
 	m.client = peer.NewClient(&http.Client{Transport: d.transport}, m.identity, dialer.to(apiPort, d.credentials.DialMember))
-	if err := m.openRaft(ctx, fsm, dialer); err != nil {
+	if err := m.openRaft(ctx, fsm, dialer, d.instruments.ObserveCommit); err != nil {
 		return nil, err
 	}
 	name := d.start.Node.Name
@@ -121,7 +121,7 @@ func (m *membership) addresses() []string {
 	return addrs
 }
 
-func (m *membership) openRaft(ctx context.Context, fsm *statestore.FSM, dialer memberDialer) (err error) {
+func (m *membership) openRaft(ctx context.Context, fsm *statestore.FSM, dialer memberDialer, onCommit func(time.Duration)) (err error) {
 	n := m.start.Node
 	var lost error
 	m.raft, err = raftstore.Open(ctx, raftstore.Config{
@@ -135,7 +135,8 @@ func (m *membership) openRaft(ctx context.Context, fsm *statestore.FSM, dialer m
 			m.raftTimeouts = raftTimeouts(m.start.Spec, fsm.Record())
 			return m.raftTimeouts
 		},
-		Logger: m.logs.Component(logs.Raft),
+		OnCommit: onCommit,
+		Logger:   m.logs.Component(logs.Raft),
 		Listen: func(addr string) (net.Listener, error) {
 			l, err := transport.Listen(addr)
 			if err != nil {

@@ -16,40 +16,42 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
+// text returns a page in the text format. It fails the test if a sample is invalid or inconsistent with another.
 func text(t *testing.T, page *Page) string {
 	t.Helper()
-	var b strings.Builder
-	if _, err := page.WriteTo(&b); err != nil {
-		t.Fatal(err)
-	}
-	return b.String()
+	return scrape(t, page.Handler(failingLog{t}), "").Body.String()
 }
 
-func TestPageHasPrometheusFormat(t *testing.T) {
+type failingLog struct{ t *testing.T }
+
+func (l failingLog) Println(v ...any) { l.t.Error(v...) }
+
+func scrape(t *testing.T, handler http.Handler, accept string) *httptest.ResponseRecorder {
+	r, w := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil), httptest.NewRecorder()
+	r.Header.Set("Accept", accept)
+	handler.ServeHTTP(w, r)
+	return w
+}
+
+func TestOpenMetricsIsNegotiated(t *testing.T) {
 	page := NewPage()
-	own := page.With("node", `a "b"\`+"\n")
-	own.Gauge("size_bytes", "The size.\nOf all.", 2.5e10)
-	own.Flag("up", "1 if up.", true)
-	own.With("disk", "x").Gauge("size_bytes", "", 1)
-	own.Summary("took_seconds", "How long.", 2, 0.5)
-	page.With().Counter("seen_total", "Those seen.", 3)
-	want := `# HELP size_bytes The size.\nOf all.
-# TYPE size_bytes gauge
-size_bytes{node="a \"b\"\\\n"} 2.5e+10
-size_bytes{node="a \"b\"\\\n",disk="x"} 1
-# HELP up 1 if up.
-# TYPE up gauge
-up{node="a \"b\"\\\n"} 1
-# HELP took_seconds How long.
-# TYPE took_seconds summary
-took_seconds_sum{node="a \"b\"\\\n"} 0.5
-took_seconds_count{node="a \"b\"\\\n"} 2
-# HELP seen_total Those seen.
-# TYPE seen_total counter
-seen_total 3
-`
-	if diff := cmp.Diff(want, text(t, page)); diff != "" {
-		t.Error(diff)
+	page.With("node", "a").Counter("seen_total", "Those seen.", 3)
+	want := "# HELP seen Those seen.\n# TYPE seen counter\nseen_total{node=\"a\"} 3.0\n# EOF\n"
+	if got := scrape(t, page.Handler(nil), "application/openmetrics-text; version=1.0.0").Body.String(); got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestBadSampleDoesNotFailTheScrape(t *testing.T) {
+	page := NewPage()
+	for range 2 {
+		page.With("datname", "caf\xe9").Gauge("size_bytes", "The size.", 1)
+	}
+	page.With().Flag("up", "1 if up.", true)
+	got := scrape(t, page.Handler(nil), "")
+	if body := got.Body.String(); got.Code != http.StatusOK || !strings.Contains(body, "\nup 1\n") ||
+		strings.Count(body, "size_bytes{datname=\"caf\uFFFD\"} 1\n") != 1 {
+		t.Errorf("status %d:\n%s", got.Code, body)
 	}
 }
 
@@ -63,7 +65,8 @@ func TestRequestsAreCountedByRoute(t *testing.T) {
 	})
 	mux.HandleFunc("GET /primary", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) })
 	mux.HandleFunc("GET /events", func(http.ResponseWriter, *http.Request) {})
-	var requests Requests
+	var requests Instruments
+	requests.ObserveCommit(3 * time.Millisecond)
 	for _, request := range []string{"GET /api/v1/jobs/7", "GET /api/v1/jobs/8", "GET /api/v1/jobs/9", "GET /primary", "GET /events", "BREW /tea1", "BREW /tea2"} {
 		method, path, _ := strings.Cut(request, " ")
 		requests.Serve(mux, httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), method, path, nil), path == "/events")
@@ -72,13 +75,16 @@ func TestRequestsAreCountedByRoute(t *testing.T) {
 	requests.AddTo(page.With("node", "a"))
 	got := text(t, page)
 	for _, want := range []string{
-		`ramd_api_requests_total{node="a",method="GET",path="/api/v1/jobs/{number}",code="200"} 2`,
-		`ramd_api_requests_total{node="a",method="GET",path="/api/v1/jobs/{number}",code="404"} 1`,
-		`ramd_api_requests_total{node="a",method="GET",path="/primary",code="503"} 1`,
-		`ramd_api_requests_total{node="a",method="other",path="other",code="404"} 2`,
+		`ramd_api_requests_total{code="200",method="GET",node="a",path="/api/v1/jobs/{number}"} 2`,
+		`ramd_api_requests_total{code="404",method="GET",node="a",path="/api/v1/jobs/{number}"} 1`,
+		`ramd_api_requests_total{code="503",method="GET",node="a",path="/primary"} 1`,
+		`ramd_api_requests_total{code="404",method="other",node="a",path="other"} 2`,
 		`ramd_api_errors_total{node="a"} 1`, // a failed health check is an answer
 		`ramd_api_request_duration_seconds_bucket{node="a",le="+Inf"} 6`,
 		`ramd_api_request_duration_seconds_count{node="a"} 6`,
+		`ramd_raft_commit_duration_seconds_bucket{node="a",le="0.001"} 0`,
+		`ramd_raft_commit_duration_seconds_bucket{node="a",le="0.005"} 1`,
+		`# TYPE go_gc_cycles_total counter`, `# TYPE go_gc_duration_seconds summary`, `# TYPE process_open_fds gauge`,
 	} {
 		if !strings.Contains(got, want+"\n") {
 			t.Errorf("no %s in\n%s", want, got)
@@ -231,9 +237,9 @@ func TestPoolersHaveTheirOwnPorts(t *testing.T) {
 		}
 	}
 	want := []string{
-		`ramd_pooler_usable{port="write"} 1`, `ramd_pooler_usable{port="read"} 0`,
 		`ramd_pooler_clients{port="write",state="active"} 3`, `ramd_pooler_clients{port="write",state="waiting"} 2`,
 		`ramd_pooler_longest_wait_seconds{port="write"} 1.5`, `ramd_pooler_server_connections{port="write"} 3`,
+		`ramd_pooler_usable{port="read"} 0`, `ramd_pooler_usable{port="write"} 1`,
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)

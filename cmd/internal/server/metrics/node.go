@@ -15,10 +15,7 @@ type Node struct {
 	Applied                  uint64
 	// LeaderChanges counts the Raft leaders that this ramd has known after its first one.
 	LeaderChanges uint64
-	// Commits is how many changes this ramd has had committed as the leader, and CommitTime how long that took altogether.
-	Commits    uint64
-	CommitTime time.Duration
-	Record     *state.Record
+	Record        *state.Record
 	// Failovers counts changes of the primary since ramd started.
 	Failovers map[state.FailoverKind]uint64
 	// Report is that of the agent; nil for a witness.
@@ -36,7 +33,6 @@ func (n Node) AddTo(set Set) {
 	set.Flag("ramd_raft_leader", "1 if this ramd leads the Raft group.", n.Leads)
 	set.Flag("ramd_raft_quorum", "1 if this ramd knows of a majority of the voters.", n.HasQuorum)
 	set.Gauge("ramd_raft_applied_index", "The last entry of the Raft log that this node has applied.", float64(n.Applied))
-	set.Summary("ramd_raft_commit_duration_seconds", "How long it took until a majority had a change, while this ramd led.", n.Commits, n.CommitTime.Seconds())
 	set.Counter("ramd_cluster_leader_changes_total", "Changes of the Raft leader that this ramd has seen.", float64(n.LeaderChanges))
 	set.Gauge("ramd_spec_revision", "The number of the spec in force.", float64(rec.Revision))
 	set.Gauge("ramd_term", "The number of the present primary's time in office. It grows with each failover and switchover.", float64(rec.Term))

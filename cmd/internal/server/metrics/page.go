@@ -1,49 +1,50 @@
-// Package metrics makes the page that Prometheus reads: what ramd knows of its node and, if it leads, of the cluster.
+// Package metrics exports the state of a node and, on the Raft leader, of the cluster to Prometheus.
+//
+// Most metrics are derived from the cluster state at each scrape and added to a Page. Those that count events as they
+// happen belong to Instruments.
 package metrics
 
 import (
-	"bytes"
-	"fmt"
-	"io"
-	"strconv"
+	"maps"
+	"net/http"
 	"strings"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
-// ContentType is that of a page.
-const ContentType = "text/plain; version=0.0.4; charset=utf-8"
-
-// Page collects metrics and writes them in the text format of Prometheus. Values with the same name stand together there.
+// Page holds the metrics of one scrape. It is not safe for concurrent use.
 type Page struct {
-	families []*family
-	byName   map[string]*family
-}
-
-type family struct {
-	name, kind, help string
-	values           bytes.Buffer
+	samples    []prometheus.Metric
+	collectors []prometheus.Collector
 }
 
 // NewPage returns an empty page.
-func NewPage() *Page { return &Page{byName: map[string]*family{}} }
+func NewPage() *Page { return &Page{} }
 
-// Set is a part of a page whose metrics have some labels in common.
+// Set adds metrics with common labels to a page. All samples of one metric must have the same type and help.
 type Set struct {
 	page   *Page
-	labels string
+	labels prometheus.Labels
 }
 
-// With returns the part of the page with these labels, which are names and values by turns.
-func (p *Page) With(labels ...string) Set { return Set{page: p, labels: format(labels)} }
+// With returns a set with the given labels, which are alternating names and values.
+func (p *Page) With(labels ...string) Set { return Set{page: p}.With(labels...) }
 
-// With returns the part of the set that has these labels in addition.
+// With returns a set with additional labels, which are alternating names and values.
 func (s Set) With(labels ...string) Set {
-	return Set{page: s.page, labels: join(s.labels, format(labels))}
+	all := prometheus.Labels{}
+	maps.Copy(all, s.labels)
+	for i := 0; i+1 < len(labels); i += 2 {
+		all[labels[i]] = strings.ToValidUTF8(labels[i+1], "\uFFFD") // the name of a database can have any encoding
+	}
+	return Set{page: s.page, labels: all}
 }
 
-// Gauge adds a value that can fall.
-func (s Set) Gauge(name, help string, value float64) { s.add("gauge", name, help, value) }
+// Gauge adds a value that can rise and fall.
+func (s Set) Gauge(name, help string, value float64) { s.add(prometheus.GaugeValue, name, help, value) }
 
-// Flag adds 1 or 0.
+// Flag adds a gauge that is 1 or 0.
 func (s Set) Flag(name, help string, value bool) {
 	if value {
 		s.Gauge(name, help, 1)
@@ -52,64 +53,46 @@ func (s Set) Flag(name, help string, value bool) {
 	s.Gauge(name, help, 0)
 }
 
-// Counter adds a value that only grows while what counts it runs.
-func (s Set) Counter(name, help string, value float64) { s.add("counter", name, help, value) }
-
-// Summary adds how often something happened and how long that took altogether, in seconds.
-func (s Set) Summary(name, help string, count uint64, seconds float64) {
-	f := s.family("summary", name, help)
-	f.write("_sum", s.labels, seconds)
-	f.write("_count", s.labels, float64(count))
+// Counter adds a value that only grows until its source restarts. The name must end in _total.
+func (s Set) Counter(name, help string, value float64) {
+	s.add(prometheus.CounterValue, name, help, value)
 }
 
-func (s Set) add(kind, name, help string, value float64) {
-	s.family(kind, name, help).write("", s.labels, value)
-}
-
-func (s Set) family(kind, name, help string) *family {
-	f := s.page.byName[name]
-	if f == nil {
-		f = &family{name: name, kind: kind, help: help}
-		s.page.byName[name], s.page.families = f, append(s.page.families, f)
+func (s Set) add(kind prometheus.ValueType, name, help string, value float64) {
+	desc := prometheus.NewDesc(name, help, nil, s.labels)
+	sample, err := prometheus.NewConstMetric(desc, kind, value)
+	if err != nil {
+		sample = prometheus.NewInvalidMetric(desc, err)
 	}
-	return f
+	s.page.samples = append(s.page.samples, sample)
 }
 
-func (f *family) write(suffix, labels string, value float64) {
-	f.values.WriteString(f.name + suffix)
-	if labels != "" {
-		f.values.WriteString("{" + labels + "}")
+// include adds the metrics of collectors, with the labels of the set.
+func (s Set) include(collectors ...prometheus.Collector) {
+	for _, c := range collectors {
+		s.page.collectors = append(s.page.collectors, prometheus.WrapCollectorWith(s.labels, c))
 	}
-	f.values.WriteString(" " + strconv.FormatFloat(value, 'g', -1, 64) + "\n")
 }
 
-// WriteTo implements io.WriterTo.
-func (p *Page) WriteTo(w io.Writer) (written int64, err error) {
-	for _, f := range p.families {
-		n, err := fmt.Fprintf(w, "# HELP %s %s\n# TYPE %s %s\n%s", f.name, escapeHelp.Replace(f.help), f.name, f.kind, f.values.Bytes())
-		if written += int64(n); err != nil {
-			return written, err
-		}
+// Describe implements prometheus.Collector. It describes nothing, because the metrics differ between scrapes.
+func (p *Page) Describe(chan<- *prometheus.Desc) {}
+
+// Collect implements prometheus.Collector.
+func (p *Page) Collect(metrics chan<- prometheus.Metric) {
+	for _, sample := range p.samples {
+		metrics <- sample
 	}
-	return written, nil
+	for _, c := range p.collectors {
+		c.Collect(metrics)
+	}
 }
 
-var (
-	escapeHelp  = strings.NewReplacer(`\`, `\\`, "\n", `\n`)
-	escapeLabel = strings.NewReplacer(`\`, `\\`, "\n", `\n`, `"`, `\"`)
-)
-
-func format(labels []string) string {
-	text := ""
-	for i := 0; i+1 < len(labels); i += 2 {
-		text = join(text, labels[i]+`="`+escapeLabel.Replace(labels[i+1])+`"`)
-	}
-	return text
-}
-
-func join(a, b string) string {
-	if a == "" || b == "" {
-		return a + b
-	}
-	return a + "," + b
+// Handler returns a handler that serves the page in the format that the client negotiates: Prometheus text,
+// OpenMetrics or protocol buffers. An invalid or duplicate sample is omitted and reported to errorLog, which may be nil.
+func (p *Page) Handler(errorLog promhttp.Logger) http.Handler {
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(p) // cannot fail without descriptors
+	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{
+		EnableOpenMetrics: true, ErrorHandling: promhttp.ContinueOnError, ErrorLog: errorLog,
+	})
 }
