@@ -17,11 +17,6 @@ import (
 // targetAssignment returns the assignment that the node has when the plan has been carried
 // out. Its serials are still those of the current assignment.
 func (d *planner) targetAssignment(n spec.Node) state.Assignment {
-	return d.rec.Understood(d.fullAssignment(n))
-}
-
-// fullAssignment returns the target assignment for a cluster in which every ramd knows all of its fields.
-func (d *planner) fullAssignment(n spec.Node) state.Assignment {
 	current := d.rec.Assignments[n.Name]
 	a := state.Assignment{
 		Node: n.Name, Role: state.RoleStandby, Term: max(d.rec.Term, 1), SystemID: d.rec.SystemID,
@@ -69,10 +64,8 @@ func (d *planner) fullAssignment(n spec.Node) state.Assignment {
 // settingsFor returns the settings of a node, apart from those that depend on its role.
 func (d *planner) settingsFor(n spec.Node) map[string]string {
 	settings := pgconf.SettingsFor(d.desired, n)
-	if d.rec.Format > 1 { // an earlier ramd would undo these whenever it leads
-		pgconf.SetLoginTimeout(settings)
-		pgconf.SetForPgraft(settings, d.desired, n)
-	}
+	pgconf.SetLoginTimeout(settings)
+	pgconf.SetForPgraft(settings, d.desired, n)
 	return settings
 }
 

@@ -168,7 +168,7 @@ func (d *planner) planClone(n spec.Node, view state.NodeView, current state.Assi
 	target.Rewind = false // the data that would have to be rewound is replaced
 	a := d.nextAssignment(n, target)
 	a.Server.DataDir, a.TakeOver = target.Server.DataDir, nil
-	a.ReplacesCopy = data.Copied && d.rec.Format != 1 // the record of a cluster with an earlier ramd cannot say it
+	a.ReplacesCopy = data.Copied
 	d.setCopySource(n, view, current, &a, &s)
 	switch {
 	case len(s.After) > 0:

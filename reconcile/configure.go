@@ -91,10 +91,6 @@ func (d *planner) coveredByAnotherStep(n spec.Node, view state.NodeView, current
 
 // chooseTLS finds out how far the cluster is on its way to TLS, or back.
 func (d *planner) chooseTLS() {
-	wanted := pgconf.WantedTLS(d.desired)
-	if d.rec.Format <= 1 { // a member would not understand it
-		wanted = state.TLSOff
-	}
 	var nodes []pgconf.TLSNode
 	for _, n := range d.nodes {
 		view, current := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name]
@@ -106,12 +102,12 @@ func (d *planner) chooseTLS() {
 			})
 		}
 	}
-	d.tls = pgconf.ChooseTLS(wanted, nodes)
+	d.tls = pgconf.ChooseTLS(pgconf.WantedTLS(d.desired), nodes)
 }
 
 // tlsCAFile returns the file with the authorities that the spec asks for.
 func (d *planner) tlsCAFile() string {
-	if d.rec.Format <= 1 || !d.desired.ManagesTLS() {
+	if !d.desired.ManagesTLS() {
 		return ""
 	}
 	return d.desired.Postgres.TLSCAFile
@@ -120,7 +116,7 @@ func (d *planner) tlsCAFile() string {
 // setTLS gives an assignment a phase of TLS, with the lines of pg_hba.conf that belong to it.
 func (d *planner) setTLS(a *state.Assignment, phase state.TLSPhase) {
 	if d.hba[phase] == nil {
-		d.hba[phase] = state.Intern(pgconf.HBAFor(d.hbaFor, phase, d.rec.Format > 1), d.rec.Assignments[d.rec.Primary].HBA)
+		d.hba[phase] = state.Intern(pgconf.HBAFor(d.hbaFor, phase), d.rec.Assignments[d.rec.Primary].HBA)
 	}
 	a.TLS, a.HBA = phase, d.hba[phase]
 }

@@ -113,16 +113,13 @@ func TestWhatCannotWorkOnAHostIsRefusedOnlyIfItIsNew(t *testing.T) {
 	}
 }
 
-func TestNodesMoveWhenAllRamdsKnowHow(t *testing.T) {
-	rec := *reconciletest.SettledWorld(t, "a b c").Record
-	for format, want := range map[int]int{1: 2, 2: 0} {
-		rec.Format = format
-		desired := *rec.Spec
-		desired.Nodes = slices.Clone(desired.Nodes)
-		desired.Nodes[1].Host, desired.Nodes[2].DataDir = "10.9.9.9", "/elsewhere"
-		if got := reconcile.Refusals(&rec, &desired); len(got) != want {
-			t.Errorf("format %d: %+v", format, got)
-		}
+func TestHostAndDataDirectoryMayChange(t *testing.T) {
+	rec := reconciletest.SettledWorld(t, "a b c").Record
+	desired := *rec.Spec
+	desired.Nodes = slices.Clone(desired.Nodes)
+	desired.Nodes[1].Host, desired.Nodes[2].DataDir = "10.9.9.9", "/elsewhere"
+	if got := reconcile.Refusals(rec, &desired); len(got) > 0 {
+		t.Errorf("%+v", got)
 	}
 }
 

@@ -33,9 +33,6 @@ func Refusals(rec *state.Record, desired *spec.Cluster) []Obstacle {
 			refuse("", "postgres.user cannot change from %q to %q, because the data directories belong to %[1]q", before.Postgres.User, desired.Postgres.User)
 		}
 	}
-	if name := parameterSinceFormat2(desired); name != "" && rec.Format == 1 {
-		refuse("", "parameters cannot have %s before ramd is upgraded on all nodes: ramctrl nodes shows the versions", name)
-	}
 	if rec.Spec != nil {
 		if reason := refuseSlots(rec.Spec.Slots, desired.Slots); reason != "" {
 			refuse("", "%s", reason)
@@ -62,23 +59,6 @@ func Refusals(rec *state.Record, desired *spec.Cluster) []Obstacle {
 		}
 	}
 	return refused
-}
-
-// parameterSinceFormat2 returns a parameter of the spec that a ramd of format 1 overrides or takes for its own, or an empty string.
-func parameterSinceFormat2(c *spec.Cluster) string {
-	since := []string{pgconf.ListenSetting, pgconf.SocketDirsSetting, "archive_mode", "archive_command", "archive_library"}
-	all := []map[string]string{c.Postgres.Parameters}
-	for _, n := range c.Nodes {
-		all = append(all, n.Parameters)
-	}
-	for _, parameters := range all {
-		for _, name := range slices.Sorted(maps.Keys(parameters)) {
-			if slices.Contains(since, strings.ToLower(name)) {
-				return name
-			}
-		}
-	}
-	return ""
 }
 
 // refuseSlots returns the reason why the slots of a spec cannot be those of another one, or an empty string.
@@ -150,9 +130,6 @@ func refuseNode(rec *state.Record, before spec.Node, had bool, n spec.Node, repl
 	const again = "remove the node, apply, then add it again"
 	if !had || rec.Assignments[n.Name].Role == "" {
 		return reasons
-	}
-	if m := rec.Members[n.Name]; rec.Format == 1 && (before.DataDir != n.DataDir || m.Address() != addressOf(n)) {
-		reasons = append(reasons, fmt.Sprintf("the address and data_dir of node %s can change when ramd is upgraded on all nodes: ramctrl nodes shows the versions", n.Name))
 	}
 	if before.DataDir != n.DataDir && !hasNoData(rec, n.Name) && !replaceable {
 		reasons = append(reasons, fmt.Sprintf("data_dir of node %s cannot change, because no other node can become primary in the meantime: add one first", n.Name))

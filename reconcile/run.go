@@ -102,9 +102,9 @@ func hasAssignment(s Step, rec *state.Record, obs state.Observed) bool {
 const reportsAfterApply = 3 * time.Second
 
 // newlyAwaitingApply returns the nodes that get no data until an operator applies a spec, and of which the
-// record does not say so yet. A record of format 1 cannot say it.
+// record does not say so yet.
 func newlyAwaitingApply(rec *state.Record, obs state.Observed, p Plan) (nodes []string) {
-	if rec.Format == 1 || len(rec.History) == 0 {
+	if len(rec.History) == 0 {
 		return nil
 	}
 	accepted := rec.History[len(rec.History)-1].At

@@ -176,21 +176,3 @@ func TestASlotKeepsItsPluginAndDatabase(t *testing.T) {
 		t.Errorf("%+v", refused)
 	}
 }
-
-// An earlier ramd would undo them whenever it leads.
-func TestSomeParametersWaitForTheUpgrade(t *testing.T) {
-	w := withSlots(t, 15)
-	desired := *w.Record.Spec
-	desired.Nodes = slices.Clone(desired.Nodes)
-	desired.Nodes[1].Parameters = map[string]string{"Listen_addresses": "*"}
-	if refused := reconcile.Refusals(w.Record, &desired); len(refused) > 0 {
-		t.Errorf("%+v", refused)
-	}
-	w.Record.Format = 1
-	refused := reconcile.Refusals(w.Record, &desired)
-	if !slices.ContainsFunc(refused, func(o reconcile.Obstacle) bool {
-		return strings.Contains(o.Reason, "cannot have Listen_addresses before ramd is upgraded")
-	}) {
-		t.Errorf("%+v", refused)
-	}
-}

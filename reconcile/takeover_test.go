@@ -42,7 +42,7 @@ func newTakenOverWith(t *testing.T, nodes string) *takenOver {
 	t.Helper()
 	c := &takenOver{t: t, rec: &state.Record{}, obs: state.Observed{Nodes: map[string]state.NodeView{}}}
 	desired := existingSpec(t, nodes)
-	formed := state.Bootstrap{Format: state.RecordFormat, Cluster: desired.Name, ClusterID: "x"}
+	formed := state.Bootstrap{Cluster: desired.Name, ClusterID: "x"}
 	for _, n := range desired.Nodes {
 		formed.Members = append(formed.Members, state.Member{Name: n.Name, Incarnation: n.Name, Host: n.Host, APIPort: n.Ports.API, RaftPort: n.Ports.Raft})
 		c.obs.Raft = append(c.obs.Raft, state.RaftMember{Name: n.Name, Incarnation: n.Name, Voter: true})

@@ -182,15 +182,18 @@ func forgedBackupIsNotRoot(c *cluster.Cluster, url string) func(t *testing.T) {
 	}
 }
 
-// backupsOfBefore checks what becomes of a backup in an encrypted repository that an earlier version of ram has made,
-// without an authentication code. spec is the one in force.
-func backupsOfBefore(c *cluster.Cluster, old, spec string) func(t *testing.T) {
+// unauthenticatedBackups checks the use of a backup without an authentication code in an encrypted repository. It
+// replaces the backup original, which must be the only one, by such a copy. spec is the active spec.
+func unauthenticatedBackups(c *cluster.Cluster, url, key, original, spec string) func(t *testing.T) {
 	return func(t *testing.T) {
+		old := newForger(t, url, key).publish(original, "old", "", "")
 		c.CtlFails([]string{old, "not authenticated", "allow_unauthenticated"}, "backup", "verify", old)
-		c.CtlOK("backup", "verify", backUp(c))
+		current := backUp(c)
+		c.CtlOK("backup", "verify", current)
+		c.CtlOK("backup", "delete", original, "--auto-approve")
 		c.Apply(strings.Replace(spec, "    key_file", "    allow_unauthenticated = true\n    key_file", 1))
 		c.CtlOK("backup", "verify", old)
-		c.CtlFails([]string{"no backup would be left"}, "backup", "delete", backups(c)[1].ID, "--auto-approve")
+		c.CtlFails([]string{"no backup would be left"}, "backup", "delete", current, "--auto-approve")
 		c.Apply(spec)
 		if text := c.CtlOK("backup", "list"); !lineWith(text, []string{old, "NOT AUTHENTIC"}) {
 			t.Errorf("ramctrl backup list:\n%s", text)

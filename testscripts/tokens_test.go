@@ -177,12 +177,3 @@ func auditNamesTheMissing(t *testing.T, c *cluster.Cluster, down string) {
 		t.Errorf("while node %s is down: %s", down, r)
 	}
 }
-
-// makesNoToken checks that no token is made as long as some nodes do not know roles, and that these are named.
-func makesNoToken(c *cluster.Cluster, older ...string) {
-	parts := []string{"upgrade it there first"}
-	for _, node := range older {
-		parts = append(parts, "node "+node+" (version ")
-	}
-	c.CtlFails(parts, "token", "create", "ci", "--role", "viewer")
-}

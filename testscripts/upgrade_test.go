@@ -20,13 +20,13 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// previousBuild is the last commit whose ramd knows only format 1 of the record. Clusters of such a
-// ramd exist, and have to be upgraded without an interruption.
-const previousBuild = "46cc0a3fa10ff4ce1cd57aba4ead834ca9c532f3"
+// previousVersion is the stamp of the ramd that the cluster starts with. No release exists yet, so it is built from the
+// current source; after the first release, use that release's binary.
+const previousVersion = "v0.0.0-previous"
 
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
-	previous := cluster.BuildRamd(t, previousBuild)
+	previous := cluster.BuildRamd(t, previousVersion)
 	_, url := emptyRepository(t)
 	key := filepath.Join(t.TempDir(), "backup.key")
 	c := cluster.New(t, withDefaults(threeNodes).String())
@@ -50,8 +50,19 @@ func TestRollingUpgrade(t *testing.T) {
 	primary := primaryOf(c)
 	started := c.StartedAt(threeNodes.Nodes...)
 	stop := writeAllTheTime(t, c, primary)
-	raised := func() bool {
-		return slices.ContainsFunc(c.Events(), func(e state.Event) bool { return e.Message == "every node runs the new version of ramd" })
+	checkOutdated := func(t *testing.T, want ...string) {
+		t.Helper()
+		slices.Sort(want)
+		c.Until(fmt.Sprintf("exactly the nodes %v report the previous version", want), cluster.Patience, func() bool {
+			lines := strings.Split(c.CtlOK("version"), "\n")
+			got := slices.DeleteFunc(slices.Clone(threeNodes.Nodes), func(node string) bool {
+				return !slices.ContainsFunc(lines, func(line string) bool {
+					fields := strings.Fields(line)
+					return slices.Contains(fields, node) && slices.Contains(fields, previousVersion)
+				})
+			})
+			return slices.Equal(got, want)
+		})
 	}
 
 	leader := c.Leader()
@@ -59,33 +70,31 @@ func TestRollingUpgrade(t *testing.T) {
 	c.Part("a new ramd follows an old leader", func(t *testing.T) {
 		c.Upgrade(followers[0])
 		c.Apply(spec(5))
-		makesNoToken(c, leader, followers[1])
+		checkOutdated(t, leader, followers[1])
 	})
 	c.Part("and leads an old follower", func(t *testing.T) {
 		c.Upgrade(leader)
 		c.MoveLeader(followers[0])
 		c.Apply(spec(6))
-		makesNoToken(c, followers[1])
-		if raised() {
-			t.Error("the record has a format that a member does not know")
-		}
+		checkOutdated(t, followers[1])
 	})
-	c.Part("the record gets its new format when all nodes know it", func(t *testing.T) {
+	c.Part("the last node is upgraded", func(t *testing.T) {
 		c.Upgrade(followers[1])
-		c.Until("the format is raised", cluster.Patience, raised)
+		checkOutdated(t)
 		c.Apply(spec(7))
+		c.CtlOK("backup", "verify", ofBefore)
 		c.AwaitConverged()
 		if r := c.CtlAs(makeToken(c, "create", "ci", "--role", "viewer"), "status"); r.Code != 0 {
 			t.Errorf("a token after the upgrade: %s", r)
 		}
 	})
-	c.Part("the lines of the spec do not apply to ram's own roles any more", func(t *testing.T) {
+	c.Part("the lines of the spec do not apply to ram's own roles", func(t *testing.T) {
 		const first = "SELECT (array_agg(auth_method ORDER BY line_number))[1] FROM pg_hba_file_rules WHERE type <> 'local' AND address = 'all' AND user_name && '{all,ram_superuser}'"
 		for _, node := range threeNodes.Nodes {
 			c.Until("node "+node+" asks for their password", cluster.Patience, func() bool { return c.Query(node, first)[0] == "scram-sha-256" })
 		}
 	})
-	c.Part("replication changes over to TLS, and no server is restarted", func(t *testing.T) {
+	c.Part("replication uses TLS, and no server is restarted", func(t *testing.T) {
 		checkTLS(t, c, primary, true)
 		if diff := cmp.Diff(started, c.StartedAt(threeNodes.Nodes...)); diff != "" {
 			t.Errorf("PostgreSQL was restarted (-before +now):\n%s", diff)
@@ -104,23 +113,18 @@ func TestRollingUpgrade(t *testing.T) {
 		}
 		c.CheckHealthy()
 	})
-	c.Part("the peer token opens nothing in clear text any more", func(*testing.T) {
+	c.Part("the peer token opens nothing in clear text", func(*testing.T) {
 		c.Until("all nodes refuse it", cluster.Patience, func() bool {
 			return !slices.ContainsFunc(threeNodes.Nodes, func(node string) bool { return plainCall(t, c, node) != http.StatusUnauthorized })
 		})
 	})
-	c.Part("backups of the old version are used only if that is allowed", backupsOfBefore(c, ofBefore, spec(7)))
-	standby := others(threeNodes.Nodes, primary)[0]
-	c.Part("an old ramd that comes back says that it is too old", func(t *testing.T) {
+	c.Part("unauthenticated backups need permission", unauthenticatedBackups(c, url, key, ofBefore, spec(7)))
+	c.Part("a node can return to the previous build, which has the same format", func(t *testing.T) {
+		standby := others(threeNodes.Nodes, primary)[0]
 		c.Stop(standby)
 		c.Install(standby, previous)
 		c.Start(standby)
-		if code := c.AwaitEnd(standby); code == 0 {
-			t.Error("it ended without an error")
-		}
-		c.AwaitLog(standby, "upgrade ramd on this node")
-		c.Install(standby, "")
-		c.Start(standby)
+		checkOutdated(t, standby)
 		c.CheckHealthy()
 	})
 	c.Part("all nodes have the same record", func(t *testing.T) {
@@ -136,7 +140,7 @@ func TestRollingUpgrade(t *testing.T) {
 	})
 }
 
-// plainCall calls a ramd as those of earlier versions do, and returns the HTTP status.
+// plainCall calls a ramd in clear text with the peer token, and returns the HTTP status.
 func plainCall(t *testing.T, c *cluster.Cluster, node string) int {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(c.StateDir(node), "identity.json"))

@@ -36,8 +36,6 @@ jobs:
       options: --privileged --init --shm-size 2g
     steps:
       - uses: actions/checkout@v5
-        with:
-          fetch-depth: 0 # TestRollingUpgrade builds an earlier commit
       - run: make ${{ matrix.target }}
       - name: Keep the logs of failed tests
         if: failure()

@@ -37,7 +37,7 @@ const (
 // newWorld is a cluster whose ramds have formed a group and hold nothing yet.
 func newWorld(c *spec.Cluster) (*world, error) {
 	w := &world{rec: &state.Record{}, obs: state.Observed{Nodes: map[string]state.NodeView{}}}
-	form := state.Bootstrap{Format: state.RecordFormat, Cluster: c.Name, ClusterID: "0f1e2d3c"}
+	form := state.Bootstrap{Cluster: c.Name, ClusterID: "0f1e2d3c"}
 	for _, n := range c.Nodes {
 		form.Members = append(form.Members, member(n))
 	}

@@ -21,7 +21,7 @@ func TestAStandbyMayConnectWhoseAddressHasAnotherName(t *testing.T) {
 	standby.Host = "b.example"
 	cluster.Nodes = []spec.Node{standby}
 	files := pgtest.Files()
-	files.HBA = strings.Join(pgconf.HBAFor(cluster, state.TLSOff, true), "\n") + "\n"
+	files.HBA = strings.Join(pgconf.HBAFor(cluster, state.TLSOff), "\n") + "\n"
 	n := pgtest.NewPrimary(t)
 	n.Write(t, files)
 	n.MustStart(t)

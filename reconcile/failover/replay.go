@@ -47,7 +47,7 @@ func (c *chooser) hasAcknowledged(n state.Candidate) bool {
 func setReplay(c *state.Candidate, rec *state.Record, server pg.Server) {
 	if c.DamagedUpTo = rec.Assignments[c.Node].DamagedUpTo(server); c.Damaged() {
 		c.LSN = server.ReplayLSN
-	} else if server.ReplayPending && rec.Format > 1 { // format 1 has no FinishReplay, so the wait might never end
+	} else if server.ReplayPending {
 		c.Unreplayed = server.ReplayLSN.Behind(server.LSN)
 	}
 }

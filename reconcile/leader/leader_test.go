@@ -272,18 +272,3 @@ func TestANewLeaderReportsWhatHappenedWhileThereWasNone(t *testing.T) {
 		t.Errorf("there is no event about b, which this leader has never heard of: %+v", c.store.Record().Events)
 	})
 }
-
-func TestTheRecordGetsANewFormatWhenAllNodesKnowIt(t *testing.T) {
-	lead(t, func(c *cluster) {
-		for _, step := range []struct{ a, b, want int }{{state.RecordFormat, 0, 1}, {state.RecordFormat, state.RecordFormat, state.RecordFormat}} {
-			c.leader.Report(state.Report{Node: "a", Incarnation: "1", RecordFormat: step.a})
-			c.leader.Report(state.Report{Node: "b", Incarnation: "1", RecordFormat: step.b})
-			synctest.Wait()
-			rec := c.store.Record()
-			told := slices.ContainsFunc(rec.Events, func(e state.Event) bool { return e.Message == "every node runs the new version of ramd" })
-			if rec.Format != step.want || told != (step.want > 1) {
-				c.Errorf("a knows format %d and b %d: the record has format %d, and an event says so: %v", step.a, step.b, rec.Format, told)
-			}
-		}
-	})
-}

@@ -102,19 +102,10 @@ func (l *Leader) Run(ctx context.Context) error {
 // one decides again, from the record and the reports of then.
 func (l *leadership) reconcile(ctx context.Context) {
 	rec := l.cfg.Store.Record()
-	if !rec.Formed() {
-		return
-	}
-	obs := l.Observed()
-	if format := state.CommonFormat(rec, obs); format > rec.Format {
-		if err := l.raiseFormat(ctx, format, rec.Spec == nil); err != nil {
-			l.logError(ctx, "raising the format of the record", err)
-		}
-		return
-	}
 	if rec.Spec == nil {
 		return
 	}
+	obs := l.Observed()
 	l.endForgottenHold(ctx, rec, obs)
 	if l.runScheduledSwitchover(ctx, rec, obs) {
 		return
@@ -160,20 +151,6 @@ func (l *leadership) writesWaitFor(rec *state.Record, obs state.Observed) time.D
 		l.writesWaitSince = time.Now()
 	}
 	return time.Since(l.writesWaitSince)
-}
-
-// raiseFormat gives the record a format that all members know since the last of them was upgraded. The
-// event is the first change in that format. A new cluster needs no event: one of its nodes was only slow to
-// say what it knows.
-func (l *leadership) raiseFormat(ctx context.Context, format int, newCluster bool) error {
-	err := l.propose(ctx, state.Command{RaiseFormat: &state.RaiseFormat{Format: format}})
-	if err != nil || newCluster {
-		return err
-	}
-	return l.propose(ctx, state.Command{Progress: &state.Progress{Events: []state.Event{{
-		Kind: state.EventMember, Severity: state.Info, Message: "every node runs the new version of ramd",
-		Reason: fmt.Sprintf("the cluster's record has format %d now, and a ramd that does not know it no longer starts", format),
-	}}}})
 }
 
 // updateJob records the result of the running backup job, or begins a job that is due.

@@ -37,10 +37,10 @@ func TestStandbysWithHostNamesMayConnectFromAnyAddressOfTheNetwork(t *testing.T)
 			for _, address := range c.want {
 				want = append(want, "host replication ram_replication "+address+" scram-sha-256")
 			}
-			if open := "host all postgres samenet scram-sha-256"; slices.Contains(pgconf.HBAFor(cluster, state.TLSOff, true), open) {
+			if open := "host all postgres samenet scram-sha-256"; slices.Contains(pgconf.HBAFor(cluster, state.TLSOff), open) {
 				t.Errorf("whoever guesses the password of a person gets in from everywhere: %s", open)
 			}
-			got := slices.DeleteFunc(pgconf.HBAFor(cluster, state.TLSOff, true), func(line string) bool { return len(line) < 16 || line[:16] != "host replication" })
+			got := slices.DeleteFunc(pgconf.HBAFor(cluster, state.TLSOff), func(line string) bool { return len(line) < 16 || line[:16] != "host replication" })
 			if diff := cmp.Diff(want, got); diff != "" {
 				t.Error(diff)
 			}
@@ -59,7 +59,7 @@ func TestLinesOfTheSpecCanComeBeforeTheGeneralOnes(t *testing.T) {
 	pooler := spec.NewPooler()
 	cluster.Pooler = &pooler
 	written := func() []string {
-		a := state.Assignment{HBA: pgconf.HBAFor(cluster, state.TLSOff, true)}
+		a := state.Assignment{HBA: pgconf.HBAFor(cluster, state.TLSOff)}
 		text := pgconf.FilesFor(a, pgconf.HostValues{PeerAuthUsers: []string{"root"}}).HBA
 		return strings.Split(strings.TrimSpace(text), "\n")[1:]
 	}
@@ -109,7 +109,7 @@ func TestLinesOfTheSpecDoNotApplyToRamsOwnRoles(t *testing.T) {
 	for _, phase := range []state.TLSPhase{state.TLSOff, state.TLSOffered, state.TLSVerified, state.TLSRequired} {
 		for _, first := range []bool{false, true} {
 			cluster.Postgres.HBAFirst = first
-			lines := pgconf.HBAFor(cluster, phase, true)
+			lines := pgconf.HBAFor(cluster, phase)
 			for _, role := range []string{"ram_superuser", "ram_replication", "ram_pooler"} {
 				for _, database := range []string{"all", "replication"} {
 					for _, connection := range []string{"local", "hostssl", "hostnossl"} {
@@ -121,11 +121,6 @@ func TestLinesOfTheSpecDoNotApplyToRamsOwnRoles(t *testing.T) {
 				}
 			}
 		}
-	}
-	// An earlier ramd may still lead, and would undo it.
-	cluster.Postgres.HBAFirst = false
-	if line := deciding(pgconf.HBAFor(cluster, state.TLSOff, false), "hostssl", "all", "ram_superuser"); line != cluster.Postgres.HBA[1] {
-		t.Errorf("the lines change before all nodes are upgraded: %q", line)
 	}
 }
 
@@ -146,7 +141,7 @@ func TestRamdReachesAStandbyThatHasNoRoleForItYet(t *testing.T) {
 	cluster := spec.NewCluster("demo")
 	cluster.Postgres.Version, cluster.Postgres.HBAFirst, cluster.Postgres.HBA = 15, true, []string{"local all all peer"}
 	a := state.Assignment{
-		Role: state.RoleStandby, Term: 1, Upstream: &state.Upstream{Node: "a"}, HBA: pgconf.HBAFor(cluster, state.TLSOff, true),
+		Role: state.RoleStandby, Term: 1, Upstream: &state.Upstream{Node: "a"}, HBA: pgconf.HBAFor(cluster, state.TLSOff),
 		TakeOver: &state.TakeOver{Superuser: "admin", FollowsAsBefore: 1},
 	}
 	const line = "\nlocal all admin peer map=ramd\n"
@@ -164,7 +159,7 @@ func TestRamdReachesAStandbyThatHasNoRoleForItYet(t *testing.T) {
 func TestRamdGetsIntoANewServerWhateverTheSpecSays(t *testing.T) {
 	cluster := spec.NewCluster("demo")
 	cluster.Postgres.Version, cluster.Postgres.HBAFirst, cluster.Postgres.HBA = 15, true, []string{"local all all peer"}
-	a := state.Assignment{Role: state.RolePrimary, Term: 1, HBA: pgconf.HBAFor(cluster, state.TLSOff, true)}
+	a := state.Assignment{Role: state.RolePrimary, Term: 1, HBA: pgconf.HBAFor(cluster, state.TLSOff)}
 	host := pgconf.HostValues{PeerAuthUsers: []string{"root", "pgsql"}}
 	opensFirst := func(files pg.ConfigFiles) bool {
 		before, _, _ := strings.Cut(files.HBA, "\nlocal all all peer\n")

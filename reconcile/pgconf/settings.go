@@ -119,10 +119,7 @@ func connectionLimit(nodes, declaredSlots int) int {
 // nodes get in only with it. The role postgres is for people and their programs, which may choose.
 //
 // With HBAFirst, only the lines for ramd's own roles come before those of the spec, and the general ones after them.
-//
-// Upgraded is set if all nodes know format 2 of the record. Earlier ramds would undo two things whenever they lead: nodes with
-// host names get in from any address of the server's own networks, and the lines of the spec do not apply to ramd's own roles.
-func HBAFor(c *spec.Cluster, tls state.TLSPhase, upgraded bool) []string {
+func HBAFor(c *spec.Cluster, tls state.TLSPhase) []string {
 	var lines, last []string
 	general := &lines // where the lines go that concern others than ramd's own roles
 	if c.Postgres.HBAFirst {
@@ -142,7 +139,7 @@ func HBAFor(c *spec.Cluster, tls state.TLSPhase, upgraded bool) []string {
 	}
 	seen := map[string]bool{}
 	for _, address := range addresses {
-		if seen[address] || address == ownNetworks && !upgraded {
+		if seen[address] {
 			continue
 		}
 		seen[address] = true
@@ -158,7 +155,7 @@ func HBAFor(c *spec.Cluster, tls state.TLSPhase, upgraded bool) []string {
 			lines = append(lines, fmt.Sprintf("%s all %s %s scram-sha-256", host, pooling.LoginRole, address))
 		}
 	}
-	if c.Postgres.HBAFirst || upgraded && len(c.Postgres.HBA) > 0 {
+	if c.Postgres.HBAFirst || len(c.Postgres.HBA) > 0 {
 		lines = append(lines, linesForOwnRoles(tls)...)
 	}
 	lines = slices.Concat(lines, c.Postgres.HBA, last)

@@ -52,7 +52,7 @@ func TestLogicalSlotsBringTheirSettings(t *testing.T) {
 			if diff := cmp.Diff(c.want, strings.Join(got, "|")); diff != "" {
 				t.Error(diff)
 			}
-			asksForSlots := slices.ContainsFunc(pgconf.HBAFor(cluster, state.TLSOff, true), func(line string) bool { return strings.HasPrefix(line, "host postgres ram_replication ") })
+			asksForSlots := slices.ContainsFunc(pgconf.HBAFor(cluster, state.TLSOff), func(line string) bool { return strings.HasPrefix(line, "host postgres ram_replication ") })
 			if asksForSlots != (c.version >= 17) {
 				t.Errorf("standbys may ask the primary for its slots: %v", asksForSlots)
 			}

@@ -91,7 +91,7 @@ func TestNeighbouringPhasesOfTLSUnderstandEachOther(t *testing.T) {
 		return pg.EffectiveConf(entries)
 	}
 	for server := state.TLSOff; server <= state.TLSRequired; server++ {
-		lines := pgconf.HBAFor(cluster, server, true)
+		lines := pgconf.HBAFor(cluster, server)
 		offers := settings(state.Assignment{Role: state.RolePrimary, TLS: server})["ssl"] == "on"
 		lets := func(role string, encrypted bool) bool {
 			return slices.ContainsFunc(lines, func(line string) bool {

@@ -162,8 +162,8 @@ func TestNothingIsFoundWithoutAMutation(t *testing.T) {
 func TestReplayLagAndDamageLoseNoWrite(t *testing.T) {
 	for seed := range seeds(t, 40, 10) {
 		text := []string{"a b c", "a b c d; k=2", "a b w(witness)"}[seed%3]
-		if err := findViolation(t, 2*seed+1, text, sim.Mutation{}, replayFaults...); err != nil { // odd seeds have format 2
-			t.Fatalf("seed %d: %v", 2*seed+1, err)
+		if err := findViolation(t, seed, text, sim.Mutation{}, replayFaults...); err != nil {
+			t.Fatalf("seed %d: %v", seed, err)
 		}
 	}
 }

@@ -31,11 +31,10 @@ func (w *World) togglePause(h *host) {
 }
 
 // damageWAL makes one record on a standby's latest timeline unreadable: one that is not replayed yet or, less often, a
-// recent one, which matters only after a restart. Like loseData it happens once, and excludes that fault. A record of
-// format 1 cannot express the protection against it.
+// recent one, which matters only after a restart. Like loseData it happens once, and excludes that fault.
 func (w *World) damageWAL(h *host) {
 	s, d := h.server, &h.disk
-	if w.dataLost || w.Record.Format == 1 || s == nil || !s.running || !s.recovery || s.promotedAt != 0 {
+	if w.dataLost || s == nil || !s.running || !s.recovery || s.promotedAt != 0 {
 		return
 	}
 	intact := s.replayed

@@ -90,8 +90,7 @@ func New(seed uint64, desired *spec.Cluster) *World {
 		blocked: map[[2]string]bool{}, menu: faults(), restarting: map[string]state.StepKind{},
 	}
 	w.records = []*state.Record{w.Record}
-	// Every other seed has the log of a cluster with a ramd of format 1.
-	bootstrap := state.Bootstrap{Cluster: desired.Name, ClusterID: "sim", Format: 1 + int(seed%2)}
+	bootstrap := state.Bootstrap{Cluster: desired.Name, ClusterID: "sim"}
 	voters := desired.Voters()
 	for _, n := range desired.Nodes {
 		h := w.addHost(n)

@@ -11,10 +11,8 @@ import (
 // Command is one change of the record. Exactly one of its pointers is set. Times and random values
 // are part of the command: Transition depends on nothing but the command and the record.
 type Command struct {
-	// Format is 1 in Raft's log, where commands are found as long as the record has format 1.
-	Format int       `json:"format"`
-	At     time.Time `json:"at"`
-	By     string    `json:"by,omitempty"`
+	At time.Time `json:"at"`
+	By string    `json:"by,omitempty"`
 
 	ScheduleSwitchover *ScheduleSwitchover `json:"planned,omitempty"`
 
@@ -37,21 +35,13 @@ type Command struct {
 
 	SetReplication *SetReplication `json:"replication,omitempty"`
 
-	RaiseFormat   *RaiseFormat   `json:"raise,omitempty"`
 	RotateSecrets *RotateSecrets `json:"rotate,omitempty"`
 	ChangeTokens  *access.Change `json:"tokens,omitempty"`
 	Notified      *SetNotified   `json:"notified,omitempty"`
 }
 
-// RaiseFormat gives the record a newer format, which all members know.
-type RaiseFormat struct {
-	Format int `json:"format"`
-}
-
 // Bootstrap creates the record of a new cluster.
 type Bootstrap struct {
-	// Format is the newest format that all Members know; zero is format 1.
-	Format    int      `json:"format,omitempty"`
 	Cluster   string   `json:"cluster"`
 	ClusterID string   `json:"cluster_id"`
 	Secrets   Secrets  `json:"secrets"`

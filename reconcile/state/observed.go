@@ -28,7 +28,7 @@ type Report struct {
 	// FormerKeyID identifies the key before that one, as long as it is still in the host's key file.
 	FormerKeyID string `json:"former_key_id,omitempty"`
 	// Ramd is the version of the reporting ramd, and RecordFormat the newest format of the record that it
-	// knows. Zero stands for format 1.
+	// supports.
 	Ramd         string `json:"ramd,omitempty"`
 	RecordFormat int    `json:"record_format,omitempty"`
 	// Listens is where the reporting ramd listens.

@@ -15,8 +15,7 @@ import (
 // what did not change, so that any number of goroutines can read a *Record without locks. The zero
 // Record is a cluster that has not been bootstrapped.
 type Record struct {
-	// Format is the newest format that all members know; see RecordFormat. Version counts the changes
-	// from format 2 on.
+	// Format is the RecordFormat of the record. Version counts its changes.
 	Format  int    `json:"format"`
 	Version uint64 `json:"version,omitempty"`
 	Cluster string `json:"cluster"`

@@ -132,9 +132,6 @@ func (r *Record) advanceRotation(at time.Time, from uint64) error {
 	return nil
 }
 
-// TokensFormat is the format from which on all members know tokens with roles.
-const TokensFormat = 2
-
 // HolderOf returns who shows the secret of a token. If the token is no longer valid, the holder has its name, and the
 // error says why.
 func (r *Record) HolderOf(secret string, now time.Time) (access.Holder, error) {

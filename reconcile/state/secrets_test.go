@@ -3,7 +3,6 @@ package state
 import (
 	"errors"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -58,14 +57,6 @@ func TestNoMemberMeetsASecretThatItRefuses(t *testing.T) {
 	}
 }
 
-func TestOlderMembersAreNotGivenARotation(t *testing.T) {
-	rec := &Record{Format: 1, Secrets: generation("1")}
-	_, err := EncodeEntry(rec, Command{By: "ann", RotateSecrets: &RotateSecrets{Next: generation("2")}})
-	if !errors.Is(err, ErrOlderMembers) || strings.Contains(err.Error(), "2") && strings.Contains(err.Error(), "admin2") {
-		t.Errorf("%v", err)
-	}
-}
-
 func TestTokensAreThoseOfRamdAndOfOperators(t *testing.T) {
 	next := generation("2")
 	rec := &Record{Format: RecordFormat, Secrets: generation("1"), Rotation: Rotation{Version: 1, Next: &next}}
@@ -83,8 +74,5 @@ func TestTokensAreThoseOfRamdAndOfOperators(t *testing.T) {
 		if got, err := rec.HolderOf(secret, time.Unix(2, 0)); got != want || (err == nil) != (want.Role != "") {
 			t.Errorf("%q belongs to %+v, %v", secret, got, err)
 		}
-	}
-	if _, err := EncodeEntry(&Record{Format: 1}, create); !errors.Is(err, ErrOlderMembers) {
-		t.Errorf("a token in a cluster with older members: %v", err)
 	}
 }

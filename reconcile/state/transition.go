@@ -26,7 +26,7 @@ var ErrLeadershipLost = errors.New("nothing was changed, try again: the cluster 
 
 // Transition applies a command to a record and returns the new record. It never changes rec; on an
 // error it returns rec itself. It is deterministic: the same commands in the same order give the same
-// record. While the record has format 1, every member relies on that; see RecordFormat.
+// record.
 func Transition(rec *Record, cmd Command) (*Record, error) {
 	if !rec.Formed() && cmd.Bootstrap == nil {
 		return rec, ErrNotFormed
@@ -72,8 +72,6 @@ func Transition(rec *Record, cmd Command) (*Record, error) {
 		err = next.changeTokens(cmd.At, cmd.By, *cmd.ChangeTokens)
 	case cmd.Notified != nil:
 		next.setNotified(*cmd.Notified)
-	case cmd.RaiseFormat != nil:
-		err = next.raiseFormat(*cmd.RaiseFormat)
 	default:
 		err = errors.New("empty command")
 	}
@@ -90,7 +88,7 @@ func (r *Record) bootstrap(at time.Time, cmd Bootstrap) error {
 	if r.Formed() {
 		return fmt.Errorf("%w: cluster %q has already been formed", ErrStale, r.Cluster)
 	}
-	r.Format = max(1, cmd.Format)
+	r.Format = RecordFormat
 	r.Cluster, r.ClusterID, r.Secrets = cmd.Cluster, cmd.ClusterID, cmd.Secrets
 	r.Members = make(map[string]Member, len(cmd.Members))
 	r.Assignments = map[string]Assignment{}

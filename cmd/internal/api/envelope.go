@@ -56,7 +56,7 @@ func HTTPStatus(err error) int {
 		return http.StatusOK
 	case errors.As(err, &e):
 		return e.Status
-	case errors.Is(err, state.ErrStale), errors.Is(err, state.ErrOlderMembers):
+	case errors.Is(err, state.ErrStale):
 		return http.StatusConflict
 	case errors.Is(err, state.ErrLeadershipLost):
 		return http.StatusMisdirectedRequest

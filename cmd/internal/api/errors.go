@@ -19,8 +19,6 @@ var (
 	ErrForbidden = errors.New("forbidden")
 	// ErrNotFound: there is no such run, revision or path.
 	ErrNotFound = errors.New("not found")
-	// ErrUnknownRequest: the ramd that has answered, or the leader, is of an earlier version. It is an ErrNotFound too.
-	ErrUnknownRequest = errors.New("unknown request")
 	// ErrConflict: the cluster refuses, because the plan is out of date, because it would destroy
 	// data without permission, or because the spec is not acceptable.
 	ErrConflict = errors.New("conflict")
@@ -38,9 +36,6 @@ var (
 	// errNotSent: no connection was made, so the request had no effect.
 	errNotSent = errors.New("not sent")
 )
-
-// NoSuchPath begins the answer to a request that has no route. Earlier versions say it too.
-const NoSuchPath = "no such path: "
 
 var statusErrors = map[int]error{
 	http.StatusUnauthorized:       ErrUnauthorized,
@@ -73,9 +68,6 @@ func (e *Error) Error() string {
 
 // Is reports whether target is the error that stands for the status.
 func (e *Error) Is(target error) bool {
-	if target == ErrUnknownRequest {
-		return e.Status == http.StatusNotFound && strings.HasPrefix(e.Message, NoSuchPath)
-	}
 	known, ok := statusErrors[e.Status]
 	return ok && (known == target || known == ErrStalePlan && target == ErrConflict || known == errLeaderChanging && target == ErrUnavailable)
 }

@@ -1,15 +1,9 @@
 package api
 
 import (
-	"fmt"
-	"maps"
-	"net/http"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/ramhq/ram/reconcile/access"
-	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -55,22 +49,4 @@ type TokenMade struct {
 type RevokeTokenRequest struct {
 	Name string `json:"name"`
 	By   string `json:"by,omitempty"`
-}
-
-// ErrOlderRamds refuses to make tokens as long as some members know only the admin token. It names them by the latest
-// reports of all members, by node.
-func ErrOlderRamds(reports map[string]state.Report) error {
-	var older []string
-	for _, node := range slices.Sorted(maps.Keys(reports)) {
-		switch r := reports[node]; {
-		case r.Node == "":
-			older = append(older, fmt.Sprintf("node %s (which does not report)", node))
-		case r.RecordFormat < state.TokensFormat:
-			older = append(older, fmt.Sprintf("node %s (version %s)", node, r.Ramd))
-		}
-	}
-	if len(older) == 0 {
-		return Errorf(http.StatusServiceUnavailable, "the cluster learns just now that all nodes were upgraded: try again in a few seconds")
-	}
-	return Errorf(http.StatusConflict, "tokens with roles need a newer ramd on %s: upgrade it there first", strings.Join(older, " and "))
 }

@@ -57,8 +57,7 @@ type NodeInfo struct {
 	// cluster's record.
 	HasState bool `json:"has_state"`
 	Formed   bool `json:"formed"`
-	// RecordFormat is the newest format of the cluster's record that this ramd knows. Zero stands for
-	// format 1.
+	// RecordFormat is the newest format of the cluster's record that this ramd supports.
 	RecordFormat int `json:"record_format,omitempty"`
 	// Authority is the ID of the cluster's authority; empty before this ramd belongs to a cluster.
 	Authority string `json:"authority,omitempty"`

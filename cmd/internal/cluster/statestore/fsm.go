@@ -53,7 +53,7 @@ func (m *FSM) Set(rec *state.Record) {
 // Apply implements raftstore.Machine. The result is the new record.
 func (m *FSM) Apply(_ uint64, command []byte) (any, error) {
 	next, err := state.ApplyEntry(m.Record(), command)
-	if errors.Is(err, state.ErrNewerEntry) {
+	if errors.Is(err, state.ErrUnknownFormat) {
 		return nil, fmt.Errorf("%w: %w", raftstore.ErrIncompatible, err)
 	}
 	if err != nil {
@@ -72,8 +72,8 @@ func (m *FSM) Restore(snapshot []byte) error {
 	if err := json.Unmarshal(snapshot, &rec); err != nil {
 		return fmt.Errorf("decode the cluster's record in a Raft snapshot: %w", err)
 	}
-	if rec.Format > state.RecordFormat {
-		return fmt.Errorf("%w: the cluster's record has format %d, and this ramd knows formats up to %d", raftstore.ErrIncompatible, rec.Format, state.RecordFormat)
+	if err := state.CheckFormat(rec.Format); err != nil && rec.Formed() {
+		return fmt.Errorf("%w: %w", raftstore.ErrIncompatible, err)
 	}
 	m.Set(&rec)
 	return nil

@@ -26,7 +26,7 @@ func apply(t *testing.T, m *FSM, leader *state.Record, cmd state.Command) {
 func TestAMachineThatTookASnapshotGoesOnLikeTheOthers(t *testing.T) {
 	leader, late := NewFSM(), NewFSM()
 	changed := leader.Changed()
-	apply(t, leader, leader.Record(), state.Command{Bootstrap: &state.Bootstrap{Format: state.RecordFormat, Cluster: "orders", Members: []state.Member{{Name: "a"}}}})
+	apply(t, leader, leader.Record(), state.Command{Bootstrap: &state.Bootstrap{Cluster: "orders", Members: []state.Member{{Name: "a"}}}})
 	select {
 	case <-changed:
 	default:

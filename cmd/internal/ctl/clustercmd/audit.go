@@ -63,7 +63,7 @@ func (a app) audit(ctx context.Context, request api.AuditRequest, follow bool) e
 	}
 	answer, err := client.AuditLog(ctx, request)
 	if err != nil {
-		return withOlderRamds(ctx, client, err)
+		return err
 	}
 	if answer.More {
 		a.Warn("There are older entries: see them with a higher --limit.")

@@ -68,7 +68,7 @@ func (a app) setLogLevel(ctx context.Context, request api.LogLevelRequest) error
 	}
 	answer, err := client.SetLogLevel(ctx, request)
 	if err != nil {
-		return withOlderRamds(ctx, client, err)
+		return err
 	}
 	if a.JSON() {
 		err = a.PrintJSON(logLevelOutput{cli.OutputFormat, answer})

@@ -2,7 +2,6 @@ package clustercmd
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -15,7 +14,6 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/names"
 	"github.com/ramhq/ram/cmd/internal/render"
 	"github.com/ramhq/ram/reconcile/access"
-	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -96,27 +94,11 @@ their own. ramctrl secrets rotate leaves these tokens valid.`,
 		}
 		made, err := client.CreateToken(ctx, api.CreateTokenRequest{Name: args[0], Role: access.Role(role), ValidFor: spec.Duration(expires), By: a.Sys.User})
 		if err != nil {
-			return withOlderRamds(ctx, client, err)
+			return err
 		}
 		return a.printToken(made)
 	})
 	return cmd
-}
-
-// withOlderRamds replaces the error of a ramd that is too old to say what is wrong.
-func withOlderRamds(ctx context.Context, client *api.Client, err error) error {
-	if !errors.Is(err, api.ErrUnknownRequest) {
-		return err
-	}
-	nodes, nodesErr := client.Nodes(ctx)
-	if nodesErr != nil {
-		return err
-	}
-	reports := map[string]state.Report{}
-	for _, n := range nodes {
-		reports[n.Name] = n.Report
-	}
-	return api.ErrOlderRamds(reports)
 }
 
 // tokenOutput is token create -o json and token rotate -o json.
@@ -149,7 +131,7 @@ func (a app) tokenListCommand() *cobra.Command {
 		}
 		tokens, err := client.Tokens(ctx)
 		if err != nil {
-			return withOlderRamds(ctx, client, err)
+			return err
 		}
 		if a.JSON() {
 			return a.PrintJSON(tokensOutput{cli.OutputFormat, tokens})
@@ -187,7 +169,7 @@ expires is valid for as long again as it was at first.`,
 		}
 		made, err := client.RotateToken(ctx, api.RotateTokenRequest{Name: args[0], KeepOld: spec.Duration(keepOld), By: a.Sys.User})
 		if err != nil {
-			return withOlderRamds(ctx, client, err)
+			return err
 		}
 		return a.printToken(made)
 	})
@@ -221,7 +203,7 @@ func (a app) tokenRevokeCommand() *cobra.Command {
 			return err
 		}
 		if err := client.RevokeToken(ctx, api.RevokeTokenRequest{Name: args[0], By: a.Sys.User}); err != nil {
-			return withOlderRamds(ctx, client, err)
+			return err
 		}
 		a.Say("Token %s is no longer valid.", args[0])
 		return a.PrintResult(revokedOutput{cli.OutputFormat, args[0]})

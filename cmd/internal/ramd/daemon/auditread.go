@@ -93,9 +93,6 @@ func (m *membership) auditLogOf(ctx context.Context, member state.Member, r api.
 
 // askOther calls another member for an operator, who reads the error.
 func (m *membership) askOther(ctx context.Context, member state.Member, path string, in, out any) error {
-	if m.store.Record().Format < state.TokensFormat {
-		return errors.New("ramd has to be upgraded on all nodes first")
-	}
 	err := m.client.CallNode(ctx, ramdOf(member), path, in, out)
 	var request *url.Error
 	switch {

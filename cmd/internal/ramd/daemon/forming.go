@@ -198,9 +198,7 @@ func (j *joiner) bootstrap(ctx context.Context, answers map[string]peer.NodeInfo
 	if id.ClusterID == "" {
 		id = peer.Identity{ClusterID: peer.NewSecret()[:16], PeerToken: peer.NewSecret()}
 	}
-	id.Encrypted = !slices.ContainsFunc(j.start.Spec.Voters(), func(name string) bool {
-		return name != j.start.Node.Name && answers[name].RecordFormat < state.EncryptedCallsFormat
-	})
+	id.Encrypted = true
 	j.bootstrapFingerprint.Store(peer.Fingerprint(id.PeerToken))
 	voters := j.start.Spec.Voters()
 	var members []raftstore.Member
@@ -315,7 +313,7 @@ func (j *joiner) addMember(ctx context.Context, r peer.JoinRequest) (answer peer
 	if info.Node != r.Node || info.Incarnation != r.Incarnation || info.HasState || info.JoinFingerprint != peer.Fingerprint(r.Nonce) {
 		return answer, api.Errorf(http.StatusForbidden, "the ramd at %s, the address of node %s in the spec, does not confirm that it asks to join: if this does not pass, check host and ports.api of the node", addr, r.Node)
 	}
-	if known := max(1, info.RecordFormat); known < rec.Format || id.Encrypted && known < state.EncryptedCallsFormat {
+	if info.RecordFormat < rec.Format {
 		return answer, api.Errorf(http.StatusConflict, "the ramd of node %s is too old for this cluster: install version %s on it", r.Node, buildinfo.Short())
 	}
 	if _, isMember := rec.Members[n.Name]; isMember && id.Encrypted && j.joining == nil {
@@ -344,19 +342,6 @@ func MemberOf(n spec.Node, incarnation string, at time.Time) state.Member {
 	}
 }
 
-// commonFormat returns the newest format of the record that all initial members know. One that does not
-// answer may be of an older version.
-func (j *joiner) commonFormat(ctx context.Context) int {
-	answers, _ := j.askAll(ctx)
-	format := state.RecordFormat
-	for _, m := range j.raft.Members() {
-		if m.Name != j.start.Node.Name {
-			format = min(format, max(1, answers[m.Name].RecordFormat))
-		}
-	}
-	return format
-}
-
 // createRecord makes the first record of a new cluster. The first leader does it, because the node
 // that bootstrapped the Raft group may have failed in the meantime.
 func (j *joiner) createRecord(ctx context.Context) error {
@@ -365,7 +350,7 @@ func (j *joiner) createRecord(ctx context.Context) error {
 	}
 	id, now := j.identity.Get(), time.Now().UTC()
 	first := state.Bootstrap{
-		Format: j.commonFormat(ctx), Cluster: j.start.Spec.Name, ClusterID: id.ClusterID,
+		Cluster: j.start.Spec.Name, ClusterID: id.ClusterID,
 		Secrets: state.Secrets{
 			AdminToken: peer.NewSecret(), PeerToken: id.PeerToken, Superuser: peer.NewSecret(), Replication: peer.NewSecret(),
 		},

@@ -23,7 +23,6 @@ func (m *membership) saveSecrets(ctx context.Context) error {
 	type content struct {
 		secrets  state.Secrets
 		version  uint64
-		format   int
 		systemID pg.SystemID
 	}
 	var saved content
@@ -32,7 +31,7 @@ func (m *membership) saveSecrets(ctx context.Context) error {
 	for {
 		changed := m.store.Changed()
 		rec := m.store.Record()
-		if now := (content{rec.Secrets, rec.Rotation.Version, rec.Format, rec.SystemID}); rec.Formed() && now != saved {
+		if now := (content{rec.Secrets, rec.Rotation.Version, rec.SystemID}); rec.Formed() && now != saved {
 			if err := m.saveIdentity(rec); err != nil {
 				m.log.Warn().Err(err).Msg("could not save the tokens of the cluster; trying again")
 			}
@@ -100,7 +99,7 @@ func identityIn(rec *state.Record, id peer.Identity) peer.Identity {
 	}
 	lost := id.PeerToken == ""
 	if lost {
-		id.ClusterID, id.Encrypted = rec.ClusterID, rec.Format >= state.EncryptedCallsFormat
+		id.ClusterID, id.Encrypted = rec.ClusterID, true
 	}
 	if lost || rec.Rotation.Version > id.SecretsVersion {
 		id.SecretsVersion, id.PeerToken, id.OtherToken = rec.Rotation.Version, rec.Secrets.PeerToken, ""
@@ -128,11 +127,10 @@ func (m *membership) saveAuthorities(rec *state.Record) error {
 	return renameio.WriteFile(path, text, 0o644, renameio.IgnoreUmask())
 }
 
-// saveAdminToken writes the token for operators. It names the authority of the cluster once all ramds
-// understand TLS.
+// saveAdminToken writes the token for operators. It names the authority of the cluster.
 func (m *membership) saveAdminToken(rec *state.Record) error {
 	token := rec.Secrets.AdminToken
-	if authority, err := m.credentials.Authority(); err == nil && rec.Format >= state.EncryptedCallsFormat {
+	if authority, err := m.credentials.Authority(); err == nil {
 		token = transport.JoinToken(token, authority)
 	}
 	return writeSecret(filepath.Join(m.dataDir, statedir.AdminToken), token)
@@ -142,7 +140,7 @@ func (m *membership) saveAdminToken(rec *state.Record) error {
 func (m *membership) encryptCalls(ctx context.Context) error {
 	for {
 		changed := m.store.Changed()
-		if m.store.Record().Format >= state.EncryptedCallsFormat {
+		if m.store.Record().Formed() {
 			return m.identity.Update(func(id *peer.Identity) { id.Encrypted = true })
 		}
 		select {

@@ -11,7 +11,7 @@ func TestAnIdentityFollowsTheRecord(t *testing.T) {
 	secrets := func(token string) state.Secrets { return state.Secrets{PeerToken: token} }
 	next := secrets("next")
 	rec := &state.Record{
-		Format: state.EncryptedCallsFormat, ClusterID: "c1", SystemID: 7,
+		Format: state.RecordFormat, ClusterID: "c1", SystemID: 7,
 		Secrets: secrets("current"), Rotation: state.Rotation{Version: 3, Next: &next},
 	}
 	whole := peer.Identity{ClusterID: "c1", PeerToken: "current", OtherToken: "next", SecretsVersion: 3, SystemID: 7, Encrypted: true}

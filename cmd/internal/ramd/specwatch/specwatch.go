@@ -201,11 +201,6 @@ func (w *watcher) by() string { return "watch on " + w.Node }
 
 // propose hands an edit of the version in force to the leader. It returns the same as check.
 func (w *watcher) propose(ctx context.Context, loaded specfile.Loaded, digest string) time.Duration {
-	// An older leader would drop unknown fields and report success, although this digest never came into force.
-	if err := w.Store.Record().CheckUnderstood(loaded.Spec); err != nil {
-		w.problem("spec file %s on node %s is not applied yet: %s", w.Path, w.Node, err)
-		return retryDelay
-	}
 	waitsFor, err := w.Propose(ctx, peer.SpecFileChange{Node: w.Node, LastApplied: w.lastApplied, Apply: api.ApplyRequest{
 		Spec: loaded.Spec, Source: loaded.Text(), Cause: state.TriggerWatch, By: w.by(),
 	}})

@@ -10,8 +10,6 @@ import (
 	"github.com/fsnotify/fsnotify"
 	"github.com/rs/zerolog"
 
-	"github.com/ramhq/ram/cmd/internal/cluster/peer"
-	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec/hclspec"
 	"github.com/ramhq/ram/spec/specfile"
@@ -49,40 +47,4 @@ func TestSpecFileIsReadWithoutSignals(t *testing.T) {
 			t.Error(err)
 		}
 	})
-}
-
-// withFormat is like formed, with a record of that format.
-type withFormat int
-
-func (f withFormat) Record() *state.Record  { return &state.Record{Format: int(f)} }
-func (withFormat) Changed() <-chan struct{} { return nil }
-
-func TestSpecThatAnOlderLeaderWouldAlterWaitsForTheUpgrade(t *testing.T) {
-	for _, c := range []struct {
-		format           withFormat
-		marks            []string
-		proposedAndSaved bool
-	}{
-		{1, nil, true},
-		{1, []string{"postgres.parameters.my.key"}, false},
-		{state.RecordFormat, []string{"postgres.parameters.my.key"}, true},
-	} {
-		file := reconciletest.MustSpec(t, "a b; my.key=x")
-		file.Sensitive = c.marks
-		proposed, problem := false, ""
-		w := watcher{Config: Config{
-			Path: "cluster.hcl", Node: "a", DataDir: t.TempDir(), Store: c.format, Logger: zerolog.Nop(),
-			IsMember: func() bool { return true },
-			Load: func(context.Context) (specfile.Loaded, hclspec.Diagnostics, error) {
-				return specfile.Loaded{Spec: file}, nil, nil
-			},
-			Propose:     func(context.Context, peer.SpecFileChange) (string, error) { proposed = true; return "", nil },
-			ShowProblem: func(text string) { problem = text },
-		}}
-		retry := w.check(t.Context())
-		saved, waits := w.lastApplied.Digest != "", retry > 0 && strings.Contains(problem, "upgrade ramd")
-		if want := c.proposedAndSaved; proposed != want || saved != want || waits == want {
-			t.Errorf("%+v: proposed %t, saved %t, retry after %s, problem %q", c, proposed, saved, retry, problem)
-		}
-	}
 }

@@ -59,7 +59,7 @@ func (s *Server) Handler() http.Handler {
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		allowed := allowedMethods(mux, r)
 		if len(allowed) == 0 {
-			api.WriteError(w, api.Errorf(http.StatusNotFound, api.NoSuchPath+"%s", r.URL.Path))
+			api.WriteError(w, api.Errorf(http.StatusNotFound, "no such path: %s", r.URL.Path))
 			return
 		}
 		list := strings.Join(allowed, ", ")

@@ -74,14 +74,7 @@ func (b *Backend) makeToken(ctx context.Context, name, by string, change func(ac
 // changeTokens returns when the other nodes know of the change too, as far as they are up: the next request may go to
 // any of them.
 func (b *Backend) changeTokens(ctx context.Context, name, by string, change access.Change) (access.Tokens, error) {
-	rec, now := b.Store.Record(), time.Now().UTC()
-	if rec.Format < state.TokensFormat {
-		reports, obs := map[string]state.Report{}, b.Leader.Observed()
-		for node := range rec.Members {
-			reports[node] = obs.Nodes[node].Report
-		}
-		return nil, api.ErrOlderRamds(reports)
-	}
+	now := time.Now().UTC()
 	if name == access.AdminToken {
 		return nil, api.Errorf(http.StatusConflict, "%s is the token that every ramd needs and writes to its directory: ramctrl secrets rotate replaces it", name)
 	}

@@ -1,0 +1,43 @@
+package cluster
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+)
+
+// BuildRamd builds ramd from the current source, stamped with a version, and returns its path.
+func BuildRamd(t testing.TB, version string) string {
+	t.Helper()
+	needs(t)
+	program := filepath.Join(shared.dir, "ramd-"+version)
+	stamp := "-ldflags=-w -X " + modulePath + "/cmd/internal/base/buildinfo.Version=" + version
+	build := exec.Command("go", "build", "-buildvcs=false", stamp, "-o", program, modulePath+"/cmd/ramd")
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("build ramd %s: %v\n%s", version, err, out)
+	}
+	return program
+}
+
+// Install makes a program the ramd of a node, from its next start on. An empty one is that of the
+// other nodes.
+func (c *Cluster) Install(node, program string) {
+	c.t.Helper()
+	if program == "" {
+		program = filepath.Join(shared.dir, "ramd")
+	}
+	place := filepath.Join(c.Dir(node), "ramd")
+	c.must(os.MkdirAll(c.Dir(node), 0o755))
+	c.must(os.Link(program, place+".new"))
+	c.must(os.Rename(place+".new", place))
+}
+
+// Upgrade replaces the program of a node's ramd while PostgreSQL goes on, as its operator would.
+func (c *Cluster) Upgrade(node string) {
+	c.t.Helper()
+	c.Stop(node)
+	c.Install(node, "")
+	c.Start(node)
+	c.Until("ramctrl health succeeds at node "+node, Patience, func() bool { return c.CtlAt([]string{node}, "health").Code == 0 })
+}
