@@ -3,16 +3,14 @@ package testscripts
 import (
 	"context"
 	"errors"
-	"os"
-	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/prometheus/procfs"
 
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -22,17 +20,16 @@ import (
 func crashOfOnlyServer(t *testing.T, c *cluster.Cluster) {
 	config := c.Connect("a").Config()
 	postmaster := c.Postmaster("a")
-	if len(socketsOf(strconv.Itoa(postmaster))) == 0 {
+	if len(socketsOf(postmaster)) == 0 {
 		t.Skip("in this container root may not trace PostgreSQL, so the guard cannot copy its sockets")
 	}
 	c.Until("the guard has a copy of PostgreSQL's sockets", cluster.Patience, func() bool {
-		stat, err := os.ReadFile("/proc/" + strconv.Itoa(postmaster) + "/stat")
-		if err != nil {
-			t.Fatal(err)
+		server, running := cluster.ReadProcess(postmaster)
+		if !running {
+			t.Fatal("the postmaster has exited")
 		}
-		guard := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')'):]))[2]
-		own := socketsOf(guard)
-		return slices.ContainsFunc(socketsOf(strconv.Itoa(postmaster)), func(s string) bool { return slices.Contains(own, s) })
+		own := socketsOf(server.Parent)
+		return slices.ContainsFunc(socketsOf(postmaster), func(s string) bool { return slices.Contains(own, s) })
 	})
 	connects := func(ctx context.Context) error {
 		conn, err := pgx.ConnectConfig(ctx, config)
@@ -70,12 +67,11 @@ func crashOfOnlyServer(t *testing.T, c *cluster.Cluster) {
 }
 
 // socketsOf returns the sockets that a process has open, as the kernel names them.
-func socketsOf(pid string) (sockets []string) {
-	files, _ := filepath.Glob("/proc/" + pid + "/fd/*")
-	for _, file := range files {
-		if target, err := os.Readlink(file); err == nil && strings.HasPrefix(target, "socket:") {
-			sockets = append(sockets, target)
-		}
+func socketsOf(pid int) []string {
+	proc, err := procfs.NewProc(pid)
+	if err != nil {
+		return nil
 	}
-	return sockets
+	open, _ := proc.FileDescriptorTargets()
+	return slices.DeleteFunc(open, func(target string) bool { return !strings.HasPrefix(target, "socket:") })
 }

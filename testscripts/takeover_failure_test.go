@@ -108,8 +108,8 @@ func startLikePatroni(t *testing.T, c *cluster.Cluster, node, dynamic string) (p
 
 // isOnHold reports whether a process was stopped by SIGSTOP.
 func isOnHold(process *exec.Cmd) bool {
-	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", process.Process.Pid))
-	return strings.Contains(string(text), ") T ")
+	p, _ := cluster.ReadProcess(process.Process.Pid)
+	return p.State == "T"
 }
 
 // Another program takes the node's port at the moment at which PostgreSQL stops, which archives its last WAL then.

@@ -13,6 +13,8 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/prometheus/procfs"
+
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/serverlog"
 )
@@ -31,19 +33,18 @@ func CheckPort(host string, port int, dataDirs ...string) error {
 // mayListen reports whether a process listens on an address, or whether that is not known. A server with the same port may listen
 // at other addresses of this host only.
 func mayListen(pid int, host string, port int) bool {
-	descriptors, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", pid))
+	proc, err := procfs.NewProc(pid)
 	if err != nil {
 		return true
 	}
-	for _, table := range socketTables {
-		sockets := listening(table, host, port)
-		for _, descriptor := range descriptors {
-			if target, _ := os.Readlink(fmt.Sprintf("/proc/%d/fd/%s", pid, descriptor.Name())); slices.Contains(sockets, target) {
-				return true
-			}
-		}
-	}
-	return false
+	open, err := proc.FileDescriptorTargets()
+	return err != nil || slices.ContainsFunc(socketTables, func(table string) bool {
+		return overlap(open, listening(table, host, port))
+	})
+}
+
+func overlap(a, b []string) bool {
+	return slices.ContainsFunc(a, func(s string) bool { return slices.Contains(b, s) })
 }
 
 // checkPort returns an error if another process uses the server's address. The error names that
@@ -75,27 +76,21 @@ func PortHolder(host string, number int) string {
 	if len(sockets) == 0 {
 		return ""
 	}
-	descriptors, _ := filepath.Glob("/proc/[0-9]*/fd/*")
-	for _, descriptor := range descriptors {
-		target, err := os.Readlink(descriptor)
-		if err != nil || !slices.Contains(sockets, target) {
-			continue
+	processes, _ := procfs.AllProcs()
+	for _, p := range processes {
+		if open, _ := p.FileDescriptorTargets(); overlap(open, sockets) {
+			return fmt.Sprintf("process %d, %s", p.PID, programName(p))
 		}
-		pid := strings.Split(descriptor, "/")[2]
-		return fmt.Sprintf("process %s, %s", pid, programName(pid))
 	}
 	return "a process of another user"
 }
 
 // programName returns the name of a process. The kernel cuts it off after 15 characters, so the
 // longer name from the command line is used if it begins the same.
-func programName(pid string) string {
-	text, _ := os.ReadFile("/proc/" + pid + "/comm")
-	name := strings.TrimSpace(string(text))
-	line, _ := os.ReadFile("/proc/" + pid + "/cmdline")
-	called, _, _ := strings.Cut(string(line), "\x00")
-	if called = filepath.Base(called); strings.HasPrefix(called, name) {
-		return called
+func programName(p procfs.Proc) string {
+	name, _ := p.Comm()
+	if args, _ := p.CmdLine(); len(args) > 0 && strings.HasPrefix(filepath.Base(args[0]), name) {
+		return filepath.Base(args[0])
 	}
 	return name
 }
@@ -103,8 +98,9 @@ func programName(pid string) string {
 // socketTables are the kernel's lists of TCP sockets. To make one, it searches a hash table that grows with the host's memory.
 var socketTables = []string{"/proc/net/tcp", "/proc/net/tcp6"}
 
-// listening returns the sockets in a table that listen on a port at an address, or at all addresses, as the links in /proc/PID/fd
-// name them. Listening sockets come first there, so it reads no further.
+// listening returns the sockets in a table that listen on a port at an address, or at all addresses,
+// as the links in /proc/PID/fd name them. Listening sockets come first there, so it reads no further,
+// unlike procfs.FS.NetTCP, which parses every connection.
 func listening(table, host string, number int) (sockets []string) {
 	const listen, lineLength = "0A", 256
 	f, err := os.Open(table)

@@ -2,11 +2,11 @@ package instance
 
 import (
 	"context"
-	"os"
 	"regexp"
-	"strconv"
 	"strings"
 	"time"
+
+	"github.com/prometheus/procfs"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/guard"
@@ -66,8 +66,12 @@ func findStartupProcess(dataDir string) (found startupProcess, sleeping bool) {
 		return startupProcess{}, false
 	}
 	for _, p := range processes {
-		title, err := os.ReadFile("/proc/" + strconv.Itoa(p.PID) + "/cmdline")
-		if match := startupTitle.FindStringSubmatch(strings.TrimRight(string(title), "\x00 ")); err == nil && match != nil {
+		proc, err := procfs.NewProc(p.PID)
+		if err != nil {
+			continue
+		}
+		title, _ := proc.CmdLine()
+		if match := startupTitle.FindStringSubmatch(strings.TrimSpace(strings.Join(title, " "))); match != nil {
 			return startupProcess{p.PID, match[1]}, p.Sleeping
 		}
 	}

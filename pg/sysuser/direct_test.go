@@ -33,10 +33,8 @@ var direct = map[string]string{
 	"pg/guard/tree.go isLogCollector":                    "/proc",
 	"pg/guard/tree.go processes":                         "/proc",
 	"pg/guard/tree.go readStat":                          "/proc",
-	"pg/instance/datadir/build.go endOrphans":            "/proc",
 	"pg/instance/datadir/dir.go Resolve":                 "only resolves links",
 	"pg/instance/datadir/dir.go TryPlace":                "only sees whether something is there",
-	"pg/instance/datadir/dir.go isMountPoint":            "/proc",
 	"pg/instance/datadir/kept.go KeptSize":               "within User.Do",
 	"pg/instance/datadir/reserve.go ReserveOf":           "only resolves links",
 	"pg/instance/datadir/state.go PrepareState":          "ramd's directory",
@@ -44,11 +42,6 @@ var direct = map[string]string{
 	"pg/instance/datadir/state.go WriteState":            "ramd's directory",
 	"pg/instance/datadir/state.go removeState":           "ramd's directory",
 	"pg/instance/datadir/wallink.go linkedWAL":           "within User.Do",
-	"pg/instance/outside/owners.go processes":            "/proc",
-	"pg/instance/outside/owners.go scriptOf":             "/proc",
-	"pg/instance/outside/owners.go unitOf":               "/proc",
-	"pg/instance/outside/patroni.go managedBy":           "/proc",
-	"pg/instance/outside/repmgrd.go configOfRepmgrd":     "/proc",
 	"pg/instance/outside/repmgrd.go disableInDebian":     "/etc/default",
 	"pg/instance/outside/repmgrd.go pauseCommand":        "/proc",
 	"pg/instance/outside/repmgrd.go readRepmgrdDefaults": "/etc/default",
@@ -68,7 +61,6 @@ var direct = map[string]string{
 	"pg/instance/serverlog/serverlog.go Read":            "ramd's directory",
 	"pg/instance/serverlog/serverlog.go Size":            "ramd's directory",
 	"pg/instance/trystart.go hugePagesOfKernel":          "/proc",
-	"pg/instance/walwait.go findStartupProcess":          "/proc",
 }
 
 // usesFiles matches the functions that take a path and look at it or change it.

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -90,13 +91,10 @@ func FillDisk(path string) error {
 
 // UnmountBelow takes away what is mounted below a directory.
 func UnmountBelow(dir string) {
-	mounts, _ := os.ReadFile("/proc/self/mounts")
-	lines := strings.Split(string(mounts), "\n")
-	slices.Reverse(lines)
-	for _, line := range lines {
-		fields := strings.Fields(line)
-		if len(fields) > 1 && strings.HasPrefix(fields[1], dir+"/") {
-			_ = unix.Unmount(fields[1], unix.MNT_DETACH)
+	mounts, _ := procfs.GetMounts()
+	for _, mount := range slices.Backward(mounts) {
+		if strings.HasPrefix(mount.MountPoint, dir+"/") {
+			_ = unix.Unmount(mount.MountPoint, unix.MNT_DETACH)
 		}
 	}
 }

@@ -10,11 +10,11 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/prometheus/procfs"
 )
 
 // Network provides the hosts of a cluster: one for each node, and a client host from which the test connects. All
@@ -95,10 +95,14 @@ func (l loopback) Kill(nodes ...string) error {
 func mappedMemory(processes []Process) []string {
 	files := map[string]bool{}
 	for _, p := range processes {
-		mapped, _ := os.ReadFile(filepath.Join("/proc", strconv.Itoa(p.PID), "maps"))
-		for line := range strings.Lines(string(mapped)) {
-			if at := strings.Index(line, "/dev/shm/PostgreSQL."); at >= 0 {
-				files[strings.TrimSpace(line[at:])] = true
+		proc, err := procfs.NewProc(p.PID)
+		if err != nil {
+			continue
+		}
+		mappings, _ := proc.ProcMaps()
+		for _, m := range mappings {
+			if strings.HasPrefix(m.Pathname, "/dev/shm/PostgreSQL.") {
+				files[m.Pathname] = true
 			}
 		}
 	}

@@ -1,17 +1,16 @@
 package cluster
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
 	"github.com/ramhq/ram/pg/guard"
@@ -73,14 +72,10 @@ func dataDirs(dir string) []string {
 
 // processTable is all processes but zombies, by number.
 func processTable() []Process {
-	entries, _ := os.ReadDir("/proc")
+	procs, _ := procfs.AllProcs()
 	var all []Process
-	for _, e := range entries {
-		pid, err := strconv.Atoi(e.Name())
-		if err != nil {
-			continue
-		}
-		if p, ok := ReadProcess(pid); ok {
+	for _, proc := range procs {
+		if p, ok := describe(proc); ok {
 			all = append(all, p)
 		}
 	}
@@ -89,20 +84,20 @@ func processTable() []Process {
 
 // ReadProcess describes a process. It returns false if the process has exited, even if it is still a zombie.
 func ReadProcess(pid int) (Process, bool) {
-	proc := filepath.Join("/proc", strconv.Itoa(pid))
-	stat, err := os.ReadFile(filepath.Join(proc, "stat"))
+	proc, err := procfs.NewProc(pid)
 	if err != nil {
 		return Process{}, false
 	}
-	// pid (command) state parent ...; the command may hold anything.
-	_, rest, _ := strings.Cut(string(stat[max(0, bytes.LastIndexByte(stat, ')')):]), ") ")
-	fields := strings.Fields(rest)
-	if len(fields) < 2 || fields[0] == "Z" || fields[0] == "X" {
+	return describe(proc)
+}
+
+func describe(proc procfs.Proc) (Process, bool) {
+	stat, err := proc.Stat()
+	if err != nil || stat.State == "Z" || stat.State == "X" {
 		return Process{}, false
 	}
-	parent, _ := strconv.Atoi(fields[1])
-	command, _ := os.ReadFile(filepath.Join(proc, "cmdline"))
-	return Process{pid, parent, fields[0], strings.TrimSpace(strings.ReplaceAll(string(command), "\x00", " "))}, true
+	args, _ := proc.CmdLine()
+	return Process{stat.PID, stat.PPID, stat.State, strings.TrimSpace(strings.Join(args, " "))}, true
 }
 
 // killBelow kills the processes of directories at one moment: they are all

@@ -2,10 +2,10 @@ package faults
 
 import (
 	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -27,20 +27,17 @@ func sharedBy(pids ...int) sharedMemory {
 
 // add adds what a process has mapped.
 func (m *sharedMemory) add(pid int) {
-	maps, _ := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "maps"))
-	for line := range strings.Lines(string(maps)) {
-		// address permissions offset device inode path; the inode of a segment is its id.
-		fields := strings.Fields(line)
-		if len(fields) < 6 {
-			continue
-		}
-		switch inode, path := fields[4], fields[5]; {
+	proc, err := procfs.NewProc(pid)
+	if err != nil {
+		return
+	}
+	mappings, _ := proc.ProcMaps()
+	for _, mapping := range mappings {
+		switch path, _, _ := strings.Cut(mapping.Pathname, " "); {
 		case strings.HasPrefix(path, "/dev/shm/PostgreSQL."):
 			m.files[path] = true
 		case strings.HasPrefix(path, "/SYSV"):
-			if id, err := strconv.Atoi(inode); err == nil {
-				m.segments[id] = true
-			}
+			m.segments[int(mapping.Inode)] = true // the inode of a segment is its ID
 		}
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"github.com/spf13/cobra"
 
 	"github.com/ramhq/ram/cmd/internal/base/statedir"
@@ -124,12 +125,13 @@ func restart(ctx context.Context, dir string, old statedir.Running) (statedir.Ru
 
 // serviceOf returns the unit of systemd whose main process this is; empty if there is none.
 func serviceOf(ctx context.Context, pid int) string {
-	groups, err := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid))
+	proc, err := procfs.NewProc(pid)
 	if err != nil {
 		return ""
 	}
-	for line := range strings.Lines(string(groups)) {
-		unit := path.Base(strings.TrimSpace(line))
+	groups, _ := proc.Cgroups()
+	for _, group := range groups {
+		unit := path.Base(group.Path)
 		if !strings.HasSuffix(unit, ".service") {
 			continue
 		}

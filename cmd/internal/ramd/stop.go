@@ -1,15 +1,14 @@
 package ramd
 
 import (
-	"bytes"
 	"context"
 	"fmt"
-	"os"
 	"os/exec"
 	"strings"
 	"syscall"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"github.com/spf13/cobra"
 
 	"github.com/ramhq/ram/cmd/internal/api"
@@ -128,14 +127,14 @@ func isRunning(pid int) bool {
 	if syscall.Kill(pid, 0) != nil {
 		return false
 	}
-	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	proc, err := procfs.NewProc(pid)
+	if err != nil {
+		return true // it may be hidden from this user
+	}
+	stat, err := proc.Stat()
 	return err != nil || !isZombie(stat)
 }
 
-// isZombie reports whether /proc/PID/stat is that of a process that has ended. The state in it is that of the first thread alone, which
-// is also a zombie while another thread replaces the program, as in startAgain.
-func isZombie(stat []byte) bool {
-	const state, threads = 0, 17 // counted from the field after the command, which may contain anything
-	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
-	return len(fields) > threads && fields[state] == "Z" && fields[threads] == "1"
-}
+// isZombie reports whether a process has exited. The state is that of its first thread, which is also a zombie while
+// another thread replaces the program, as in startAgain.
+func isZombie(stat procfs.ProcStat) bool { return stat.State == "Z" && stat.NumThreads == 1 }

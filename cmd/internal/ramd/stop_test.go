@@ -1,17 +1,22 @@
 package ramd
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/prometheus/procfs"
+)
 
 func TestARamdThatReplacesItsProgramHasNotEnded(t *testing.T) {
 	for _, test := range []struct {
-		rule, stat string
-		ended      bool
+		rule  string
+		stat  procfs.ProcStat
+		ended bool
 	}{
-		{"it runs", "7891 (ramd) S 7885 7790 1479 0 -1 4228108 103148 0 0 0 50 111 0 0 20 0 1 0 198313 0", false},
-		{"another thread is in execve", "7891 (ramd) Z 7885 7790 1479 0 -1 4228108 103148 0 0 0 50 111 0 0 20 0 2 0 198313 0", false},
-		{"nobody has waited for it", "7891 (ramd) Z 7885 7790 1479 0 -1 4228108 103426 0 0 0 50 111 0 0 20 0 1 0 198313 0", true},
+		{"it runs", procfs.ProcStat{State: "S", NumThreads: 1}, false},
+		{"another thread is in execve", procfs.ProcStat{State: "Z", NumThreads: 2}, false},
+		{"nobody has waited for it", procfs.ProcStat{State: "Z", NumThreads: 1}, true},
 	} {
-		if got := isZombie([]byte(test.stat)); got != test.ended {
+		if got := isZombie(test.stat); got != test.ended {
 			t.Errorf("%s: ended is %t", test.rule, got)
 		}
 	}

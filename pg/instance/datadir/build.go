@@ -7,10 +7,10 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
-	"strings"
 	"syscall"
 	"time"
+
+	"github.com/prometheus/procfs"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/guard"
@@ -172,19 +172,16 @@ func (d *Dir) checkOwnBuild() error {
 // ramd is killed the kernel kills its direct children, but not the child of pg_basebackup,
 // which would occupy the replication slot for ever.
 func (d *Dir) endOrphans() {
-	lines, _ := filepath.Glob("/proc/[0-9]*/cmdline")
+	processes, _ := procfs.AllProcs()
 	found := false
-	for _, line := range lines {
-		text, _ := os.ReadFile(line)
-		words := strings.Split(string(text), "\x00")
-		if !program.IsServerProgram(filepath.Base(words[0])) || !slices.Contains(words, d.buildData()) {
+	for _, p := range processes {
+		args, _ := p.CmdLine()
+		if !slices.Contains(args, d.buildData()) || !program.IsServerProgram(filepath.Base(args[0])) {
 			continue
 		}
-		if pid, err := strconv.Atoi(strings.Split(line, "/")[2]); err == nil {
-			found = true
-			_ = syscall.Kill(pid, syscall.SIGKILL)
-			d.Logger.Warn().Int("pid", pid).Str("program", filepath.Base(words[0])).Msg("killed a program that an earlier ramd had started")
-		}
+		found = true
+		_ = syscall.Kill(p.PID, syscall.SIGKILL)
+		d.Logger.Warn().Int("pid", p.PID).Str("program", filepath.Base(args[0])).Msg("killed a program that an earlier ramd had started")
 	}
 	if found {
 		time.Sleep(sourceNotices)

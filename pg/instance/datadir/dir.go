@@ -7,10 +7,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"github.com/rs/zerolog"
 	"golang.org/x/sys/unix"
 
@@ -194,17 +196,8 @@ func (d *Dir) TryPlace() error {
 // isMountPoint reads the kernel's table of mounts, which also contains bind mounts within one
 // file system.
 func isMountPoint(path string) (bool, error) {
-	table, err := os.ReadFile("/proc/self/mountinfo")
-	if err != nil {
-		return false, err
-	}
-	for line := range strings.Lines(string(table)) {
-		fields := strings.Fields(line)
-		if len(fields) > 4 && unescapeMount(fields[4]) == path {
-			return true, nil
-		}
-	}
-	return false, nil
+	mounts, err := procfs.GetMounts()
+	return slices.ContainsFunc(mounts, func(m *procfs.MountInfo) bool { return unescapeMount(m.MountPoint) == path }), err
 }
 
 // unescapeMount undoes the octal escapes of mountinfo.

@@ -7,9 +7,10 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
+
+	"github.com/prometheus/procfs"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/sysuser"
@@ -57,27 +58,15 @@ type process struct {
 }
 
 func processes() (found []process) {
-	entries, _ := os.ReadDir("/proc")
-	for _, entry := range entries {
-		pid, err := strconv.Atoi(entry.Name())
-		if err != nil {
-			continue
+	all, _ := procfs.AllProcs()
+	for _, proc := range all {
+		stat, err := proc.Stat()
+		if err != nil || stat.State == "Z" {
+			continue // it has exited
 		}
-		text, err := os.ReadFile(filepath.Join("/proc", entry.Name(), "stat"))
-		if err != nil {
-			continue // it has ended
-		}
-		// The name is in parentheses and may contain some itself.
-		before, after, _ := strings.Cut(string(text), "(")
-		end := strings.LastIndex(after, ")")
-		fields := strings.Fields(after[max(end, 0):])
-		if before == "" || end < 0 || len(fields) < 3 || fields[1] == "Z" {
-			continue
-		}
-		parent, _ := strconv.Atoi(fields[2])
-		p := process{pid, parent, after[:end]}
+		p := process{stat.PID, stat.PPID, stat.Comm}
 		if strings.HasPrefix(p.name, "python") {
-			p.name = scriptOf(pid)
+			p.name = scriptOf(proc)
 		}
 		found = append(found, p)
 	}
@@ -85,9 +74,9 @@ func processes() (found []process) {
 }
 
 // scriptOf returns the name of the script that an interpreter runs, which is its first argument that is no option.
-func scriptOf(pid int) string {
-	text, _ := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "cmdline"))
-	for i, arg := range strings.Split(string(text), "\x00") {
+func scriptOf(proc procfs.Proc) string {
+	args, _ := proc.CmdLine()
+	for i, arg := range args {
 		if i > 0 && !strings.HasPrefix(arg, "-") {
 			return filepath.Base(arg)
 		}
@@ -108,18 +97,30 @@ func (p process) owns(isParent bool) string {
 
 // unitOf returns the systemd service in which a process runs. It is empty if there is none, or if it is that of ramd.
 func unitOf(pid int) string {
-	own, _ := os.ReadFile("/proc/self/cgroup")
-	text, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "cgroup"))
-	if err != nil || string(own) == string(text) {
+	groups := controlGroups(pid)
+	if slices.Equal(groups, controlGroups(os.Getpid())) {
 		return ""
 	}
-	return serviceIn(string(text))
+	return serviceIn(groups)
 }
 
-// serviceIn returns the service that the content of /proc/PID/cgroup names, or an empty string.
-func serviceIn(cgroup string) string {
-	for line := range strings.Lines(cgroup) {
-		if name := filepath.Base(strings.TrimSpace(line)); strings.HasSuffix(name, ".service") {
+// controlGroups returns the paths of the control groups of a process, or nil if they cannot be read.
+func controlGroups(pid int) (paths []string) {
+	proc, err := procfs.NewProc(pid)
+	if err != nil {
+		return nil
+	}
+	groups, _ := proc.Cgroups()
+	for _, group := range groups {
+		paths = append(paths, group.Path)
+	}
+	return paths
+}
+
+// serviceIn returns the service that the paths of control groups name, or an empty string.
+func serviceIn(groups []string) string {
+	for _, group := range groups {
+		if name := filepath.Base(group); strings.HasSuffix(name, ".service") {
 			return name
 		}
 	}

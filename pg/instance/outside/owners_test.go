@@ -25,11 +25,11 @@ func TestWhoWouldStartTheServerAgain(t *testing.T) {
 
 func TestServiceOfAProcess(t *testing.T) {
 	for text, want := range map[string]string{
-		"0::/system.slice/system-postgresql.slice/postgresql@15-main.service\n":                       "postgresql@15-main.service",
-		"12:pids:/system.slice/patroni.service\n1:name=systemd:/system.slice/patroni.service\n0::/\n": "patroni.service",
-		"0::/user.slice/user-0.slice/session-4.scope\n":                                               "",
+		"/system.slice/system-postgresql.slice/postgresql@15-main.service": "postgresql@15-main.service",
+		"/ /system.slice/patroni.service /":                                "patroni.service",
+		"/user.slice/user-0.slice/session-4.scope":                         "",
 	} {
-		if got := serviceIn(text); got != want {
+		if got := serviceIn(strings.Fields(text)); got != want {
 			t.Errorf("%q: %q, want %q", text, got, want)
 		}
 	}

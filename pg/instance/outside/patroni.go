@@ -3,12 +3,11 @@ package outside
 import (
 	"context"
 	"encoding/json"
-	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 
+	"github.com/prometheus/procfs"
 	"go.yaml.in/yaml/v3"
 
 	"github.com/ramhq/ram/pg/sysuser"
@@ -48,17 +47,20 @@ func (p process) isPatroni() bool { return p.name == "patroni" || p.name == "pat
 
 // managedBy returns the data directory that a Patroni process was told to manage. It is empty if that cannot be read.
 func managedBy(as sysuser.User, pid int) string {
-	process := filepath.Join("/proc", strconv.Itoa(pid))
-	env, _ := os.ReadFile(filepath.Join(process, "environ"))
-	for variable := range strings.SplitSeq(string(env), "\x00") {
+	proc, err := procfs.NewProc(pid)
+	if err != nil {
+		return ""
+	}
+	env, _ := proc.Environ()
+	for _, variable := range env {
 		if dir, is := strings.CutPrefix(variable, "PATRONI_POSTGRESQL_DATA_DIR="); is {
 			return dir
 		}
 	}
-	workingDir, _ := os.Readlink(filepath.Join(process, "cwd"))
-	args, _ := os.ReadFile(filepath.Join(process, "cmdline"))
+	workingDir, _ := proc.Cwd()
+	args, _ := proc.CmdLine()
 	dir := ""
-	for i, arg := range strings.Split(string(args), "\x00") {
+	for i, arg := range args {
 		if i == 0 || arg == "" || strings.HasPrefix(arg, "-") {
 			continue
 		}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/prometheus/procfs"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/clock"
@@ -51,16 +52,19 @@ func pauseCommand(as sysuser.User, pid int, file string) string {
 
 // configOfRepmgrd returns the configuration file that a repmgrd was started with, or else the one that it finds by itself.
 func configOfRepmgrd(as sysuser.User, pid int) string {
-	process := filepath.Join("/proc", strconv.Itoa(pid))
-	args, _ := os.ReadFile(filepath.Join(process, "cmdline"))
-	env, _ := os.ReadFile(filepath.Join(process, "environ"))
+	proc, err := procfs.NewProc(pid)
+	if err != nil {
+		return ""
+	}
+	args, _ := proc.CmdLine()
+	env, _ := proc.Environ()
 	startedIn := "/" // its working directory is another one by now
-	for variable := range strings.SplitSeq(string(env), "\x00") {
+	for _, variable := range env {
 		if dir, is := strings.CutPrefix(variable, "PWD="); is {
 			startedIn = dir
 		}
 	}
-	if file := configOption(strings.Split(string(args), "\x00")); file != "" {
+	if file := configOption(args); file != "" {
 		if !filepath.IsAbs(file) {
 			file = filepath.Join(startedIn, file)
 		}

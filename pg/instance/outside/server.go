@@ -1,7 +1,6 @@
 package outside
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -14,6 +13,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/prometheus/procfs"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/clock"
@@ -63,14 +64,20 @@ func (s Server) Login(as sysuser.User, role string, major int) session.Config {
 
 // ReadCommand adds to a server how it was started. dataDir is its data directory, and configFile its setting config_file.
 func (s *Server) ReadCommand(dataDir, configFile string) error {
-	process := filepath.Join("/proc", strconv.Itoa(s.PID))
-	for name, list := range map[string]*[]string{"cmdline": &s.Args, "environ": &s.Env} {
-		text, err := os.ReadFile(filepath.Join(process, name))
-		if err != nil {
-			return fmt.Errorf("find out how PostgreSQL (process %d) was started: %w", s.PID, err)
-		}
-		*list = strings.Split(string(bytes.TrimRight(text, "\x00")), "\x00")
+	proc, err := procfs.NewProc(s.PID)
+	if err == nil {
+		s.Args, err = proc.CmdLine()
 	}
+	if err == nil && len(s.Args) == 0 {
+		err = os.ErrProcessDone
+	}
+	if err == nil {
+		s.Env, err = proc.Environ()
+	}
+	if err != nil {
+		return fmt.Errorf("find out how PostgreSQL (process %d) was started: %w", s.PID, err)
+	}
+	process := filepath.Join("/proc", strconv.Itoa(s.PID))
 	program, err := os.Readlink(filepath.Join(process, "exe"))
 	if err != nil {
 		return fmt.Errorf("find out which program PostgreSQL (process %d) is: %w", s.PID, err)

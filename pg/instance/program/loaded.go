@@ -1,7 +1,6 @@
 package program
 
 import (
-	"bufio"
 	"context"
 	"io"
 	"io/fs"
@@ -12,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/prometheus/procfs"
 
 	"github.com/ramhq/ram/pg"
 )
@@ -137,12 +138,7 @@ func loadedBy(as User, pid int) (loaded loadedFiles, err error) {
 		if loaded.program, err = os.Stat(process + "/exe"); err != nil {
 			return err
 		}
-		maps, err := os.Open(process + "/maps")
-		if err != nil {
-			return err
-		}
-		defer maps.Close()
-		loaded.deletedLibraries, err = deletedLibraries(maps)
+		loaded.deletedLibraries, err = deletedLibraries(pid)
 		return err
 	})
 	return loaded, err
@@ -153,15 +149,17 @@ const deletedMark = " (deleted)"
 
 var libraryName = regexp.MustCompile(`\.so(\.[0-9.]+)?$`)
 
-// deletedLibraries reads /proc/PID/maps. A line with a library in it ends in its path, such as
-// "7f0c2a000000-7f0c2a021000 r-xp 00002000 fe:01 1311 /usr/lib/x86_64-linux-gnu/libssl.so.3 (deleted)".
-func deletedLibraries(maps io.Reader) (names []string, err error) {
-	lines := bufio.NewScanner(maps)
-	for lines.Scan() {
-		path, deleted := strings.CutSuffix(lines.Text(), deletedMark)
-		if deleted && libraryName.MatchString(path) {
+// deletedLibraries returns the names of the libraries that a process has mapped and that were deleted since.
+func deletedLibraries(pid int) (names []string, err error) {
+	proc, err := procfs.NewProc(pid)
+	if err != nil {
+		return nil, err
+	}
+	mappings, err := proc.ProcMaps()
+	for _, m := range mappings {
+		if path, deleted := strings.CutSuffix(m.Pathname, deletedMark); deleted && libraryName.MatchString(path) {
 			names = append(names, filepath.Base(path))
 		}
 	}
-	return names, lines.Err()
+	return names, err
 }

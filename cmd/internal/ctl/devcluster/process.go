@@ -9,6 +9,9 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/prometheus/procfs"
+	"golang.org/x/sys/unix"
 )
 
 // kind says what a process of a dev cluster is.
@@ -37,16 +40,11 @@ type process struct {
 // processes lists the processes of this dev cluster, without PostgreSQL servers, which package
 // guard finds. Zombies are left out.
 func (p *clusterDir) processes() []process {
-	entries, err := os.ReadDir("/proc")
-	if err != nil {
-		return nil
-	}
+	all, _ := procfs.AllProcs()
 	var found []process
-	for _, e := range entries {
-		if pid, err := strconv.Atoi(e.Name()); err == nil {
-			if q, ok := p.identify(pid); ok {
-				found = append(found, q)
-			}
+	for _, proc := range all {
+		if q, ok := p.identify(proc.PID); ok {
+			found = append(found, q)
 		}
 	}
 	return found
@@ -54,11 +52,14 @@ func (p *clusterDir) processes() []process {
 
 // identify says whether a process belongs to the dev cluster, and what it is.
 func (p *clusterDir) identify(pid int) (process, bool) {
-	text, err := os.ReadFile(procPath(pid, "cmdline"))
-	if err != nil || len(text) == 0 {
+	proc, err := procfs.NewProc(pid)
+	if err != nil {
 		return process{}, false
 	}
-	args := strings.Split(strings.TrimRight(string(text), "\x00"), "\x00")
+	args, _ := proc.CmdLine()
+	if len(args) == 0 {
+		return process{}, false
+	}
 	q := process{pid: pid, args: args}
 	switch {
 	case len(args) > 1 && args[1] == "start":
@@ -126,30 +127,17 @@ func (p *clusterDir) signal(q process, sig syscall.Signal) error {
 
 // age is how long a process has been running; zero if that is not known.
 func age(pid int) time.Duration {
-	stat, err := os.ReadFile(procPath(pid, "stat"))
+	proc, err := procfs.NewProc(pid)
 	if err != nil {
 		return 0
 	}
-	uptime, err := os.ReadFile("/proc/uptime")
-	if err != nil {
+	stat, err := proc.Stat()
+	var uptime unix.Timespec // ProcStat.StartTime is only accurate to a second
+	if err != nil || unix.ClockGettime(unix.CLOCK_BOOTTIME, &uptime) != nil {
 		return 0
 	}
-	// The command stands in parentheses and may hold anything.
-	fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))
-	const startTime, ticks = 19, 100 // the 22nd field of all, in hundredths of a second
-	if len(fields) <= startTime {
-		return 0
-	}
-	start, err := strconv.ParseFloat(fields[startTime], 64)
-	if err != nil {
-		return 0
-	}
-	now, _, _ := strings.Cut(string(uptime), " ")
-	up, err := strconv.ParseFloat(now, 64)
-	if err != nil {
-		return 0
-	}
-	return max(0, time.Duration((up-start/ticks)*float64(time.Second)))
+	const tick = 10 * time.Millisecond
+	return max(0, time.Duration(uptime.Nano())-time.Duration(stat.Starttime)*tick)
 }
 
 // ramds are the running ramds by node.

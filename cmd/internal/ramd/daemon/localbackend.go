@@ -99,7 +99,7 @@ func (b localBackend) Info(ctx context.Context) (api.Info, error) {
 	report := m.agent.CurrentReport()
 	info.Report = &report
 	var err error
-	if info.Host, err = hostinfo.Read(os.DirFS("/proc"), report.FileSystems); err != nil {
+	if info.Host, err = hostinfo.Read("/proc", report.FileSystems); err != nil {
 		b.daemon.log.Debug().Err(err).Msg("the host does not say how busy it is")
 	}
 	isPrimary := report.Server.State == pg.ServerRunning && !report.Server.Recovery

@@ -2,37 +2,31 @@
 package hostinfo
 
 import (
-	"fmt"
-	"io/fs"
 	"runtime"
-	"strings"
+
+	"github.com/prometheus/procfs"
 
 	"github.com/ramhq/ram/cmd/internal/api"
-	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Read returns what a host has, from the files of its /proc and the file systems that ramd has reported.
-func Read(proc fs.FS, disks []state.FileSystem) (*api.HostInfo, error) {
-	info := &api.HostInfo{CPUs: runtime.NumCPU(), Disks: []api.DiskInfo{}}
-	load, err := fs.ReadFile(proc, "loadavg")
+// Read returns the load and memory of a host, and the given disks. mountPoint is that of the proc file system.
+func Read(mountPoint string, disks []state.FileSystem) (*api.HostInfo, error) {
+	proc, err := procfs.NewFS(mountPoint)
 	if err != nil {
 		return nil, err
 	}
-	if _, err := fmt.Sscan(string(load), &info.Load[0], &info.Load[1], &info.Load[2]); err != nil {
-		return nil, fmt.Errorf("/proc/loadavg: %w", err)
-	}
-	memory, err := fs.ReadFile(proc, "meminfo")
+	load, err := proc.LoadAvg()
 	if err != nil {
 		return nil, err
 	}
-	for line := range strings.Lines(string(memory)) {
-		to := map[string]*int64{"MemTotal:": &info.MemoryBytes, "MemAvailable:": &info.AvailableBytes}
-		var name string
-		var kilobytes int64
-		if _, err := fmt.Sscan(line, &name, &kilobytes); err == nil && to[name] != nil {
-			*to[name] = kilobytes * int64(pg.KB)
-		}
+	memory, err := proc.Meminfo()
+	if err != nil {
+		return nil, err
+	}
+	info := &api.HostInfo{CPUs: runtime.NumCPU(), Load: [3]float64{load.Load1, load.Load5, load.Load15}, Disks: []api.DiskInfo{}}
+	if memory.MemTotalBytes != nil && memory.MemAvailableBytes != nil {
+		info.MemoryBytes, info.AvailableBytes = int64(*memory.MemTotalBytes), int64(*memory.MemAvailableBytes)
 	}
 	for _, f := range disks {
 		info.Disks = append(info.Disks, api.DiskInfo{Holds: f.Uses(), SizeBytes: int64(f.Size), FreeBytes: int64(f.Free)})

@@ -14,9 +14,13 @@ import (
 )
 
 func TestWhatAHostHas(t *testing.T) {
-	proc := fstest.MapFS{
+	files := fstest.MapFS{
 		"loadavg": {Data: []byte("0.52 1.25 3.00 2/431 9912\n")},
 		"meminfo": {Data: []byte("MemTotal:       16384 kB\nMemFree:            1 kB\nMemAvailable:    4096 kB\nHugePages_Total:       0\n")},
+	}
+	proc := t.TempDir()
+	if err := os.CopyFS(proc, files); err != nil {
+		t.Fatal(err)
 	}
 	disk := state.FileSystem{Holds: []state.DiskUse{state.UseData, state.UseWAL}, Size: 2 * pg.GB, Free: pg.GB}
 	got, err := Read(proc, []state.FileSystem{disk})
@@ -27,10 +31,10 @@ func TestWhatAHostHas(t *testing.T) {
 	if diff := cmp.Diff(want, got); err != nil || diff != "" {
 		t.Error(err, diff)
 	}
-	if here, err := Read(os.DirFS("/proc"), nil); err != nil || here.MemoryBytes <= here.AvailableBytes || here.AvailableBytes == 0 {
+	if here, err := Read("/proc", nil); err != nil || here.MemoryBytes <= here.AvailableBytes || here.AvailableBytes == 0 {
 		t.Errorf("this host: %+v, %v", here, err)
 	}
-	if _, err := Read(fstest.MapFS{}, nil); err == nil {
+	if _, err := Read(t.TempDir(), nil); err == nil {
 		t.Error("a host that says nothing has no error")
 	}
 }

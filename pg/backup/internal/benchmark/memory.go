@@ -1,12 +1,9 @@
 package benchmark
 
 import (
-	"bytes"
-	"fmt"
-	"os"
-	"path/filepath"
-	"strconv"
 	"time"
+
+	"github.com/prometheus/procfs"
 )
 
 // memoryInterval is the time between two samples. A sample needs 10 ms of CPU time, which a candidate
@@ -40,23 +37,12 @@ func watchMemory(group int) (peak func() int64) {
 
 // groupMemory returns the memory of a process group. It ignores processes that have ended meanwhile.
 func groupMemory(group int) (kilobytes int64) {
-	files, _ := filepath.Glob("/proc/[0-9]*/stat")
-	for _, file := range files {
-		text, _ := os.ReadFile(file)
-		_, rest, _ := bytes.Cut(text, []byte(") "))
-		fields := bytes.Fields(rest)
-		if len(fields) < 3 || string(fields[2]) != strconv.Itoa(group) {
-			continue
+	processes, _ := procfs.AllProcs()
+	for _, p := range processes {
+		if stat, err := p.Stat(); err == nil && stat.PGRP == group {
+			memory, _ := p.ProcSMapsRollup()
+			kilobytes += int64(memory.Pss >> 10)
 		}
-		kilobytes += proportionalSize(filepath.Join(filepath.Dir(file), "smaps_rollup"))
-	}
-	return kilobytes
-}
-
-func proportionalSize(file string) (kilobytes int64) {
-	text, _ := os.ReadFile(file)
-	if _, after, found := bytes.Cut(text, []byte("\nPss:")); found {
-		_, _ = fmt.Sscan(string(after), &kilobytes)
 	}
 	return kilobytes
 }

@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/procfs"
+
 	"github.com/ramhq/ram/pg/internal/installed"
 )
 
@@ -146,18 +148,14 @@ func (s *Server) CPU(b *testing.B) time.Duration {
 	for s.hasWalsender() {
 		time.Sleep(time.Millisecond)
 	}
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", s.pid))
+	proc, err := procfs.NewProc(s.pid)
 	if err != nil {
 		b.Fatal(err)
 	}
-	_, rest, _ := strings.Cut(string(text), ") ")
-	var ticks int64
-	for _, field := range strings.Fields(rest)[11:15] {
-		n, err := strconv.ParseInt(field, 10, 64)
-		if err != nil {
-			b.Fatal(err)
-		}
-		ticks += n
+	stat, err := proc.Stat()
+	if err != nil {
+		b.Fatal(err)
 	}
+	ticks := int(stat.UTime+stat.STime) + stat.CUTime + stat.CSTime
 	return time.Duration(ticks) * time.Second / 100
 }
