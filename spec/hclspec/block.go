@@ -93,7 +93,7 @@ func (b *block) one(kind string, read func(*block)) bool {
 	return first != nil
 }
 
-// named reads the inner blocks of a kind whose label is their name.
+// named reads the inner blocks of a kind whose label is their name, or that for_each repeats.
 func (b *block) named(kind string, read func(name string, inner *block)) {
 	b.knownBlocks = append(b.knownBlocks, kind)
 	if b.grammarOnly {
@@ -105,16 +105,23 @@ func (b *block) named(kind string, read func(name string, inner *block)) {
 		if inner.Type != kind {
 			continue
 		}
-		if len(inner.Labels) != 1 {
-			b.r.errorAt(headerOf(inner), fmt.Sprintf("write %s \"name\" { }", kind), "a %s block must have a name", kind)
+		instances, ok := b.r.instancesOf(inner)
+		if !ok {
 			b.r.places.misnamed[b.at(kind)] = true
-			continue
 		}
-		name := inner.Labels[0]
-		seen[name]++
-		child := b.r.open(inner, b.at(spec.BlockPath(kind, name, seen[name])), fmt.Sprintf("%s %q", kind, name))
-		read(name, child)
-		child.close()
+		outer := b.r.each
+		for _, instance := range instances {
+			name := instance.name
+			seen[name]++
+			b.r.each = instance.each
+			child := b.r.open(inner, b.at(spec.BlockPath(kind, name, seen[name])), fmt.Sprintf("%s %q", kind, name))
+			if len(inner.Labels) == 0 {
+				child.take(forEach)
+			}
+			read(name, child)
+			child.close()
+		}
+		b.r.each = outer
 	}
 }
 

@@ -109,7 +109,7 @@ func (b *block) keyRanges(name string, expr hclsyntax.Expression) map[string]hcl
 	}
 	ranges := make(map[string]hcl.Range, len(object.Items))
 	for _, item := range object.Items {
-		key, diags := item.KeyExpr.Value(b.r.scope.context(expr.Range().Filename, b.r.opts))
+		key, diags := item.KeyExpr.Value(b.r.context(expr))
 		if key, _ = key.Unmark(); diags.HasErrors() || key.Type() != cty.String || !key.IsKnown() || key.IsNull() {
 			continue
 		}

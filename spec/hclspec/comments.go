@@ -21,7 +21,6 @@ func Annotate(text []byte, comments Comments) []byte {
 	source := Source{Name: "spec", Text: text}
 	r := newReader([]Source{source}, Options{})
 	r.parseSyntax([]Source{source})
-	r.scope = newScope(Options{})
 	r.mergeAndRead(r.blocksOf([]Source{source}, "cluster"), []Source{source})
 
 	before, after := map[int][]string{}, map[int][]string{} // by number of the line, from 1

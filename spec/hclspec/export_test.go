@@ -28,6 +28,5 @@ func ReadWithoutRules(source Source) (*spec.Cluster, Diagnostics) {
 	if !r.parseSyntax(sources) {
 		return nil, r.findings()
 	}
-	r.scope = newScope(Options{})
 	return r.mergeAndRead(r.blocksOf(sources, "cluster"), sources), r.findings()
 }

@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"unicode/utf8"
 
 	"github.com/hashicorp/hcl/v2/ext/tryfunc"
@@ -19,9 +20,15 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// functions returns the functions for all expressions of a spec. The function file is missing, because it depends on the
-// file that contains the expression.
-func functions(opts Options) map[string]function.Function {
+// functions returns the functions for the expressions of one file.
+func functions(file string, opts Options) map[string]function.Function {
+	all := maps.Clone(pureFunctions())
+	all["env"], all["file"] = envFunction(opts.Env), fileFunction(file, opts.ReadFile)
+	return all
+}
+
+// pureFunctions returns the functions that depend only on their arguments. The map is shared and must not be changed.
+var pureFunctions = sync.OnceValue(func() map[string]function.Function {
 	all := map[string]function.Function{
 		"abs": stdlib.AbsoluteFunc, "ceil": stdlib.CeilFunc, "floor": stdlib.FloorFunc,
 		"max": stdlib.MaxFunc, "min": stdlib.MinFunc, "parseint": stdlib.ParseIntFunc,
@@ -50,10 +57,39 @@ func functions(opts Options) map[string]function.Function {
 		"try":    tryfunc.TryFunc, "can": tryfunc.CanFunc,
 
 		"cidrhost": cidrHostFunction(),
-		"env":      envFunction(opts.Env),
+		"alltrue":  quantifier(false), "anytrue": quantifier(true),
+		"startswith": textPredicate(strings.HasPrefix), "endswith": textPredicate(strings.HasSuffix),
 	}
 	maps.Copy(all, boundedFunctions())
 	return all
+})
+
+// quantifier returns a function of a list of booleans. Its result is decisive if an element has that value, and the
+// opposite otherwise. Null counts as false.
+func quantifier(decisive bool) function.Function {
+	return function.New(&function.Spec{
+		Params: []function.Parameter{{Name: "list", Type: cty.List(cty.Bool)}},
+		Type:   function.StaticReturnType(cty.Bool),
+		Impl: func(args []cty.Value, _ cty.Type) (cty.Value, error) {
+			if !args[0].IsWhollyKnown() {
+				return cty.UnknownVal(cty.Bool), nil
+			}
+			found := slices.ContainsFunc(elements(args[0]), func(v cty.Value) bool {
+				return v.RawEquals(cty.True) == decisive
+			})
+			return cty.BoolVal(found == decisive), nil
+		},
+	})
+}
+
+func textPredicate(holds func(text, part string) bool) function.Function {
+	return function.New(&function.Spec{
+		Params: []function.Parameter{{Name: "text", Type: cty.String}, {Name: "part", Type: cty.String}},
+		Type:   function.StaticReturnType(cty.Bool),
+		Impl: func(args []cty.Value, _ cty.Type) (cty.Value, error) {
+			return cty.BoolVal(holds(args[0].AsString(), args[1].AsString())), nil
+		},
+	})
 }
 
 // outside marks values from the environment or from a file. Such a value may be a secret, because the spec itself does not

@@ -18,7 +18,7 @@ var update = flag.Bool("update", false, "rewrite the golden cases and the refere
 
 const goldenDir = "../../testscripts/spec"
 
-// golden is one case. The *.hcl files are the spec, the file options has one option per line, and the file want has the text
+// golden is one case. The *.hcl files are the spec, except below modules/. The file options has one option per line, and the file want has the text
 // of the diagnostics.
 type golden struct {
 	path    string
@@ -37,7 +37,7 @@ func readGolden(t *testing.T, path string) golden {
 	g := golden{path: path, archive: archive, files: map[string]string{}}
 	for _, f := range archive.Files {
 		g.files[f.Name] = string(f.Data)
-		if filepath.Ext(f.Name) == ".hcl" {
+		if filepath.Ext(f.Name) == ".hcl" && !strings.HasPrefix(f.Name, "modules/") {
 			g.sources = append(g.sources, hclspec.Source{Name: f.Name, Text: f.Data})
 		}
 	}
@@ -57,6 +57,17 @@ func (g *golden) readOptions(t *testing.T) {
 				return nil, &os.PathError{Op: "open", Path: name, Err: os.ErrNotExist}
 			}
 			return []byte(text), nil
+		},
+		ReadModule: func(dir string) (sources []hclspec.Source, err error) {
+			for _, f := range g.archive.Files {
+				if filepath.Dir(f.Name) == dir && filepath.Ext(f.Name) == ".hcl" {
+					sources = append(sources, hclspec.Source{Name: f.Name, Text: f.Data})
+				}
+			}
+			if sources == nil {
+				return nil, &os.PathError{Op: "open", Path: dir, Err: os.ErrNotExist}
+			}
+			return sources, nil
 		},
 	}
 	for line := range strings.Lines(g.files["options"]) {

@@ -6,7 +6,7 @@ import (
 )
 
 // topLevelBlocks are the blocks that a spec file may have outside of any other block.
-var topLevelBlocks = []string{"cluster", "variable", "locals"}
+var topLevelBlocks = []string{"cluster", "variable", "locals", "module"}
 
 // clusterGrammar returns the cluster block and all blocks that it may contain, each followed by its own inner blocks. Their
 // fields knownAttrs, knownBlocks and required say what each block may contain. To find out, it calls readCluster with blocks
@@ -47,8 +47,11 @@ func rightPlace(name string) string {
 			return fmt.Sprintf("%s belongs in %s", name, b.what)
 		}
 	}
+	if name == "output" {
+		return "output belongs at the top of a file of a module"
+	}
 	if name == "dynamic" {
-		return "write the blocks out; for expressions work inside values"
+		return "write the blocks out, or repeat a named block with for_each"
 	}
 	return ""
 }

@@ -11,11 +11,12 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// localValues computes the local values. A value is computed after those that it refers to.
+// localValues computes the local values and calls the modules of a scope, each after those that it refers to.
 type localValues struct {
 	r     *reader
 	attrs map[string]*hclsyntax.Attribute
-	state map[string]visit
+	calls map[string]*hclsyntax.Block
+	state map[string]visit // by reference, such as "local.hosts"
 }
 
 type visit int
@@ -26,10 +27,15 @@ const (
 	done
 )
 
-// readLocals adds the values of all locals blocks to the scope.
-func (r *reader) readLocals(blocks []*hclsyntax.Block) {
-	l := localValues{r: r, attrs: map[string]*hclsyntax.Attribute{}, state: map[string]visit{}}
-	for _, b := range blocks {
+// readLocalsAndModules adds the values of all locals blocks, and the outputs of all module blocks, to the scope.
+func (r *reader) readLocalsAndModules(sources []Source) {
+	l := localValues{
+		r: r, attrs: map[string]*hclsyntax.Attribute{}, calls: map[string]*hclsyntax.Block{}, state: map[string]visit{},
+	}
+	for _, b := range r.blocksOf(sources, "module") {
+		l.declareModule(b)
+	}
+	for _, b := range r.blocksOf(sources, "locals") {
 		if len(b.Labels) > 0 {
 			r.errorAt(headerOf(b), "write locals { }", "a locals block has no label")
 		}
@@ -38,9 +44,45 @@ func (r *reader) readLocals(blocks []*hclsyntax.Block) {
 		}
 		l.declare(b.Body.Attributes)
 	}
+	for _, name := range r.scope.declaredModules {
+		l.call(name)
+	}
 	for _, name := range r.scope.declaredLocals {
 		l.compute(name)
 	}
+}
+
+func (l localValues) declareModule(b *hclsyntax.Block) {
+	if len(b.Labels) != 1 || !hclsyntax.ValidIdentifier(b.Labels[0]) {
+		l.r.errorAt(headerOf(b), `write module "name" { }`, "a module block must have a name, which is an identifier")
+		l.r.incomplete = true
+		return
+	}
+	name := b.Labels[0]
+	if first, twice := l.calls[name]; twice {
+		l.r.errorAt(headerOf(b), "rename it; the first is at "+placeOf(headerOf(first)), "module %q is declared twice", name)
+		l.r.incomplete = true
+		return
+	}
+	l.calls[name] = b
+	l.r.scope.declaredModules = append(l.r.scope.declaredModules, name)
+}
+
+func (l localValues) call(name string) {
+	b := l.calls[name]
+	if l.state["module."+name] != unvisited || b == nil {
+		return
+	}
+	l.state["module."+name] = underWay
+	outputs := cty.DynamicVal
+	if slices.ContainsFunc(inTextOrder(b.Body.Attributes), func(a *hclsyntax.Attribute) bool { return !l.computeNeeds(a) }) {
+		l.r.incomplete = true
+	} else {
+		outputs = l.r.callModule(b)
+	}
+	l.r.scope.modules[name] = outputs
+	l.r.scope.changed()
+	l.state["module."+name] = done
 }
 
 func (l localValues) declare(attrs hclsyntax.Attributes) {
@@ -56,10 +98,10 @@ func (l localValues) declare(attrs hclsyntax.Attributes) {
 
 func (l localValues) compute(name string) {
 	attr := l.attrs[name]
-	if l.state[name] != unvisited || attr == nil {
+	if l.state["local."+name] != unvisited || attr == nil {
 		return
 	}
-	l.state[name] = underWay
+	l.state["local."+name] = underWay
 	value := cty.DynamicVal
 	if l.computeNeeds(attr) {
 		if v, ok := l.r.eval(attr.Expr); ok {
@@ -71,26 +113,35 @@ func (l localValues) compute(name string) {
 	}
 	l.r.scope.locals[name] = value
 	l.r.scope.changed()
-	l.state[name] = done
+	l.state["local."+name] = done
 }
 
 // spelledText reports whether a value is a string that the spec itself contains.
 func spelledText(v cty.Value) bool {
-	return !hasMark(v, outside) && !hasMark(v, sensitive) && v.Type() == cty.String && !v.IsNull() && v.AsString() != ""
+	bare, _ := v.Unmark()
+	return !hasMark(v, outside) && !hasMark(v, sensitive) && textOf(bare) != ""
 }
 
-// computeNeeds computes the local values that an expression refers to. It returns false if one of them refers back to it.
+// computeNeeds computes the local values and modules that an expression refers to. It returns false if one of them
+// refers back to it.
 func (l localValues) computeNeeds(attr *hclsyntax.Attribute) bool {
 	for _, reference := range attr.Expr.Variables() {
 		needed, named := attributeOf(reference)
-		if reference.RootName() != "local" || !named {
+		kind, compute := "local value", l.compute
+		if reference.RootName() == "module" {
+			kind, compute = "module", l.call
+		} else if reference.RootName() != "local" {
 			continue
 		}
-		if l.state[needed] == underWay {
-			l.r.errorAt(reference.SourceRange(), "remove one of the references", "local value %q refers to itself, directly or through others", needed)
+		if !named {
+			continue
+		}
+		if l.state[reference.RootName()+"."+needed] == underWay {
+			l.r.errorAt(reference.SourceRange(), "remove one of the references",
+				"%s %q refers to itself, directly or through others", kind, needed)
 			return false
 		}
-		l.compute(needed)
+		compute(needed)
 	}
 	return true
 }

@@ -12,4 +12,7 @@ type Options struct {
 	// ReadFile reads a file for the function file(). Like the names of the sources, the name is absolute or relative to the
 	// working directory. Nil means that there are no files.
 	ReadFile func(name string) ([]byte, error)
+	// ReadModule returns the *.hcl files of a directory, for a module block. Their names begin with dir, which is absolute
+	// or relative to the working directory. Nil means that there are no modules.
+	ReadModule func(dir string) ([]Source, error)
 }

@@ -34,10 +34,12 @@ func Evaluate(sources []Source, opts Options) Result {
 	if !r.parseSyntax(sources) {
 		return Result{Diagnostics: r.findings()}
 	}
-	r.scope = newScope(opts)
-	r.checkTopLevel(sources)
-	r.readVariables(r.blocksOf(sources, "variable"))
-	r.readLocals(r.blocksOf(sources, "locals"))
+	r.checkTopLevel(sources, "a spec", topLevelBlocks)
+	r.readVariables(r.blocksOf(sources, "variable"), r.givenValues)
+	r.readLocalsAndModules(sources)
+	if r.incomplete {
+		return Result{Diagnostics: r.findings()}
+	}
 
 	c := r.mergeAndRead(r.blocksOf(sources, "cluster"), sources)
 	if c != nil {
@@ -53,27 +55,28 @@ func Evaluate(sources []Source, opts Options) Result {
 }
 
 func (r *reader) parseSyntax(sources []Source) bool {
+	before := len(r.diags)
 	for _, source := range sources {
 		r.addHCL(r.files[source.Name].parse())
 	}
-	return len(r.diags) == 0
+	return len(r.diags) == before
 }
 
-// checkTopLevel reports everything outside of cluster, variable and locals blocks.
-func (r *reader) checkTopLevel(sources []Source) {
+// checkTopLevel reports everything outside of the allowed blocks.
+func (r *reader) checkTopLevel(sources []Source, what string, allowed []string) {
 	for _, source := range sources {
 		f := r.files[source.Name]
 		top := &block{
-			r: r, what: "a spec",
+			r: r, what: what,
 			attrs:       f.body.Attributes,
 			blocks:      f.body.Blocks,
-			knownBlocks: topLevelBlocks,
+			knownBlocks: allowed,
 		}
 		top.close()
 	}
 }
 
-// mergeAndRead reads the cluster blocks of all files as one.
+// mergeAndRead reads the cluster blocks of all files and modules as one. Those of modules come first.
 func (r *reader) mergeAndRead(blocks []*hclsyntax.Block, sources []Source) *spec.Cluster {
 	blocks = slices.DeleteFunc(blocks, func(b *hclsyntax.Block) bool {
 		if len(b.Labels) == 1 {
@@ -95,6 +98,9 @@ func (r *reader) mergeAndRead(blocks []*hclsyntax.Block, sources []Source) *spec
 	}
 	r.places.ranges[""] = whole.header
 	r.places.ranges["name"] = first.LabelRanges[0]
+	for _, part := range r.parts {
+		whole.merge(part)
+	}
 	seenIn := map[string]hcl.Range{}
 	for _, b := range blocks {
 		at := headerOf(b)

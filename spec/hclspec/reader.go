@@ -2,10 +2,13 @@ package hclspec
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/hashicorp/hcl/v2"
 	"github.com/hashicorp/hcl/v2/hclsyntax"
+	"github.com/zclconf/go-cty/cty"
+	"github.com/zclconf/go-cty/cty/function"
 
 	"github.com/ramhq/ram/spec"
 )
@@ -15,26 +18,48 @@ type reader struct {
 	opts   Options
 	files  map[string]*file
 	order  map[string]int // of files, for sorting
-	scope  *scope
 	places places
 	secret redactor
 	diags  Diagnostics
 	// written are the paths of the blocks directly inside the cluster.
 	written []string
+
+	// scope is that of the spec or, while a module is being called, that of the module.
+	scope *scope
+	// scopes has the scope of each attribute in the cluster blocks of modules.
+	scopes map[hclsyntax.Expression]*scope
+	// each is the value of "each" inside a block with for_each, and cty.NilVal elsewhere.
+	each cty.Value
+	// functions are the functions for the expressions of each file, made on first use.
+	functions map[string]map[string]function.Function
+	// parts are the contents of the cluster blocks of modules.
+	parts       []*hclsyntax.Body
+	moduleCalls int
+	// incomplete is set if a module could not be read. The cluster is then not read, because it lacks unknown parts.
+	incomplete bool
 }
 
 func newReader(sources []Source, opts Options) *reader {
 	r := &reader{
-		opts:   opts,
-		files:  make(map[string]*file, len(sources)),
-		order:  make(map[string]int, len(sources)),
-		places: newPlaces(),
+		opts:      opts,
+		files:     make(map[string]*file, len(sources)),
+		order:     make(map[string]int, len(sources)),
+		places:    newPlaces(),
+		scope:     newScope(nil),
+		scopes:    map[hclsyntax.Expression]*scope{},
+		functions: map[string]map[string]function.Function{},
 	}
-	for i, source := range sources {
-		r.files[source.Name] = newFile(source)
-		r.order[source.Name] = i + 1
-	}
+	r.addFiles(sources)
 	return r
+}
+
+func (r *reader) addFiles(sources []Source) {
+	for _, source := range sources {
+		r.files[source.Name] = newFile(source)
+		if r.order[source.Name] == 0 {
+			r.order[source.Name] = len(r.order) + 1
+		}
+	}
 }
 
 // errorAt reports something at a place in the text.
@@ -128,6 +153,12 @@ func (r *reader) findings() Diagnostics {
 		}
 	}
 	r.diags.sort(r.order)
+	seen := map[Diagnostic]bool{} // for_each and module calls evaluate the same text repeatedly
+	r.diags = slices.DeleteFunc(r.diags, func(d Diagnostic) bool {
+		repeated := seen[d]
+		seen[d] = true
+		return repeated
+	})
 	return r.diags
 }
 

@@ -1,6 +1,7 @@
 package hclspec
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -8,47 +9,47 @@ import (
 	"github.com/hashicorp/hcl/v2"
 	"github.com/hashicorp/hcl/v2/hclsyntax"
 	"github.com/zclconf/go-cty/cty"
-	"github.com/zclconf/go-cty/cty/function"
 )
 
-// scope has everything that expressions can refer to: variables, local values and functions.
+// scope has the names that the expressions of the spec, or of one call of a module, can refer to.
 type scope struct {
-	variables map[string]cty.Value
-	locals    map[string]cty.Value
-	functions map[string]function.Function
-	// The names of all variables and local values, including those without a value because of an error.
-	declaredVariables, declaredLocals []string
-	contexts                          map[string]*hcl.EvalContext // by file
+	variables, locals, modules map[string]cty.Value
+	// The declared names, including those without a value because of an error.
+	declaredVariables, declaredLocals, declaredModules []string
+	// callers are the directories of the modules that are being called, outermost first and ending with this one.
+	callers []string
+	roots   map[string]cty.Value // var, local and module; nil after a change
 }
 
-func newScope(opts Options) *scope {
+func newScope(callers []string) *scope {
 	return &scope{
-		variables: map[string]cty.Value{},
-		locals:    map[string]cty.Value{},
-		functions: functions(opts),
-		contexts:  map[string]*hcl.EvalContext{},
+		variables: map[string]cty.Value{}, locals: map[string]cty.Value{}, modules: map[string]cty.Value{},
+		callers: callers,
 	}
 }
 
-// context returns the variables and functions for the expressions of one file.
-func (s *scope) context(name string, opts Options) *hcl.EvalContext {
-	if ctx, ok := s.contexts[name]; ok {
-		return ctx
+func (s *scope) changed() { s.roots = nil }
+
+func (r *reader) scopeOf(expr hclsyntax.Expression) *scope { return cmp.Or(r.scopes[expr], r.scope) }
+
+// context returns the variables and functions for the expression of an attribute.
+func (r *reader) context(expr hclsyntax.Expression) *hcl.EvalContext {
+	s, file := r.scopeOf(expr), expr.Range().Filename
+	if s.roots == nil {
+		s.roots = map[string]cty.Value{
+			"var": cty.ObjectVal(s.variables), "local": cty.ObjectVal(s.locals), "module": cty.ObjectVal(s.modules),
+		}
 	}
-	functions := maps.Clone(s.functions)
-	functions["file"] = fileFunction(name, opts.ReadFile)
-	ctx := &hcl.EvalContext{
-		Variables: map[string]cty.Value{
-			"var":   cty.ObjectVal(s.variables),
-			"local": cty.ObjectVal(s.locals),
-		},
-		Functions: functions,
+	if r.functions[file] == nil {
+		r.functions[file] = functions(file, r.opts)
 	}
-	s.contexts[name] = ctx
+	ctx := &hcl.EvalContext{Variables: s.roots, Functions: r.functions[file]}
+	if r.each != cty.NilVal {
+		ctx.Variables = maps.Clone(s.roots)
+		ctx.Variables["each"] = r.each
+	}
 	return ctx
 }
-
-func (s *scope) changed() { clear(s.contexts) }
 
 // eval computes an expression. Ok is false if there was an error, which eval has reported, or if the value depends on
 // something that had one.
@@ -56,7 +57,7 @@ func (r *reader) eval(expr hclsyntax.Expression) (v cty.Value, ok bool) {
 	if !r.checkReferences(expr) {
 		return cty.DynamicVal, false
 	}
-	v, diags := expr.Value(r.scope.context(expr.Range().Filename, r.opts))
+	v, diags := expr.Value(r.context(expr))
 	if diags.HasErrors() {
 		r.addHCL(diags)
 		return cty.DynamicVal, false
@@ -67,17 +68,25 @@ func (r *reader) eval(expr hclsyntax.Expression) (v cty.Value, ok bool) {
 // checkReferences reports references to names that do not exist. Unlike the HCL library it suggests similar names, and quotes
 // for words without them.
 func (r *reader) checkReferences(expr hclsyntax.Expression) bool {
-	ok := true
+	ok, s := true, r.scopeOf(expr)
 	for _, reference := range expr.Variables() {
 		at := reference.SourceRange()
 		root := reference.RootName()
-		declared, kind := r.scope.declaredVariables, "variable"
+		declared, kind := s.declaredVariables, "variable"
 		switch root {
 		case "var":
 		case "local":
-			declared, kind = r.scope.declaredLocals, "local value"
+			declared, kind = s.declaredLocals, "local value"
+		case "module":
+			declared, kind = s.declaredModules, "module"
+		case "each":
+			if r.each == cty.NilVal {
+				r.errorAt(at, "add for_each to the block, and remove its name", "each exists only in a block with for_each")
+				ok = false
+			}
+			continue
 		default:
-			r.errorAt(at, r.bareWord(root, len(reference) == 1), "%q is not a value", root)
+			r.errorAt(at, s.bareWord(root, len(reference) == 1), "%q is not a value", root)
 			ok = false
 			continue
 		}
@@ -87,8 +96,11 @@ func (r *reader) checkReferences(expr hclsyntax.Expression) bool {
 		}
 		if !slices.Contains(declared, name) {
 			detail := fmt.Sprintf("declare it: variable %q { }", name)
-			if root == "local" {
+			switch root {
+			case "local":
 				detail = fmt.Sprintf("declare it: locals { %s = ... }", name)
+			case "module":
+				detail = fmt.Sprintf("declare it: module %q { source = ... }", name)
 			}
 			if near := nearest(name, declared); near != "" {
 				detail = fmt.Sprintf("write %s.%s", root, near)
@@ -100,17 +112,17 @@ func (r *reader) checkReferences(expr hclsyntax.Expression) bool {
 	return ok
 }
 
-func (r *reader) bareWord(word string, alone bool) string {
-	if slices.Contains(r.scope.declaredVariables, word) {
+func (s *scope) bareWord(word string, alone bool) string {
+	if slices.Contains(s.declaredVariables, word) {
 		return "write var." + word
 	}
-	if slices.Contains(r.scope.declaredLocals, word) {
+	if slices.Contains(s.declaredLocals, word) {
 		return "write local." + word
 	}
 	if alone {
 		return fmt.Sprintf("write it in quotes: %q", word)
 	}
-	return "only var.NAME and local.NAME can be referred to"
+	return "only var.NAME, local.NAME and module.NAME.OUTPUT can be referred to"
 }
 
 func attributeOf(reference hcl.Traversal) (string, bool) {

@@ -22,13 +22,16 @@ type variable struct {
 	declared  hcl.Range
 	kind      cty.Type // cty.DynamicPseudoType if the block has no type
 	typed     bool
+	optional  *typeexpr.Defaults // of the optional attributes in kind; nil for none
+	rules     []rule
+	givenAt   hcl.Range // where the value comes from
 	fallback  cty.Value // cty.NilVal if there is no default
 	sensitive bool
 	broken    bool // an error was reported, so a missing value is not reported too
 }
 
-// readVariables adds the values of all variables to the scope.
-func (r *reader) readVariables(blocks []*hclsyntax.Block) {
+// readVariables adds the values of all variables to the scope. Assign returns the values that the caller gives.
+func (r *reader) readVariables(blocks []*hclsyntax.Block, assign func(map[string]*variable) map[string]*given) {
 	variables := map[string]*variable{}
 	var inOrder []*variable
 	for _, b := range blocks {
@@ -44,7 +47,7 @@ func (r *reader) readVariables(blocks []*hclsyntax.Block) {
 		inOrder = append(inOrder, v)
 		r.scope.declaredVariables = append(r.scope.declaredVariables, v.name)
 	}
-	given := r.givenValues(variables)
+	given := assign(variables)
 	for _, v := range inOrder {
 		value := r.variableValue(v, given[v.name])
 		if v.sensitive {
@@ -56,6 +59,20 @@ func (r *reader) readVariables(blocks []*hclsyntax.Block) {
 		r.scope.variables[v.name] = value
 	}
 	r.scope.changed()
+	for _, v := range inOrder {
+		if !r.validate(v) {
+			r.scope.variables[v.name] = cty.DynamicVal // so that it causes no further errors
+			r.scope.changed()
+		}
+	}
+}
+
+// convert returns a value in the type of the variable.
+func (v *variable) convert(value cty.Value) (cty.Value, error) {
+	if v.optional != nil {
+		value = v.optional.Apply(value)
+	}
+	return convert.Convert(value, v.kind)
 }
 
 // publicVariables returns [Result.Variables].
@@ -85,23 +102,24 @@ func (r *reader) readVariable(b *hclsyntax.Block) *variable {
 		r.errorAt(headerOf(b), `write variable "name" { }`, "a variable block must have a name, which is an identifier")
 		return nil
 	}
-	v := &variable{name: b.Labels[0], declared: headerOf(b), kind: cty.DynamicPseudoType, fallback: cty.NilVal}
+	v := &variable{name: b.Labels[0], declared: headerOf(b), givenAt: headerOf(b), kind: cty.DynamicPseudoType, fallback: cty.NilVal}
 	body := r.open(b, "variable."+v.name, fmt.Sprintf("variable %q", v.name))
 	var description string
 	body.text("description", &description)
 	body.boolean("sensitive", &v.sensitive)
 	if attr := body.take("type"); attr != nil {
-		kind, diags := typeexpr.TypeConstraint(attr.Expr)
+		kind, optional, diags := typeexpr.TypeConstraintWithDefaults(attr.Expr)
 		if diags.HasErrors() {
 			r.addHCL(diags)
 			v.broken = true
 		} else {
-			v.kind, v.typed = kind, true
+			v.kind, v.optional, v.typed = kind, optional, true
 		}
 	}
 	if attr := body.take("default"); attr != nil {
 		r.readDefault(v, attr)
 	}
+	v.rules = readRules(body)
 	body.close()
 	return v
 }
@@ -118,7 +136,7 @@ func (r *reader) readDefault(v *variable, attr *hclsyntax.Attribute) {
 	if spelledText(value) {
 		r.judgeSpelledDefault(v, attr, value)
 	}
-	converted, err := convert.Convert(value, v.kind)
+	converted, err := v.convert(value)
 	if err != nil {
 		r.errorAt(attr.Expr.Range(), "write "+describeType(v.kind), "the default of variable %q has the wrong type", v.name)
 		v.broken = true
@@ -140,11 +158,12 @@ func (r *reader) judgeSpelledDefault(v *variable, attr *hclsyntax.Attribute, val
 	}
 }
 
-// given is a value from --var or from a variable file.
+// given is a value from --var, a variable file or a module block.
 type given struct {
-	value cty.Value // from a variable file
+	value cty.Value // unless it is from --var
 	text  string    // from --var
-	at    hcl.Range // place of the value in a variable file
+	at    hcl.Range // place of value
+	from  string    // what gives value, as part of a sentence
 }
 
 func (r *reader) givenValues(variables map[string]*variable) map[string]*given {
@@ -204,7 +223,7 @@ func (r *reader) readVarFile(source Source, variables map[string]*variable) map[
 			variables[name].broken = true
 			continue
 		}
-		values[name] = &given{value: value, at: attr.Expr.Range()}
+		values[name] = &given{value: value, at: attr.Expr.Range(), from: "the variable file"}
 	}
 	return values
 }
@@ -225,7 +244,7 @@ func (r *reader) variableValue(v *variable, given *given) cty.Value {
 }
 
 func (r *reader) convertGiven(v *variable, given *given) cty.Value {
-	value, at, source := given.value, given.at, "the variable file"
+	value, at, source := given.value, given.at, given.from
 	if value == cty.NilVal {
 		at, source = v.declared, "--var"
 		if v.sensitive {
@@ -240,7 +259,8 @@ func (r *reader) convertGiven(v *variable, given *given) cty.Value {
 	if v.sensitive {
 		r.secret.hide(value)
 	}
-	converted, err := convert.Convert(value, v.kind)
+	v.givenAt = at
+	converted, err := v.convert(value)
 	if err != nil {
 		r.errorAt(at, "give "+describeType(v.kind), "%s gives variable %q a value of the wrong type", source, v.name)
 		v.broken = true

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -39,6 +40,8 @@ type disk struct {
 	dirs     []string
 	included map[string]bool
 	digests  map[string]string // Inputs.Files
+	modules  map[string][]byte // the texts of Loaded.Modules
+	size     int               // of all sources and modules, in bytes
 	// older is what an INI file of the older ramd has become; its Spec is nil if there was none.
 	older ramdconf.Import
 }
@@ -47,6 +50,7 @@ func newDisk(opts Options) *disk {
 	d := &disk{
 		stdin: opts.Stdin, guarded: opts.Guarded, confined: opts.Confined,
 		readFiles: map[string]bool{}, listed: map[string]bool{}, included: map[string]bool{}, digests: map[string]string{},
+		modules: map[string][]byte{},
 	}
 	if opts.Root != "" || opts.Confined {
 		d.root = absolute(opts.Root)
@@ -93,7 +97,11 @@ func (d *disk) stat(path string) (fs.FileInfo, error) {
 }
 
 func (d *disk) loaded(cluster *spec.Cluster, sources []hclspec.Source) Loaded {
-	return Loaded{Spec: cluster, Sources: sources, Files: sortedKeys(d.readFiles), Dirs: sortedKeys(d.listed), Older: d.older}
+	l := Loaded{Spec: cluster, Sources: sources, Files: sortedKeys(d.readFiles), Dirs: sortedKeys(d.listed), Older: d.older}
+	for _, name := range slices.Sorted(maps.Keys(d.modules)) {
+		l.Modules = append(l.Modules, hclspec.Source{Name: name, Text: d.modules[name]})
+	}
+	return l
 }
 
 // read reads a file that the command line names.
@@ -146,6 +154,47 @@ func (d *disk) include(path string) ([]byte, error) {
 	return text, nil
 }
 
+// module reads the *.hcl files of a directory, under the same rules as include.
+func (d *disk) module(dir string) ([]hclspec.Source, error) {
+	base, inside, err := d.reach(dir)
+	if err != nil {
+		return nil, err
+	}
+	d.listed[d.locate(dir)] = true
+	f, err := openInside(base, inside, dir)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	names, err := f.Readdirnames(-1)
+	if err != nil {
+		return nil, renamed(err, dir)
+	}
+	slices.Sort(names)
+	var sources []hclspec.Source
+	for _, name := range slices.DeleteFunc(names, func(name string) bool { return !isSpecFile(name) }) {
+		text, err := d.include(filepath.Join(dir, name))
+		if err != nil {
+			return nil, err
+		}
+		if d.size += len(text); d.size > maxTotalBytes {
+			return nil, errTooManyBytes
+		}
+		d.modules[filepath.Join(inside, name)] = text
+		sources = append(sources, hclspec.Source{Name: filepath.Join(dir, name), Text: text})
+	}
+	if len(sources) == 0 {
+		return nil, fmt.Errorf("directory %s has no *.hcl files", dir)
+	}
+	return sources, nil
+}
+
+func isSpecFile(name string) bool {
+	return filepath.Ext(name) == ".hcl" && !strings.HasPrefix(name, ".")
+}
+
+var errTooManyBytes = fmt.Errorf("the files of the spec have more than %d MB together; leave out what is no spec", maxTotalBytes>>20)
+
 // reach checks that the spec may read path. It returns the directory that symbolic links must not leave, and the path
 // relative to that directory.
 func (d *disk) reach(path string) (base, inside string, err error) {
@@ -160,7 +209,8 @@ func (d *disk) reach(path string) (base, inside string, err error) {
 	}
 	switch {
 	case !found && d.root == "":
-		return "", "", denied(path, "a spec reads only files in the spec's directory and below")
+		return "", "", denied(path, "a spec reads only files in the spec's directory and below, unless it is in a Git "+
+			"work tree (ramctrl) or inside --spec-root (ramd)")
 	case !found:
 		return "", "", denied(path, "a spec reads only files inside its repository")
 	case hidden || linksIntoGit(base, inside):
@@ -234,14 +284,13 @@ func (d *disk) sources(paths []string) ([]hclspec.Source, error) {
 		return nil, err
 	}
 	var sources []hclspec.Source
-	total := 0
 	for _, path := range files {
 		source, err := d.source(path)
 		if err != nil {
 			return sources, err
 		}
-		if total += len(source.Text); total > maxTotalBytes {
-			return sources, fmt.Errorf("the files of the spec have more than %d MB together; leave out what is no spec", maxTotalBytes>>20)
+		if d.size += len(source.Text); d.size > maxTotalBytes {
+			return sources, errTooManyBytes
 		}
 		sources = append(sources, source)
 		d.dirs = append(d.dirs, d.locate(filepath.Dir(source.Name)))
@@ -315,7 +364,7 @@ func (d *disk) list(path string) ([]string, error) {
 	var files []string
 	for _, entry := range entries {
 		name := filepath.Join(path, entry.Name())
-		if filepath.Ext(name) != ".hcl" || strings.HasPrefix(entry.Name(), ".") {
+		if !isSpecFile(entry.Name()) {
 			continue
 		}
 		// In a confined tree, a link that cannot be followed is reported when it is read.

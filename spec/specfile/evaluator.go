@@ -48,7 +48,7 @@ type evaluation struct {
 }
 
 // question is what an expression asks for.
-type question struct{ file, variable string }
+type question struct{ file, variable, module string }
 
 // failurePause is how long a spec that is too expensive is not computed again.
 const failurePause = 5 * time.Minute
@@ -60,7 +60,8 @@ type message struct {
 	Vars     map[string]string `json:"vars,omitempty"`
 	VarFiles []hclspec.Source  `json:"var_files,omitempty"`
 
-	// A question, and its answer.
+	// A question, and its answer. The files of a module are in Sources.
+	Module   string `json:"module,omitempty"`
 	ReadFile string `json:"read_file,omitempty"`
 	Env      string `json:"env,omitempty"`
 	Text     []byte `json:"text,omitempty"`
@@ -112,6 +113,13 @@ func (e *evaluation) holds(request [sha256.Size]byte, opts hclspec.Options) bool
 }
 
 func answer(asked question, opts hclspec.Options) (a message) {
+	if asked.module != "" {
+		sources, err := opts.ReadModule(asked.module)
+		if err != nil {
+			return message{Error: err.Error()}
+		}
+		return message{Sources: sources, Found: true}
+	}
 	if asked.file == "" {
 		value, found := opts.Env(asked.variable)
 		return message{Text: []byte(value), Found: found}
@@ -124,7 +132,7 @@ func answer(asked question, opts hclspec.Options) (a message) {
 }
 
 func (m message) digest() [sha256.Size]byte {
-	return sha256.Sum256(fmt.Appendf(nil, "%t %q %s", m.Found, m.Error, m.Text))
+	return sha256.Sum256(fmt.Appendf(nil, "%t %q %q %s", m.Found, m.Error, m.Sources, m.Text))
 }
 
 // run starts the process, answers its questions, and sets the response.
@@ -183,7 +191,7 @@ func (e *evaluation) talk(request []byte, questions io.Reader, answers io.Writer
 			e.response = m
 			return nil
 		}
-		asked := question{m.ReadFile, m.Env}
+		asked := question{m.ReadFile, m.Env, m.Module}
 		a := answer(asked, opts)
 		if e.answers[asked] = a.digest(); len(e.answers) > maxQuestions {
 			return fmt.Errorf("%w: they read more than %d files and variables", ErrTooExpensive, maxQuestions)
@@ -224,6 +232,13 @@ func ServeEvaluation(stdin io.Reader, stdout io.Writer) int {
 				return nil, errors.New(a.Error)
 			}
 			return a.Text, nil
+		},
+		ReadModule: func(dir string) ([]hclspec.Source, error) {
+			a := ask(message{Module: dir})
+			if !a.Found {
+				return nil, errors.New(a.Error)
+			}
+			return a.Sources, nil
 		},
 	})
 	response := message{Done: true, Result: result}

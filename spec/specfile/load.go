@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/ramhq/ram/spec"
@@ -31,6 +32,8 @@ type Options struct {
 	// Confined treats Root as the whole file system, for a tree that is not trusted. The paths given to [Load] and
 	// VarFiles are then relative to Root and cannot lead out of it, and diagnostics name files relative to it.
 	Confined bool
+	// Overlay replaces the text of files of the spec, by [hclspec.Source.Name], to evaluate an edit before it is saved.
+	Overlay map[string][]byte
 	// Stdin is read for the path "-". Nil has no standard input.
 	Stdin io.Reader
 	// LookupEnv answers env(). Nil is os.LookupEnv.
@@ -50,10 +53,12 @@ type Loaded struct {
 	// Sources are the files of the spec in the order in which they were read.
 	// They hold no values of variables.
 	Sources []hclspec.Source
+	// Modules are the files of the modules that the spec calls, with names as in [Inputs.Files], sorted.
+	Modules []hclspec.Source
 	// Files are all files that were read, with variable files and those that file() has read or
 	// could not read: absolute and sorted. A change of any of them may change the spec.
 	Files []string
-	// Dirs are the directories whose *.hcl files are the spec, absolute and sorted. A
+	// Dirs are the directories whose *.hcl files are the spec or a module, absolute and sorted. A
 	// new file in one of them changes the spec.
 	Dirs []string
 	// Inputs are the values and files on which Spec depends, besides Sources. They are empty if Spec is nil.
@@ -88,14 +93,17 @@ func WorkTree(path string) string {
 }
 
 // Text is the source that is kept with a revision. Several files are joined, each below a comment
-// with its name. The defaults of sensitive variables are left out.
+// with its name, those of modules last. The defaults of sensitive variables are left out.
 func (l Loaded) Text() string {
-	if len(l.Sources) == 1 {
+	if len(l.Sources) == 1 && len(l.Modules) == 0 {
 		return string(hclspec.WithoutSensitiveDefaults(l.Sources[0].Text))
 	}
 	var text strings.Builder
-	for _, source := range l.Sources {
-		fmt.Fprintf(&text, "# file: %s\n%s", filepath.Base(source.Name), hclspec.WithoutSensitiveDefaults(source.Text))
+	for i, source := range slices.Concat(l.Sources, l.Modules) {
+		if i < len(l.Sources) {
+			source.Name = filepath.Base(source.Name)
+		}
+		fmt.Fprintf(&text, "# file: %s\n%s", source.Name, hclspec.WithoutSensitiveDefaults(source.Text))
 		if !strings.HasSuffix(text.String(), "\n") {
 			text.WriteByte('\n')
 		}
@@ -130,9 +138,15 @@ func load(ctx context.Context, paths []string, opts Options) (Loaded, hclspec.Di
 	if err != nil {
 		return disk.loaded(nil, sources), nil, err
 	}
+	for i, source := range sources {
+		if text, ok := opts.Overlay[source.Name]; ok {
+			sources[i].Text = text
+		}
+	}
 	parse := hclspec.Options{
-		Env:      opts.LookupEnv,
-		ReadFile: disk.include,
+		Env:        opts.LookupEnv,
+		ReadFile:   disk.include,
+		ReadModule: disk.module,
 	}
 	if parse.Env == nil {
 		parse.Env = os.LookupEnv

@@ -70,6 +70,7 @@ ramctrl failover --accept-data-loss later.`,
 	fs.BoolVar(&f.yes, "yes", false, "do not ask for confirmation")
 	fs.BoolVar(&f.acceptLoss, "accept-data-loss", false, "let this node become the primary although it may lack acknowledged writes")
 	fs.StringArrayVar(&f.Vars, "var", nil, "value of a variable in the spec: name=value")
+	fs.StringVar(&f.SpecRoot, "spec-root", "", "directory inside which the spec may read modules and files")
 	fs.StringArrayVar(&f.VarFiles, "var-file", nil, "file with values of variables in the spec")
 	return cmd
 }

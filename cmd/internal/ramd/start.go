@@ -87,6 +87,7 @@ func addSpecFlags(cmd *cobra.Command, o *daemon.Options) {
 	fs.IntVar(&o.Port, "port", 0, "the API's port of this host's node in the spec (RAMD_API_PORT)")
 	fs.StringVar(&o.ClusterName, "cluster-name", "", "refuse the spec of a cluster with another name")
 	fs.StringArrayVar(&o.Vars, "var", nil, "value of a variable in the spec: name=value")
+	fs.StringVar(&o.SpecRoot, "spec-root", "", "directory inside which the spec may read modules and files (default the spec's directory)")
 	fs.StringArrayVar(&o.VarFiles, "var-file", nil, "file with values of variables in the spec")
 }
 

@@ -11,6 +11,7 @@ import (
 	"syscall"
 
 	"github.com/ramhq/ram/spec/hostfile"
+	"github.com/ramhq/ram/spec/specfile"
 )
 
 // started is a ramd that this run has started.
@@ -83,6 +84,9 @@ func (p *clusterDir) start(program, node string, environ []string) (*started, er
 
 func (p *clusterDir) arguments(node string) []string {
 	args := []string{"start", "--spec", p.Spec, "--node", node, "--data-dir", p.data(node), "--host-file", p.hostFile(), "--log-format", "text"}
+	if root := specfile.WorkTree(p.Spec); root != "" {
+		args = append(args, "--spec-root", root)
+	}
 	if p.Watch {
 		args = append(args, "--watch")
 	}

@@ -22,6 +22,9 @@ import (
 // Options are the flags of ramd start.
 type Options struct {
 	SpecPath string
+	// SpecRoot is the directory inside which the spec may read modules and files; empty for the spec's own. Unlike
+	// ramctrl, ramd does not assume the enclosing Git work tree, which can be all of /etc.
+	SpecRoot string
 	Node     string
 	// NodeID, Address and Port choose the node as well: by its number, its host and its API's port. The zero value chooses
 	// any.
@@ -68,7 +71,9 @@ type Start struct {
 }
 
 func (o Options) load(ctx context.Context) (specfile.Loaded, hclspec.Diagnostics, error) {
-	return specfile.Load(ctx, []string{o.SpecPath}, specfile.Options{Vars: o.Vars, VarFiles: o.VarFiles, Guarded: true, Evaluator: o.Evaluator})
+	return specfile.Load(ctx, []string{o.SpecPath}, specfile.Options{
+		Vars: o.Vars, VarFiles: o.VarFiles, Root: o.SpecRoot, Guarded: true, Evaluator: o.Evaluator,
+	})
 }
 
 // Read loads the spec and finds this node in it.

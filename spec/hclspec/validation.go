@@ -1,0 +1,74 @@
+package hclspec
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/hashicorp/hcl/v2/hclsyntax"
+	"github.com/zclconf/go-cty/cty"
+)
+
+// rule is a validation block of a variable.
+//
+// See https://developer.hashicorp.com/terraform/language/values/variables#custom-validation-rules.
+type rule struct{ condition, message hclsyntax.Expression }
+
+// readRules reads the validation blocks of a variable block, without evaluating them.
+func readRules(b *block) (rules []rule) {
+	b.knownBlocks = append(b.knownBlocks, "validation")
+	for _, inner := range b.blocks {
+		if inner.Type != "validation" {
+			continue
+		}
+		if len(inner.Labels) > 0 {
+			b.r.errorAt(inner.LabelRanges[0], "write validation { }", "a validation block has no label")
+		}
+		body := b.r.open(inner, b.at("validation"), "the validation block")
+		body.require("condition", "condition = var.size > 0")
+		body.require("error_message", `error_message = "The size must be positive."`)
+		if condition, message := body.take("condition"), body.take("error_message"); condition != nil && message != nil {
+			rules = append(rules, rule{condition.Expr, message.Expr})
+		}
+		body.close()
+	}
+	return rules
+}
+
+// validate checks the rules of a variable, and reports whether its value may be used. A rule can refer to all variables
+// of its scope. A violation is reported where the value was given.
+func (r *reader) validate(v *variable) bool {
+	valid := true
+	for _, rule := range v.rules {
+		result, ok := r.eval(rule.condition)
+		if !ok {
+			valid = false
+			continue
+		}
+		if result, _ = result.UnmarkDeep(); result.Type() != cty.Bool || result.IsNull() {
+			r.errorAt(rule.condition.Range(), "write a comparison, or can(...)", "the condition must be true or false")
+			valid = false
+			continue
+		}
+		if result.False() {
+			report := r.errorAt
+			if hasMark(r.scope.variables[v.name], sensitive) {
+				report = r.secretAt
+			}
+			report(v.givenAt, fmt.Sprintf("correct the value; the rule is at %s", placeOf(rule.condition.Range())),
+				"invalid value for variable %q: %s", v.name, r.ruleMessage(rule))
+			valid = false
+		}
+	}
+	return valid
+}
+
+func (r *reader) ruleMessage(rule rule) string {
+	message, ok := r.eval(rule.message)
+	if hasMark(message, sensitive) || hasMark(message, private) {
+		return "the error message is not shown, because it may contain a secret"
+	}
+	if message, _ = message.UnmarkDeep(); !ok || textOf(message) == "" {
+		return "the condition is false"
+	}
+	return strings.Join(strings.Fields(message.AsString()), " ")
+}
