@@ -117,7 +117,7 @@ func evictRemovedPrimary(rec *state.Record, obs state.Observed) *state.BeginFail
 	}
 	canTakeOver := func(n spec.Node) bool {
 		view := obs.Nodes[n.Name]
-		return n.Promotable() && view.StreamingFrom(rec.Assignments[n.Name].Upstream) &&
+		return n.Promotable() && replicates(rec, obs, n.Name) &&
 			state.ReplayLag(n.Name, view.Report.Server, primary.Report.Server) <= maxSwitchoverLag
 	}
 	if !slices.ContainsFunc(rec.Spec.Nodes, canTakeOver) {

@@ -63,6 +63,8 @@ func (s *cluster) followPrimary() {
 			a.Upstream = &state.Upstream{Node: s.rec.Primary, Host: host, Port: port}
 			s.rec.Assignments[name] = a
 			v.Report.Server.Receiver = &pg.WALReceiver{Status: "streaming", Host: host, Port: port}
+		} else {
+			v.Report.Server.Senders = sendersFor(s.rec)
 		}
 		s.obs.Nodes[name] = v
 	}

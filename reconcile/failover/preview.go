@@ -241,7 +241,7 @@ func (p *previewer) whyCannotPromise(view state.NodeView, assigned state.Assignm
 		return "its PostgreSQL does not run as a standby"
 	case p.Kind == state.KindSwitchover && assigned.StopReceiver:
 		return state.ReplicationStopped
-	case p.Kind == state.KindSwitchover && !view.StreamingFrom(assigned.Upstream):
+	case p.Kind == state.KindSwitchover && !replicates(p.rec, p.obs, assigned.Node):
 		return "it does not stream from the primary, so it would lack the last writes"
 	}
 	return ""

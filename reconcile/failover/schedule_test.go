@@ -174,7 +174,13 @@ func TestAScheduledSwitchoverBeginsOrIsDropped(t *testing.T) {
 			if rule.prepare != nil {
 				rule.prepare(&rec)
 			}
-			due := failover.DecideScheduled(&rec, reconciletest.Observe(t, w, rule.seen), ten.Add(rule.late))
+			obs := reconciletest.Observe(t, w, rule.seen)
+			if rec.Primary == "b" {
+				b := obs.Nodes["b"]
+				b.Report.Server.Senders = sendersFor(&rec)
+				obs.Nodes["b"] = b
+			}
+			due := failover.DecideScheduled(&rec, obs, ten.Add(rule.late))
 			if rule.dropped == "" {
 				if due.Begin == nil || due.Cancel != nil {
 					t.Fatalf("it does not begin: %+v", due.Cancel)

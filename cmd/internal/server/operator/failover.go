@@ -15,12 +15,23 @@ import (
 
 // Preflight implements api.Backend. The answer of Failover does not repeat what it asks the primary.
 func (b *Backend) Preflight(ctx context.Context, kind state.FailoverKind, r api.FailoverRequest) (failover.Preview, error) {
+	b.awaitReconnect(ctx, kind, r)
 	rec := b.Store.Record()
 	p, err := b.preview(rec, kind, r)
 	if err == nil && !p.Refused() {
 		p.NotSurviving = failover.LostWithPrimary(b.primaryOnly(ctx, rec))
 	}
 	return p, err
+}
+
+// awaitReconnect delays an immediate switchover while replication resumes after a restart. If that takes too long, the
+// preview rejects the switchover.
+func (b *Backend) awaitReconnect(ctx context.Context, kind state.FailoverKind, r api.FailoverRequest) {
+	if kind == state.KindSwitchover && r.At.IsZero() {
+		b.await(ctx, failover.ReconnectTimeout, func(obs state.Observed) bool {
+			return !failover.AwaitsReconnect(b.Store.Record(), obs, r.To)
+		})
+	}
 }
 
 func (b *Backend) preview(rec *state.Record, kind state.FailoverKind, r api.FailoverRequest) (failover.Preview, error) {
@@ -39,6 +50,7 @@ func (b *Backend) preview(rec *state.Record, kind state.FailoverKind, r api.Fail
 // Failover implements api.Backend. It begins a failover or a switchover, or schedules a
 // switchover, unless the preview refuses it. The leader's loop does the rest.
 func (b *Backend) Failover(ctx context.Context, kind state.FailoverKind, r api.FailoverRequest) (api.FailoverAnswer, error) {
+	b.awaitReconnect(ctx, kind, r)
 	rec, p, err := b.permit(kind, r)
 	if err != nil {
 		return api.FailoverAnswer{}, err

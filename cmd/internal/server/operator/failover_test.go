@@ -9,6 +9,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -83,5 +84,35 @@ func TestASwitchoverThatMeetsATransferIsForTheNextLeader(t *testing.T) {
 	b := &Backend{Store: statestore.Store{FSM: fsm}, Leader: &leavingLeader{fixedLeader: fixedLeader{w.Observed()}}}
 	if _, err := b.Failover(t.Context(), state.KindSwitchover, api.FailoverRequest{}); api.HTTPStatus(err) != http.StatusMisdirectedRequest {
 		t.Errorf("HTTP %d, which ramctrl does not repeat: %v", api.HTTPStatus(err), err)
+	}
+}
+
+// changingLeader returns each of its observations once, and the last one from then on.
+type changingLeader struct {
+	fixedLeader
+	next []state.Observed
+}
+
+func (l *changingLeader) Observed() state.Observed {
+	if len(l.next) > 0 {
+		l.obs, l.next = l.next[0], l.next[1:]
+	}
+	return l.obs
+}
+
+func TestASwitchoverWaitsForTheTargetToReconnect(t *testing.T) {
+	w := reconciletest.SettledWorld(t, "a b c")
+	fsm := statestore.NewFSM()
+	fsm.Set(w.Record)
+	b := &Backend{
+		Store: statestore.Store{FSM: fsm},
+		Leader: &changingLeader{next: []state.Observed{
+			reconciletest.Observe(t, w, "b idle"), reconciletest.Observe(t, w, "a without-sender b"), w.Observed(),
+		}},
+		AskPrimary: func(context.Context, string) pg.PrimaryOnly { return pg.PrimaryOnly{} },
+	}
+	p, err := b.Preflight(t.Context(), state.KindSwitchover, api.FailoverRequest{To: "b"})
+	if err != nil || p.Refused() || p.To != "b" {
+		t.Errorf("%+v, %v", p, err)
 	}
 }

@@ -10,11 +10,13 @@ import (
 	"context"
 	"net/http"
 	"sync"
+	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/notify"
 	"github.com/ramhq/ram/reconcile/state"
@@ -100,4 +102,12 @@ func refuseUnknownNode(rec *state.Record, name string) error {
 		return nil
 	}
 	return api.Errorf(http.StatusNotFound, "there is no node %q: see ramctrl nodes", name)
+}
+
+// await polls the leader's observations until done returns true, the timeout expires, or ctx ends.
+func (b *Backend) await(ctx context.Context, timeout time.Duration, done func(state.Observed) bool) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	for !done(b.Leader.Observed()) && clock.Sleep(ctx, 20*time.Millisecond) {
+	}
 }

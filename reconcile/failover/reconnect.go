@@ -1,0 +1,54 @@
+package failover
+
+import (
+	"time"
+
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// ReconnectTimeout is how long a switchover waits while AwaitsReconnect is true.
+const ReconnectTimeout = 10 * time.Second
+
+// AwaitsReconnect reports whether a switchover should be delayed because a restart has just interrupted replication to
+// the target. An empty target stands for every promotable standby. The caller waits for at most ReconnectTimeout, and
+// then lets PreviewOf decide.
+func AwaitsReconnect(rec *state.Record, obs state.Observed, target string) bool {
+	if rec.Spec == nil || rec.Primary == "" || rec.Pause != nil {
+		return false
+	}
+	if restartPending(rec, obs, rec.Primary) {
+		return true
+	}
+	if !obs.Nodes[rec.Primary].Running() {
+		return false
+	}
+	for _, n := range rec.Spec.Nodes {
+		if n.Name == rec.Primary || !n.Promotable() || target != "" && n.Name != target {
+			continue
+		}
+		view := obs.Nodes[n.Name]
+		mayConnect := view.Running() && view.Report.Problem == nil && !rec.Assignments[n.Name].StopReceiver
+		if restartPending(rec, obs, n.Name) ||
+			mayConnect && view.NotSentWALFor < ReconnectTimeout && !replicates(rec, obs, n.Name) {
+			return true
+		}
+	}
+	return false
+}
+
+// restartPending reports whether a node is carrying out a planned restart. A stopped server reports no StartedSerial,
+// so it counts only while the restart is the node's latest assignment.
+func restartPending(rec *state.Record, obs state.Observed, node string) bool {
+	view, assigned := obs.Nodes[node], rec.Assignments[node]
+	return view.Reachable && view.Report.Problem == nil && view.Report.StartedSerial < assigned.Restart &&
+		(view.Running() || assigned.Restart == assigned.Serial)
+}
+
+// replicates reports whether both a standby and the primary report their replication connection. The standby's report
+// alone may predate a restart of the primary.
+func replicates(rec *state.Record, obs state.Observed, node string) bool {
+	assigned := rec.Assignments[node]
+	// An adopted standby keeps its former application_name until it reconnects.
+	sent := assigned.TakeOver != nil || obs.Nodes[rec.Primary].Report.Server.SendsTo(node)
+	return sent && obs.Nodes[node].StreamingFrom(assigned.Upstream)
+}

@@ -1,0 +1,78 @@
+package failover_test
+
+import (
+	"maps"
+	"testing"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/reconciletest"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// withRestart returns a copy of rec in which the latest assignment of node requests a restart.
+func withRestart(rec *state.Record, node string) *state.Record {
+	next, a := *rec, rec.Assignments[node]
+	a.Serial++
+	a.Restart = a.Serial
+	next.Assignments = maps.Clone(rec.Assignments)
+	next.Assignments[node] = a
+	return &next
+}
+
+// sendersFor returns the WAL senders of a primary to which all other nodes are connected.
+func sendersFor(rec *state.Record) (senders []pg.WALSender) {
+	for _, n := range rec.Spec.Nodes {
+		if n.Name != rec.Primary {
+			senders = append(senders, pg.WALSender{Application: pg.ApplicationName(n.Name), State: "streaming"})
+		}
+	}
+	return senders
+}
+
+func TestASwitchoverWaitsForReplicationAfterARestart(t *testing.T) {
+	w := reconciletest.SettledWorld(t, "a b c")
+	for _, rule := range []struct {
+		name, seen, restarts, target string
+		waits                        bool
+	}{
+		{"not in a healthy cluster", "", "", "b", false},
+		{"while the primary has no WAL sender for the target", "a without-sender b", "", "b", true},
+		{"while the target reports no stream", "b idle", "", "b", true},
+		{"for any standby if there is no target", "a without-sender c", "", "", true},
+		{"not for another standby than the target", "a without-sender c", "", "b", false},
+		{"while the primary has yet to stop", "", "a", "b", true},
+		{"while the primary starts", "a starting", "a", "b", true},
+		{"while the target restarts", "b stopped", "b", "b", true},
+		{"not for a primary that has failed", "a stopped", "", "b", false},
+		{"not for a target that is down", "b stopped", "", "b", false},
+		{"not for a target that disconnected long ago", "b idle, unsent 1m", "", "b", false},
+	} {
+		t.Run(rule.name, func(t *testing.T) {
+			rec := w.Record
+			if rule.restarts != "" {
+				rec = withRestart(rec, rule.restarts)
+			}
+			if got := failover.AwaitsReconnect(rec, reconciletest.Observe(t, w, rule.seen), rule.target); got != rule.waits {
+				t.Errorf("waits: %t", got)
+			}
+		})
+	}
+}
+
+func TestAScheduledSwitchoverWaitsForTheTargetToReconnect(t *testing.T) {
+	w := reconciletest.SettledWorld(t, "a b c")
+	rec, at := *w.Record, reconciletest.ParseTime(t, "2026-11-22 12:00:00")
+	rec.Scheduled = &state.ScheduledSwitchover{To: "b", From: "a", At: at}
+	disconnected := reconciletest.Observe(t, w, "a without-sender b")
+	if got := failover.DecideScheduled(&rec, disconnected, at); got != (failover.ScheduledAction{}) {
+		t.Errorf("at its time: %+v", got)
+	}
+	if got := failover.DecideScheduled(&rec, w.Observed(), at.Add(time.Second)); got.Begin == nil {
+		t.Errorf("after b has reconnected: %+v", got)
+	}
+	if got := failover.DecideScheduled(&rec, disconnected, at.Add(failover.ReconnectTimeout)); got.Cancel == nil {
+		t.Errorf("after the timeout: %+v", got)
+	}
+}
