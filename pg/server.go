@@ -32,7 +32,7 @@ type DataDirectory struct {
 	// recovered it yet.
 	BackupLabel bool `json:"backup_label,omitempty"`
 	// StandbyMinimum are the smallest values with which a standby can start on this directory.
-	StandbyMinimum StandbyMinimum `json:"least,omitzero"`
+	StandbyMinimum StandbyMinimum `json:"standby_minimum,omitzero"`
 	// Generation is the number that the leader gave to this copy of the data when it was made. Each new copy of a
 	// node has a higher one. Zero means that the directory has none. It is the only field that can be set while State
 	// is DirUnknown: the directory is then damaged, but its marker shows that it is this node's copy.
@@ -40,7 +40,7 @@ type DataDirectory struct {
 	// Rewinding is set if pg_rewind was interrupted. The directory is then useless and must be replaced by a new copy.
 	Rewinding bool `json:"rewinding,omitempty"`
 	// RewoundForTerm is the term of the primary to which the directory was last rewound; zero if it never was.
-	RewoundForTerm uint64 `json:"follows,omitempty"`
+	RewoundForTerm uint64 `json:"rewound_for_term,omitempty"`
 	// Copied is set if somebody has put the directory there by other means than ramd: its ram.json is another node's, or it
 	// has none.
 	Copied bool `json:"copied,omitempty"`
@@ -128,7 +128,7 @@ type Server struct {
 	Guarded bool `json:"guarded,omitempty"`
 	// KillingOrphans is set while the postmaster has ended and its remaining processes are being killed. State is then
 	// ServerStopping.
-	KillingOrphans bool     `json:"orphaned,omitempty"`
+	KillingOrphans bool     `json:"killing_orphans,omitempty"`
 	Recovery       bool     `json:"recovery,omitempty"`
 	Timeline       Timeline `json:"timeline,omitempty"`
 	// LSN is the end of WAL. On a primary it is what was flushed, on a standby the larger of what was received and
@@ -136,10 +136,10 @@ type Server struct {
 	LSN LSN `json:"lsn,omitempty"`
 	// AllWALRead is set if LSN is the end of all WAL that a standby has. After a start this is not known until the
 	// standby has read all WAL on its disk.
-	AllWALRead bool `json:"wal_complete,omitempty"`
+	AllWALRead bool `json:"all_wal_read,omitempty"`
 	// SwitchPoint is the position at which the primary's timeline branched off from the one before; zero on the
 	// first timeline.
-	SwitchPoint  LSN  `json:"timeline_began,omitempty"`
+	SwitchPoint  LSN  `json:"switch_point,omitempty"`
 	ReplayLSN    LSN  `json:"replay_lsn,omitempty"`
 	ReplayPaused bool `json:"replay_paused,omitempty"`
 	// ReplayPending is set if a standby does not stream and has complete WAL records left to replay. ReplayLSN < LSN
@@ -155,7 +155,7 @@ type Server struct {
 	// Slots are the physical replication slots that outlive their session, and LogicalSlots the logical
 	// ones. Both are sorted by name.
 	Slots        []Slot `json:"slots,omitempty"`
-	LogicalSlots []Slot `json:"logical,omitempty"`
+	LogicalSlots []Slot `json:"logical_slots,omitempty"`
 	// OldestWAL is the beginning of the oldest WAL that the server still has; zero if it is not known.
 	OldestWAL LSN `json:"oldest_wal,omitempty"`
 	// AwaitedWAL is set while State is ServerStarting and the server waits for WAL, without which it does not become
@@ -165,7 +165,7 @@ type Server struct {
 	// crash recovery. It returns to zero ten minutes after the last crash, and when ramd or the postmaster is restarted.
 	Crashes int `json:"crashes,omitempty"`
 	// CrashRecoveryFor is how long the server has been recovering from such a crash; zero if it is not.
-	CrashRecoveryFor time.Duration `json:"crash_recovery_ns,omitempty"`
+	CrashRecoveryFor time.Duration `json:"crash_recovery_for_ns,omitempty"`
 	// Settings are the current values of the requested settings, as SHOW prints them.
 	Settings map[string]string `json:"settings,omitempty"`
 	// Defaults are the values of these settings if the configuration does not set them.

@@ -98,7 +98,7 @@ func (d *planner) chooseTLS() {
 			nodes = append(nodes, pgconf.TLSNode{
 				Name: n.Name, Assigned: current.TLS, HasAssignment: current.Role == state.RolePrimary || current.Role == state.RoleStandby,
 				OtherAuthority: current.TLSCAFile != d.tlsCAFile(),
-				Applied:        hasApplied(view, current), Problem: view.Report.TLSProblem, Proves: view.Report.ProvesByTLS,
+				Applied:        hasApplied(view, current), Problem: view.Report.TLSProblem, Proves: view.Report.TLSVerified,
 			})
 		}
 	}

@@ -137,7 +137,7 @@ func planInputsOf(name string, d *planner, slots []state.Drift) planInputs {
 	}
 	in.Released, in.NotTakenOver = r.ReleasedTo != "", current.Role != "" && d.notTakenOver(name)
 	in.PromotedByHand, in.LacksSecrets = r.PromotedByHand != nil, lacksSecrets(rec, r)
-	in.TLSProblem, in.Unproven = r.TLSProblem != "", current.TLS == state.TLSOffered && !r.ProvesByTLS
+	in.TLSProblem, in.Unproven = r.TLSProblem != "", current.TLS == state.TLSOffered && !r.TLSVerified
 	in.StreamLost = d.streamLost(name)
 	in.DataUnusable = r.Data.Rewinding || r.Problem != nil && r.Problem.Impossible
 	for _, setting := range append([]string{pgconf.SyncNamesSetting, pgconf.PortSetting}, pgconf.HotStandbyMinimums...) {

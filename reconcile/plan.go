@@ -140,7 +140,7 @@ type Step struct {
 	After []string `json:"after,omitempty"`
 	// WaitingFor says what else the step waits for. It completes the sentence "The step waits
 	// for ...".
-	WaitingFor string `json:"waits,omitempty"`
+	WaitingFor string `json:"waiting_for,omitempty"`
 
 	change *state.StateChange
 }

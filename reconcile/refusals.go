@@ -172,8 +172,8 @@ func (d *planner) refusedByHosts() (refused []Obstacle) {
 	}
 	for _, n := range d.nodes {
 		check := d.obs.HostChecks[n.Name]
-		if check.Untried != "" {
-			add(n.Name, "what the spec asks for was not tried there: "+check.Untried, false)
+		if check.Unchecked != "" {
+			add(n.Name, "what the spec asks for was not tried there: "+check.Unchecked, false)
 		}
 		for _, f := range check.Findings {
 			add(n.Name, f.Text, !n.Witness && hasNoData(d.rec, n.Name) || d.changes(f))

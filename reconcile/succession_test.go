@@ -45,7 +45,7 @@ func (c *takenOver) promise(upTo map[string]pg.LSN) {
 			}
 		})
 	}
-	c.obs.Primary = state.PrimaryHealth{FailoverFor: time.Minute, PromisesAskedFor: time.Minute}
+	c.obs.Primary = state.PrimaryHealth{FailoverFor: time.Minute, PromisesRequestedFor: time.Minute}
 }
 
 // decide carries out the next decision about the primary, and returns it in a word.

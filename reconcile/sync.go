@@ -36,7 +36,7 @@ func (d *planner) planSync() {
 	newest := sets.Target()
 	switch {
 	case !sets.InForceAlone() && d.syncSetInForce(current, newest):
-		s.change = &state.StateChange{Sync: &newest, SyncInForce: true}
+		s.change = &state.StateChange{Sync: &newest, SyncActivated: true}
 	case ready && !state.EqualSyncSets(newest, next) && d.primaryTakesWrites() && current.Role == state.RolePrimary:
 		current.Serial++
 		current.Settings = maps.Clone(current.Settings)

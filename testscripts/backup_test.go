@@ -142,7 +142,7 @@ type stored struct {
 		Error string `json:"error"`
 		LSN   pg.LSN `json:"lsn"`
 		Pages int64  `json:"pages"`
-	} `json:"proof"`
+	} `json:"verification"`
 	Objects []struct {
 		Name string `json:"name"`
 	} `json:"objects"`
@@ -151,7 +151,7 @@ type stored struct {
 		To       pg.LSN      `json:"to"`
 		Timeline pg.Timeline `json:"timeline"`
 		Gap      string      `json:"gap"`
-	} `json:"reach"`
+	} `json:"range"`
 }
 
 // backups are those in the repository, oldest first.

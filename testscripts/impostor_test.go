@@ -55,7 +55,7 @@ func (i impostor) run() error {
 			if secret := r.Header.Get("Authorization"); secret != "" {
 				fmt.Println(shownLine + r.URL.Path)
 			}
-			_ = json.NewEncoder(w).Encode(map[string]any{"success": r.URL.Path == "/internal/v1/hello", "data": info})
+			_ = json.NewEncoder(w).Encode(map[string]any{"success": r.URL.Path == "/internal/v1/node-info", "data": info})
 		}),
 		ConnState: func(_ net.Conn, s http.ConnState) {
 			if s == http.StateNew {

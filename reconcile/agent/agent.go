@@ -54,18 +54,18 @@ type Instructions struct {
 	// has confirmed that the sender still leads.
 	Assignment state.Assignment `json:"assignment"`
 	// Paused is set while the cluster is paused: the agent observes and changes nothing.
-	Paused bool `json:"hold,omitempty"`
+	Paused bool `json:"paused,omitempty"`
 	// OtherPrimary is set if another server is a primary, and there are no leases between the two. Paused is set then, too, and not even
 	// a restart that has begun is completed.
 	OtherPrimary bool `json:"other_primary,omitempty"`
 	// LatestRun is the number of the latest run. When it grows, a failed action is tried
 	// again at once: an operator may have begun the run after a repair.
-	LatestRun uint64 `json:"run,omitempty"`
+	LatestRun uint64 `json:"latest_run,omitempty"`
 	// PrimarySlots has the restart_lsn of each replication slot of the primary. It is
 	// empty when that is not known.
-	PrimarySlots map[string]pg.LSN `json:"kept,omitempty"`
+	PrimarySlots map[string]pg.LSN `json:"primary_slots,omitempty"`
 	// PrimaryLSN is the end of the primary's WAL, or zero when that is not known.
-	PrimaryLSN pg.LSN `json:"end,omitempty"`
+	PrimaryLSN pg.LSN `json:"primary_lsn,omitempty"`
 	// Job is the backup job of the node, or nil.
 	Job *state.Job `json:"job,omitempty"`
 }

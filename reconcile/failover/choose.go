@@ -106,7 +106,7 @@ func trueFirst(a, b bool) int {
 
 // syncQuorumInForce reports whether every acknowledged write is on members of the sync sets.
 func (c *chooser) syncQuorumInForce() bool {
-	return syncQuorumInForce(slices.Concat(c.in.SyncSets, c.in.EarlierSyncSets))
+	return syncQuorumInForce(slices.Concat(c.in.SyncSets, c.in.PreviousSyncSets))
 }
 
 func syncQuorumInForce(sets []state.SyncSet) bool {
@@ -144,7 +144,7 @@ func (c *chooser) hasAllOfUnpromoted(n state.Candidate) bool {
 	return i >= 0 && covers(n, c.promised[i])
 }
 
-func (c *chooser) choose(node, reason string) { c.decision.Choose, c.decision.Reason = node, reason }
+func (c *chooser) choose(node, reason string) { c.decision.Chosen, c.decision.Reason = node, reason }
 
 // wait chooses nobody; the reason says what has to happen first.
 func (c *chooser) wait(format string, args ...any) { c.decision.Reason = fmt.Sprintf(format, args...) }

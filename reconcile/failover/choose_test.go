@@ -92,15 +92,15 @@ func checkInvariants(t *testing.T, in state.FailoverInput) {
 		t.Errorf("from the recorded input: %s", diff)
 	}
 	slices.Reverse(in.Nodes)
-	if got := failover.ChoosePrimary(in); got.Choose != want.Choose || got.Reason != want.Reason || got.PossibleLoss != want.PossibleLoss {
+	if got := failover.ChoosePrimary(in); got.Chosen != want.Chosen || got.Reason != want.Reason || got.PossibleLoss != want.PossibleLoss {
 		t.Errorf("with the nodes in another order: %+v, not %+v", got, want)
 	}
 }
 
 func decisionText(v state.Decision) string {
 	lines := []string{v.Reason}
-	if v.Choose != "" {
-		lines[0] = v.Choose + ": " + v.Reason
+	if v.Chosen != "" {
+		lines[0] = v.Chosen + ": " + v.Reason
 	}
 	if v.PromoteDiverged != "" {
 		lines[0] = "promote former primary " + v.PromoteDiverged + ": " + v.Reason
@@ -128,7 +128,7 @@ func parseInput(text string) (state.FailoverInput, error) {
 		case "sets":
 			in.SyncSets, err = parseSets(rest)
 		case "earlier":
-			in.EarlierSyncSets, err = parseSets(rest)
+			in.PreviousSyncSets, err = parseSets(rest)
 		case "request":
 			err = parseRequest(&in, rest)
 		case "old":
@@ -244,7 +244,7 @@ func parseCandidate(name, text string) (n state.Candidate, err error) {
 		case key == "former-primary":
 			var number int
 			number, err = strconv.Atoi(value)
-			n.Promised, n.NeedsRewind, n.IntactFormerPrimary, n.Timeline = true, true, true, pg.Timeline(number)
+			n.Promised, n.NeedsRewind, n.IntactOldPrimary, n.Timeline = true, true, true, pg.Timeline(number)
 		case key == "unreplayed":
 			n.Unreplayed, err = pg.ParseBytes(value)
 		case key == "damaged-up-to":

@@ -14,7 +14,7 @@ import (
 // the standbys that can follow it as they are do so at once. The planner deals with the others when
 // the new primary runs.
 func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, decision state.Decision) *state.CompleteFailover {
-	node := decision.Choose
+	node := decision.Chosen
 	cmd := &state.CompleteFailover{Term: rec.Term, Node: node, Decision: state.DecisionRecord{Input: in, Decision: decision}}
 	primary := rec.Assignments[node]
 	primary.Serial++

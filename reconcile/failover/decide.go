@@ -50,10 +50,10 @@ func Decide(rec *state.Record, obs state.Observed) NextAction {
 		return NextAction{Begin: promoteDiverged(rec, decision)}
 	case decision.AwaitReplay != "" && !rec.Assignments[decision.AwaitReplay].FinishReplay:
 		return NextAction{Begin: requestReplay(rec, decision.AwaitReplay)}
-	case decision.Choose == "":
+	case decision.Chosen == "":
 		return NextAction{WaitingFor: decision.Reason, RevokeLeases: !in.OldPrimary.Dead && !in.OldPrimary.ShutDownCleanly}
 	}
-	if late := latePromise(rec, obs, in, decision.Choose); late != "" {
+	if late := latePromise(rec, obs, in, decision.Chosen); late != "" {
 		return NextAction{WaitingFor: late + " is about to disconnect from the old primary"}
 	}
 	return NextAction{Complete: complete(rec, obs, in, decision)}
@@ -136,7 +136,7 @@ func whyNoSuccessor(rec *state.Record, obs state.Observed) string {
 		return "" // it will never work, and its own promise may be needed
 	}
 	in := state.FailoverInput{
-		SyncSets: rec.Sync.OfThisTerm(), EarlierSyncSets: rec.Sync.Earlier, MaxLag: pg.Bytes(rec.Spec.Replication.MaxLag),
+		SyncSets: rec.Sync.OfThisTerm(), PreviousSyncSets: rec.Sync.Previous, MaxLag: pg.Bytes(rec.Spec.Replication.MaxLag),
 		OldPrimary: lastKnown(rec, obs, rec.Primary),
 	}
 	neverPromoted := promotionNotStarted(rec, obs, rec.Primary) && undoUnusedGrant(rec, rec.Term, &in)

@@ -64,7 +64,7 @@ func (s *cluster) runAgents() {
 		}
 		s.obs.Nodes[name] = v
 	}
-	s.obs.Primary.FailoverFor, s.obs.Primary.PromisesAskedFor, s.obs.Primary.LeasesRevokedFor = time.Minute, time.Minute, time.Minute
+	s.obs.Primary.FailoverFor, s.obs.Primary.PromisesRequestedFor, s.obs.Primary.LeasesRevokedFor = time.Minute, time.Minute, time.Minute
 }
 
 // next carries out the next decision and describes it in a line; the line is empty for none.
@@ -264,7 +264,7 @@ func TestANewLeaderWaitsForAllReports(t *testing.T) {
 			heard := s.obs.Nodes[rule.late]
 			s.obs.Nodes[rule.late] = state.NodeView{}
 			s.runAgents()
-			s.obs.Primary.PromisesAskedFor = 0
+			s.obs.Primary.PromisesRequestedFor = 0
 			if got := s.next(); !strings.HasPrefix(got, "wait: ") {
 				t.Errorf("before %s has reported: %s", rule.late, got)
 			}

@@ -19,7 +19,7 @@ func (c *chooser) explain() {
 }
 
 func (c *chooser) explainNode(node, reason string) {
-	chosen := node == c.decision.Choose
+	chosen := node == c.decision.Chosen
 	if chosen {
 		reason = c.decision.Reason
 	}
@@ -36,15 +36,15 @@ func (c *chooser) whyCandidate(n state.Candidate) string {
 		return "it is a former primary and must be rewound first"
 	case n.Priority == 0:
 		return n.WhyNeverChosen() + ", so it is never promoted"
-	case !n.Promised && n.WhyNotPromised != "":
-		return n.WhyNotPromised
+	case !n.Promised && n.NotPromisedReason != "":
+		return n.NotPromisedReason
 	case !n.Promised:
 		return "it has not disconnected from the old primary"
 	case n.Damaged():
 		return fmt.Sprintf("its WAL is damaged: it can replay up to %s, but had received up to %s", n.LSN, n.DamagedUpTo)
-	case c.decision.Choose == "" && n.CatchingUp:
+	case c.decision.Chosen == "" && n.CatchingUp:
 		return "its data was restored or repaired and has not caught up, so it may lack acknowledged writes"
-	case c.decision.Choose == "":
+	case c.decision.Chosen == "":
 		return fmt.Sprintf("it has disconnected from the old primary, at %s on timeline %d", n.LSN, n.Timeline)
 	}
 	return c.whyNotChosen(n)
@@ -52,13 +52,13 @@ func (c *chooser) whyCandidate(n state.Candidate) string {
 
 func (c *chooser) whyOldPrimary() string {
 	switch {
-	case c.canRestartOldPrimary() && c.decision.Choose == "":
+	case c.canRestartOldPrimary() && c.decision.Chosen == "":
 		return "it was the primary; it has stopped and can be restarted"
 	case c.canRestartOldPrimary():
-		return fmt.Sprintf("it was the primary; %s takes over", c.decision.Choose)
+		return fmt.Sprintf("it was the primary; %s takes over", c.decision.Chosen)
 	case c.in.OldPrimary.Dead:
 		return "it was the primary; its data directory is not usable"
-	case c.in.OldPrimary.ShutDownCleanly && c.decision.Choose != "": // some of its processes may still send WAL
+	case c.in.OldPrimary.ShutDownCleanly && c.decision.Chosen != "": // some of its processes may still send WAL
 		return "it was the primary; it has shut down cleanly"
 	}
 	return "it was the primary; its PostgreSQL is not confirmed stopped"
@@ -66,7 +66,7 @@ func (c *chooser) whyOldPrimary() string {
 
 // whyNotChosen compares n with the chosen node, in the order of preference.
 func (c *chooser) whyNotChosen(n state.Candidate) string {
-	i := slices.IndexFunc(c.promised, func(p state.Candidate) bool { return p.Node == c.decision.Choose })
+	i := slices.IndexFunc(c.promised, func(p state.Candidate) bool { return p.Node == c.decision.Chosen })
 	if i < 0 {
 		return "the old primary is restarted"
 	}

@@ -51,7 +51,7 @@ func (c *chooser) restartOldOrPromoteFormer(problem string) {
 // accepts the loss of what was written elsewhere since.
 func (c *chooser) wantsPromotedByHand() bool {
 	return c.in.AcceptLoss && c.in.Kind == state.KindFailover && slices.ContainsFunc(c.promised, func(n state.Candidate) bool {
-		return n.Node == c.in.Target && n.PromotedByHand && n.IntactFormerPrimary && n.Priority > 0
+		return n.Node == c.in.Target && n.PromotedByHand && n.IntactOldPrimary && n.Priority > 0
 	})
 }
 
@@ -76,7 +76,7 @@ func (c *chooser) intactFormerPrimary() string {
 	var latest state.Candidate
 	for _, n := range c.promised {
 		switch {
-		case !n.IntactFormerPrimary || n.Priority == 0:
+		case !n.IntactOldPrimary || n.Priority == 0:
 		case n.Node == c.in.Target:
 			return n.Node
 		case latest.Node == "" || n.Timeline > latest.Timeline:

@@ -55,7 +55,7 @@ func TestAPrimaryWithAFullDiskHandsOver(t *testing.T) {
 
 // followPrimary makes all other nodes standbys of the primary, as the planner does after a switchover.
 func (s *cluster) followPrimary() {
-	s.rec.Sync.Earlier = nil // the sync set of the new primary is in force
+	s.rec.Sync.Previous = nil // the sync set of the new primary is in force
 	host, port := s.rec.Assignments[s.rec.Primary].Server.Host, s.rec.Assignments[s.rec.Primary].Server.Port
 	for name, v := range s.obs.Nodes {
 		v.Report.Server.Receiver = nil

@@ -18,8 +18,8 @@ func GatherInput(rec *state.Record, obs state.Observed) state.FailoverInput {
 	in := state.FailoverInput{
 		Format: state.FailoverFormat, Term: rec.Term, Kind: f.Kind, Target: f.Target, AcceptLoss: f.AcceptLoss,
 		Mode: rec.Spec.Replication.Mode, WhenShort: rec.Spec.Replication.WhenShort, MaxLag: pg.Bytes(rec.Spec.Replication.MaxLag),
-		SyncSets: rec.Sync.OfThisTerm(), EarlierSyncSets: rec.Sync.Earlier,
-		WaitedFor: obs.Primary.PromisesAskedFor, WaitLimit: promiseTimeout,
+		SyncSets: rec.Sync.OfThisTerm(), PreviousSyncSets: rec.Sync.Previous,
+		WaitedFor: obs.Primary.PromisesRequestedFor, WaitLimit: promiseTimeout,
 	}
 	in.OldPrimary = oldPrimaryOf(rec, obs)
 	if neverPromoted(rec, obs) && in.OldPrimary.Dead && promotionNotStarted(rec, obs, f.OldPrimary) {
@@ -47,34 +47,34 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 	c.Reachable = assigned.Detached() && (unheard || view.Reachable && usable && r.Problem == nil)
 	detached := assigned.Detached() && assigned.Term == rec.Term && r.Serial == assigned.Serial
 	if detached && needsRewind(rec, view) && r.Activity == nil {
-		c.Promised, c.NeedsRewind, c.IntactFormerPrimary = true, true, !r.Data.Rewinding
+		c.Promised, c.NeedsRewind, c.IntactOldPrimary = true, true, !r.Data.Rewinding
 		c.PromotedByHand = r.PromotedByHand != nil
 		c.Timeline, c.LSN = r.Data.Timeline, 0
 		return c
 	}
 	switch {
 	case assigned.Role == "":
-		c.WhyNotPromised = "it has no data yet"
+		c.NotPromisedReason = "it has no data yet"
 	case unheard:
-		c.WhyNotPromised = "it has not reported to this leader yet"
+		c.NotPromisedReason = "it has not reported to this leader yet"
 	case !view.Reachable:
-		c.WhyNotPromised = "its ramd does not answer"
+		c.NotPromisedReason = "its ramd does not answer"
 	case rec.PredatesRestore(r.Data):
-		c.WhyNotPromised = state.DataPredateRestore
+		c.NotPromisedReason = state.DataPredateRestore
 	case isPutThere(r):
-		c.WhyNotPromised = "somebody has put a copy of the data there that it has not used yet"
+		c.NotPromisedReason = "somebody has put a copy of the data there that it has not used yet"
 	case !usable:
-		c.WhyNotPromised = "it has no usable data directory"
+		c.NotPromisedReason = "it has no usable data directory"
 	case r.Server.State == pg.ServerRunning && !r.Server.Recovery:
-		c.WhyNotPromised = "its PostgreSQL does not run as a standby"
+		c.NotPromisedReason = "its PostgreSQL does not run as a standby"
 	case r.Problem != nil:
-		c.WhyNotPromised = r.Problem.Text
+		c.NotPromisedReason = r.Problem.Text
 	case r.Server.State != pg.ServerRunning:
-		c.WhyNotPromised = fmt.Sprintf("its PostgreSQL is %s", r.Server.State)
+		c.NotPromisedReason = fmt.Sprintf("its PostgreSQL is %s", r.Server.State)
 	case !detached || r.LoadedSerial != assigned.Serial || r.AppliedSerial < assigned.Serial:
-		c.WhyNotPromised = "it has not disconnected from the old primary yet"
+		c.NotPromisedReason = "it has not disconnected from the old primary yet"
 	case !r.Server.AllWALRead:
-		c.WhyNotPromised = "it has not read all of its WAL yet"
+		c.NotPromisedReason = "it has not read all of its WAL yet"
 	default:
 		c.Promised = true
 	}

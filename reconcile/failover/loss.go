@@ -12,9 +12,9 @@ import (
 func MayHaveLost(rec *state.Record, node string) bool {
 	for _, d := range slices.Backward(rec.Decisions) {
 		switch in, decision := d.Input, d.Decision; {
-		case in.AcceptLoss, decision.PossibleLoss != "", !syncQuorumInForce(slices.Concat(in.SyncSets, in.EarlierSyncSets)):
+		case in.AcceptLoss, decision.PossibleLoss != "", !syncQuorumInForce(slices.Concat(in.SyncSets, in.PreviousSyncSets)):
 			return true
-		case in.OldPrimary.Node == node && decision.Choose != node:
+		case in.OldPrimary.Node == node && decision.Chosen != node:
 			return false // it was the primary until then
 		}
 	}

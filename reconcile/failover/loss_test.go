@@ -12,7 +12,7 @@ func TestWhetherANodeHasWritesThatWereLost(t *testing.T) {
 	replaced := func(old, chosen string, sets []state.SyncSet) state.DecisionRecord {
 		return state.DecisionRecord{
 			Input:    state.FailoverInput{OldPrimary: state.OldPrimary{Node: old}, SyncSets: sets},
-			Decision: state.Decision{Choose: chosen},
+			Decision: state.Decision{Chosen: chosen},
 		}
 	}
 	byOperator := replaced("b", "c", quorum)

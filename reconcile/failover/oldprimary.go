@@ -45,7 +45,7 @@ func lastKnown(rec *state.Record, obs state.Observed, node string) state.OldPrim
 func switchPoint(rec *state.Record, node string) pg.LSN {
 	for _, d := range slices.Backward(rec.Decisions) {
 		i := slices.IndexFunc(d.Input.Nodes, func(n state.Candidate) bool { return n.Node == node })
-		if d.Decision.Choose == node && i >= 0 {
+		if d.Decision.Chosen == node && i >= 0 {
 			return d.Input.Nodes[i].LSN
 		}
 	}
@@ -59,7 +59,7 @@ func restartedInTerm(rec *state.Record, term uint64) bool {
 		return false
 	}
 	last := rec.Decisions[len(rec.Decisions)-1]
-	return last.Input.Term == term && last.Decision.Choose == last.Input.OldPrimary.Node
+	return last.Input.Term == term && last.Decision.Chosen == last.Input.OldPrimary.Node
 }
 
 // longestLease returns the longest lease of all known specs. A primary that was cut off may not have
@@ -107,10 +107,10 @@ func undoUnusedGrant(rec *state.Record, term uint64, in *state.FailoverInput) bo
 	}
 	last := rec.Decisions[len(rec.Decisions)-1]
 	before := last.Input.OldPrimary
-	if last.Input.Term != term || last.Decision.Choose != in.OldPrimary.Node || before.Node == in.OldPrimary.Node {
+	if last.Input.Term != term || last.Decision.Chosen != in.OldPrimary.Node || before.Node == in.OldPrimary.Node {
 		return false
 	}
-	in.SyncSets, in.EarlierSyncSets = last.Input.SyncSets, last.Input.EarlierSyncSets
+	in.SyncSets, in.PreviousSyncSets = last.Input.SyncSets, last.Input.PreviousSyncSets
 	in.OldPrimary.Timeline, in.OldPrimary.SwitchPoint, in.OldPrimary.PromotionNotStarted = before.Timeline, before.SwitchPoint, true
 	in.OldPrimary.LSN = max(in.OldPrimary.LSN, before.LSN)
 	return true

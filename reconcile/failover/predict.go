@@ -18,8 +18,8 @@ func (p *previewer) predict() {
 	c := chooseIfIntact(in)
 	c.explain()
 	decision := c.decision
-	chosen := decision.Choose
-	p.To, p.Why = chosen, decision.Reason
+	chosen := decision.Chosen
+	p.To, p.Reason = chosen, decision.Reason
 	p.describeNodes(in, decision)
 	switch former := decision.PromoteDiverged; {
 	case former != "":
@@ -32,7 +32,7 @@ func (p *previewer) predict() {
 		p.checkOldPrimary(in)
 		return
 	case chosen == "":
-		p.Why = ""
+		p.Reason = ""
 		p.refuse("the %s could not complete now: %s%s", p.Kind, decision.Reason, p.ifLossAccepted())
 		return
 	case chosen == p.Primary:
@@ -74,14 +74,14 @@ func (p *previewer) expectedInput() state.FailoverInput {
 	end := old.LSN + 1
 	for i, n := range in.Nodes {
 		view := p.obs.Nodes[n.Node]
-		n.WhyNotPromised = p.whyCannotPromise(view, p.rec.Assignments[n.Node])
-		n.Promised = n.WhyNotPromised == ""
+		n.NotPromisedReason = p.whyCannotPromise(view, p.rec.Assignments[n.Node])
+		n.Promised = n.NotPromisedReason == ""
 		n.Reachable = n.Promised
 		if s := view.Report.Server; s.ReplayLSN != 0 && !n.Damaged() && s.ReplayLSN.Behind(s.LSN) > maxSwitchoverLag {
 			n.Unreplayed = s.ReplayLSN.Behind(s.LSN) // a smaller backlog may be gone in a moment
 		}
 		if willNeedRewind(p.rec, view) && p.Kind == state.KindFailover {
-			n.Promised, n.NeedsRewind, n.IntactFormerPrimary = true, true, !view.Report.Data.Rewinding
+			n.Promised, n.NeedsRewind, n.IntactOldPrimary = true, true, !view.Report.Data.Rewinding
 			n.PromotedByHand = view.Report.PromotedByHand != nil
 			n.Timeline, n.LSN = view.Report.Data.Timeline, 0
 		}
@@ -107,7 +107,7 @@ func (p *previewer) describeNodes(in state.FailoverInput, decision state.Decisio
 	primary.LSN = max(primary.LSN, p.obs.Primary.LSN)
 	for _, n := range in.Nodes {
 		server := p.obs.Nodes[n.Node].Report.Server
-		line := PreviewNode{Node: n.Node, LSN: server.LSN, Chosen: n.Node == decision.Choose, Note: noteOf(decision, n.Node)}
+		line := PreviewNode{Node: n.Node, LSN: server.LSN, Chosen: n.Node == decision.Chosen, Note: noteOf(decision, n.Node)}
 		if server.LSN != 0 {
 			line.Lag = int64(state.Lag(n.Node, server, primary))
 		}
@@ -159,7 +159,7 @@ func (p *previewer) possibleLoss(in state.FailoverInput, decision state.Decision
 	}
 	var chosen, furthest state.Candidate
 	for _, n := range in.Nodes {
-		if n.Node == decision.Choose {
+		if n.Node == decision.Chosen {
 			chosen = n
 		}
 		if n.Promised && n.IsAheadOf(furthest) {

@@ -24,18 +24,18 @@ const LongTransaction = time.Minute
 // Preview is what a failover or a switchover would do if it began now.
 type Preview struct {
 	Format int                `json:"format"`
-	Kind   state.FailoverKind `json:"cause"`
+	Kind   state.FailoverKind `json:"kind"`
 	Term   uint64             `json:"term"`
 	// At is when a scheduled switchover begins; zero for one that begins now.
 	At time.Time `json:"at,omitzero"`
 	// InProgress is set if a failover is in progress already, and would only be changed.
-	InProgress bool `json:"open,omitempty"`
+	InProgress bool `json:"in_progress,omitempty"`
 	// Primary is the node that is replaced. To is the node that would probably become the
 	// primary; empty for none.
 	Primary string `json:"primary"`
 	To      string `json:"to"`
-	// Why is the reason for choosing To.
-	Why string `json:"why,omitempty"`
+	// Reason is the reason for choosing To.
+	Reason string `json:"reason,omitempty"`
 	// Clients says what clients would notice.
 	Clients string        `json:"clients,omitempty"`
 	Nodes   []PreviewNode `json:"nodes"`

@@ -149,7 +149,7 @@ func runPreviews(t *testing.T, cases []previewCase) {
 
 func TestThePreviewExplainsEveryNode(t *testing.T) {
 	p := previewOf(t, previewCase{spec: "a b c(priority=0) w(witness)", seen: "c silent", ask: "switchover"})
-	if p.Clients == "" || p.Why == "" {
+	if p.Clients == "" || p.Reason == "" {
 		t.Errorf("the preview says nothing about clients, or gives no reason: %+v", p)
 	}
 	var lines []string
@@ -168,7 +168,7 @@ func TestAnEmptyPreviewAsJSON(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := `{"format":1,"cause":"failover","term":0,"primary":"","to":"","nodes":[],"refusals":["the cluster has no primary yet: ramctrl plan shows what it waits for"],"warnings":[]}`
+	want := `{"format":1,"kind":"failover","term":0,"primary":"","to":"","nodes":[],"refusals":["the cluster has no primary yet: ramctrl plan shows what it waits for"],"warnings":[]}`
 	if diff := cmp.Diff(want, string(text)); diff != "" {
 		t.Error(diff)
 	}

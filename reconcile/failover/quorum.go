@@ -48,7 +48,7 @@ func (c *chooser) missingPromises() string {
 	missing := c.missingFrom(c.in.SyncSets, c.hasAcknowledged)
 	if missing == "" && !c.reachedOldTimeline() {
 		// A former primary may be the only node with a write that an earlier term acknowledged.
-		missing = c.missingFrom(c.in.EarlierSyncSets, func(n state.Candidate) bool {
+		missing = c.missingFrom(c.in.PreviousSyncSets, func(n state.Candidate) bool {
 			return !n.NeedsRewind && c.hasAcknowledged(n)
 		})
 	}
@@ -131,7 +131,7 @@ const mostWAL = "it has the most WAL of the standbys that can take over"
 // furthestMember returns the sync set member with the most WAL of those that promised. It has
 // every acknowledged write.
 func (c *chooser) furthestMember() state.Candidate {
-	sets := slices.Concat(c.in.SyncSets, c.in.EarlierSyncSets)
+	sets := slices.Concat(c.in.SyncSets, c.in.PreviousSyncSets)
 	var furthest state.Candidate
 	for _, n := range c.promised {
 		member := slices.ContainsFunc(sets, func(s state.SyncSet) bool { return slices.Contains(s.Members, n.Node) })

@@ -26,7 +26,7 @@ func TestANewPrimaryWaitsForNoStandbyThatMayHaveDiverged(t *testing.T) {
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			s := newCluster(t, rule.spec, "a silent 1m; b lsn 0/9000; "+rule.seen)
-			s.rec.Sync.Earlier = rule.earlier
+			s.rec.Sync.Previous = rule.earlier
 			s.obs.Primary = state.PrimaryHealth{SinceContact: time.Minute, ProbesFailed: true}
 			lines := s.lines(2)
 			got := s.rec.Sync.Current
@@ -49,11 +49,11 @@ func TestAFailoverWaitsAMomentForTheLastPromise(t *testing.T) {
 	d := s.obs.Nodes["d"]
 	d.Report.AppliedSerial--
 	s.obs.Nodes["d"] = d
-	s.obs.Primary.PromisesAskedFor = 10 * time.Millisecond
+	s.obs.Primary.PromisesRequestedFor = 10 * time.Millisecond
 	if next := failover.Decide(s.rec, s.obs); next.Complete != nil || next.WaitingFor != "d is about to disconnect from the old primary" {
 		t.Errorf("%+v", next)
 	}
-	s.obs.Primary.PromisesAskedFor = 200 * time.Millisecond
+	s.obs.Primary.PromisesRequestedFor = 200 * time.Millisecond
 	if next := failover.Decide(s.rec, s.obs); next.Complete == nil {
 		t.Errorf("it goes on waiting: %s", next.WaitingFor)
 	}
@@ -69,7 +69,7 @@ func TestAFailoverDoesNotCountOnAStandbyThatWillNotStream(t *testing.T) {
 	e := s.obs.Nodes["e"]
 	e.Report.AppliedSerial--
 	s.obs.Nodes["e"] = e
-	s.obs.Primary.PromisesAskedFor = 10 * time.Millisecond
+	s.obs.Primary.PromisesRequestedFor = 10 * time.Millisecond
 	if next := failover.Decide(s.rec, s.obs); next.Complete != nil || next.WaitingFor != "e is about to disconnect from the old primary" {
 		t.Errorf("%+v", next)
 	}
@@ -84,7 +84,7 @@ func TestAFailoverWaitsForNoPromiseThatCommitsDoNotNeed(t *testing.T) {
 	e := s.obs.Nodes["e"]
 	e.Report.AppliedSerial--
 	s.obs.Nodes["e"] = e
-	s.obs.Primary.PromisesAskedFor = 10 * time.Millisecond
+	s.obs.Primary.PromisesRequestedFor = 10 * time.Millisecond
 	if next := failover.Decide(s.rec, s.obs); next.Complete == nil {
 		t.Errorf("it waits: %s", next.WaitingFor)
 	}

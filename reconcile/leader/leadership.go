@@ -171,7 +171,7 @@ func (l *leadership) beginStep(ctx context.Context, step reconcile.Step) error {
 	change := step.Change()
 	// A step that only records an observation needs no backoff. It is also no news, since
 	// the step that led to the observation was logged.
-	recordsOnly := change.SyncInForce || change.SystemID != 0
+	recordsOnly := change.SyncActivated || change.SystemID != 0
 	level := zerolog.DebugLevel
 	if !recordsOnly {
 		level = zerolog.InfoLevel

@@ -78,7 +78,7 @@ func (m *primaryMonitor) health(rec *state.Record, now time.Time) state.PrimaryH
 		m.promisesAskedSince = now
 	}
 	if !m.promisesAskedSince.IsZero() {
-		h.PromisesAskedFor = now.Sub(m.promisesAskedSince)
+		h.PromisesRequestedFor = now.Sub(m.promisesAskedSince)
 	}
 	if !m.leasesRevokedAt.IsZero() {
 		h.LeasesRevokedFor = now.Sub(m.leasesRevokedAt)

@@ -68,7 +68,7 @@ func TestAReceiverIsToldWhatIsForItAndOnce(t *testing.T) {
 	if want := "orders: error: a disk of node a is full (no room), 2026-12-20 12:00:00 UTC\norders: error: job 4 failed, 2026-12-20 12:00:00 UTC"; m.Text != want {
 		t.Errorf("%s\nwant\n%s", m.Text, want)
 	}
-	rec = apply(t, rec, state.Command{Notified: &state.SetNotified{Told: map[string]state.Notified{"oncall": after, "removed": after}}})
+	rec = apply(t, rec, state.Command{Notified: &state.SetNotified{Receivers: map[string]state.Notified{"oncall": after, "removed": after}}})
 	if _, _, again := notify.Next(rec, oncall, rec.Notified["oncall"]); again || len(rec.Notified) != 1 {
 		t.Errorf("told again; the record has %v", rec.Notified)
 	}
@@ -131,7 +131,7 @@ func TestALongBacklogIsCut(t *testing.T) {
 	if first, _, _ := strings.Cut(m.Text, "\n"); !strings.HasPrefix(first, "orders: 650 events before this could not be delivered") {
 		t.Error(first)
 	}
-	rec = apply(t, rec, state.Command{Notified: &state.SetNotified{Told: map[string]state.Notified{"oncall": after}}})
+	rec = apply(t, rec, state.Command{Notified: &state.SetNotified{Receivers: map[string]state.Notified{"oncall": after}}})
 	if want := (state.Notified{Event: rec.LastEvent}); rec.Notified["oncall"] != want {
 		t.Errorf("afterwards the record has %+v", rec.Notified["oncall"])
 	}

@@ -60,7 +60,7 @@ func (h *host) report() state.Report {
 	if h.diskFull {
 		r.FileSystems = []state.FileSystem{fileSystemWith(pg.GB)}
 	}
-	r.ProvesByTLS = h.server != nil && h.server.settings["ssl"] == "on"
+	r.TLSVerified = h.server != nil && h.server.settings["ssl"] == "on"
 	switch {
 	case h.ramd.running != nil:
 		r.Activity = &state.Activity{Step: h.ramd.running.action.Step}

@@ -56,7 +56,7 @@ func (w *World) checkCommand(before, after *state.Record, cmd state.Command) {
 	if cmd.BeginStep != nil {
 		w.checkStep(before, after, *cmd.BeginStep)
 	}
-	if cmd.BeginStep != nil && cmd.BeginStep.Change.SyncInForce {
+	if cmd.BeginStep != nil && cmd.BeginStep.Change.SyncActivated {
 		w.updateGuarantees(after)
 	}
 	if cmd.AddMember != nil {

@@ -101,10 +101,10 @@ func (w *World) checkStep(before, after *state.Record, step state.BeginStep) {
 	if before.Pause != nil {
 		w.violation("step %s began while the cluster was paused", step.Step)
 	}
-	if change.Sync != nil && !change.SyncInForce && len(change.Sync.Members) < change.Sync.K {
+	if change.Sync != nil && !change.SyncActivated && len(change.Sync.Members) < change.Sync.K {
 		w.violation("sync set %+v has too few members", *change.Sync)
 	}
-	if change.SyncInForce {
+	if change.SyncActivated {
 		w.checkSyncInForce(after)
 	}
 	if change.RemoveMember != "" {
@@ -126,7 +126,7 @@ func (w *World) checkStep(before, after *state.Record, step state.BeginStep) {
 // checkNewSyncMembers checks the sync set of a step that a leader has decided about: its new members have
 // to stream on the primary's timeline.
 func (w *World) checkNewSyncMembers(rec *state.Record, change state.StateChange, report func(node string) state.Report) {
-	if change.Sync == nil || change.SyncInForce {
+	if change.Sync == nil || change.SyncActivated {
 		return
 	}
 	for _, name := range change.Sync.Members {

@@ -104,7 +104,7 @@ func (l *realLoops) start(h *host) *process {
 		Logger: zerolog.Nop(), Interval: time.Second,
 		// A server shows its certificate as soon as it has loaded the configuration with it.
 		AddToReport: func(r *state.Report) {
-			r.ProvesByTLS = r.Server.State == pg.ServerRunning && r.LoadedSerial == r.Serial
+			r.TLSVerified = r.Server.State == pg.ServerRunning && r.LoadedSerial == r.Serial
 		},
 	}
 	if !h.node.Witness {

@@ -15,7 +15,7 @@ import (
 
 // allConfirmAtOnce lets a new primary wait for all its standbys from the beginning, also for those that may have diverged.
 func allConfirmAtOnce(r *state.Record) {
-	if len(r.Sync.Earlier) == 0 || r.Sync.Next != nil || r.Primary == "" {
+	if len(r.Sync.Previous) == 0 || r.Sync.Next != nil || r.Primary == "" {
 		return
 	}
 	r.Sync.Current = failover.AllSyncCandidates(r.Spec, r.Primary)
@@ -84,10 +84,10 @@ var mutations = []struct {
 	}}, "a b c d e; k=2", "S2", 1, nil},
 	{"only the next sync set counts", sim.Mutation{Record: func(r *state.Record) {
 		if r.Failover != nil {
-			r.Sync = state.SyncState{Current: r.Sync.Target(), Earlier: r.Sync.Earlier}
+			r.Sync = state.SyncState{Current: r.Sync.Target(), Previous: r.Sync.Previous}
 		}
 	}}, "a b c d; k=2", "S2", 269, nil},
-	{"the sync sets of earlier terms are forgotten", sim.Mutation{Transition: func(r *state.Record) { r.Sync.Earlier = nil }}, "a b c d", "S2", 10, nil},
+	{"the sync sets of earlier terms are forgotten", sim.Mutation{Transition: func(r *state.Record) { r.Sync.Previous = nil }}, "a b c d", "S2", 10, nil},
 	{"a standby that may have diverged confirms commits", sim.Mutation{Transition: allConfirmAtOnce}, "a b c d; k=2", "S2", 148, nil},
 	{"a sync set is in force before the checkpointer has read it", sim.Mutation{NoCheckpoint: true}, "a b c; async", "S2", 6, nil},
 	{"an agent acts on its old assignment after a restart", sim.Mutation{TrustOldAssignment: true}, "a b c; async", "S", 0, nil},

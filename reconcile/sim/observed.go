@@ -74,7 +74,7 @@ func (h *host) primaryHealth() state.PrimaryHealth {
 	if rec.Failover.StoppingOldPrimary {
 		l.promisesAskedSince = h.clock()
 	}
-	p.FailoverFor, p.PromisesAskedFor = h.clock()-l.failoverSince, h.clock()-l.promisesAskedSince
+	p.FailoverFor, p.PromisesRequestedFor = h.clock()-l.failoverSince, h.clock()-l.promisesAskedSince
 	if l.revokingTerm != rec.Term {
 		return p
 	}

@@ -46,10 +46,10 @@ type Assignment struct {
 	StopReceiver bool `json:"stop_receiver,omitempty"`
 	// ShutDownCleanly is set for an old primary that shuts down with a shutdown checkpoint, so that
 	// its standbys receive everything that it wrote.
-	ShutDownCleanly bool `json:"clean,omitempty"`
+	ShutDownCleanly bool `json:"shut_down_cleanly,omitempty"`
 	// CatchUpTo is where the last WAL record of a cleanly stopped primary begins. A detached standby
 	// receives that record before it disconnects. Zero for none.
-	CatchUpTo pg.LSN `json:"drain,omitempty"`
+	CatchUpTo pg.LSN `json:"catch_up_to,omitempty"`
 	// FinishReplay is set for a standby that must replay its local WAL without delay, because it may be promoted or
 	// commits wait for it. Its agent resumes a paused replay, suspends recovery_min_apply_delay, and terminates sessions
 	// that block replay.
@@ -62,16 +62,16 @@ type Assignment struct {
 	// PromoteDiverged is set for a former primary that an operator chose to continue with, although
 	// writes that other nodes made since are lost. It first starts as a standby without an upstream,
 	// at the end of its own WAL, and is promoted from there.
-	PromoteDiverged bool `json:"reclaim,omitempty"`
+	PromoteDiverged bool `json:"promote_diverged,omitempty"`
 	// Timeline is the timeline that a promotion must begin. A number is never used twice in a
 	// cluster, even if the server that was to begin it was never heard from again.
 	Timeline pg.Timeline `json:"timeline,omitempty"`
 	// StartPermit is the Serial at which the leader last allowed the server to start or be promoted
 	// as the primary. Each permit is good for one start: an agent never starts a primary again
 	// because of what it remembers.
-	StartPermit uint64 `json:"launch,omitempty"`
+	StartPermit uint64 `json:"start_permit,omitempty"`
 	// RestartedInPlace is set for a primary that was told to start its stopped server again.
-	RestartedInPlace bool `json:"revived,omitempty"`
+	RestartedInPlace bool `json:"restarted_in_place,omitempty"`
 	// Restore is the backup from which the data directory is made. A primary is recovered up to a
 	// target; a standby continues from the backup by following its upstream.
 	Restore *RestoreSource `json:"restore,omitempty"`
@@ -79,7 +79,7 @@ type Assignment struct {
 	// everything that the primary has: see Candidate.CatchingUp.
 	CatchingUp bool `json:"catching_up,omitempty"`
 	// KeepOldCopy is set if the replaced data directory is kept for good.
-	KeepOldCopy bool `json:"retain,omitempty"`
+	KeepOldCopy bool `json:"keep_old_copy,omitempty"`
 	// ReplacesCopy is set if the new copy may replace a data directory that somebody else has put there (DataDirectory.Copied).
 	ReplacesCopy bool `json:"replaces_copy,omitempty"`
 	// TakeOver is set for a node whose data directory somebody else has made, with a server that runs there. It is nil for all

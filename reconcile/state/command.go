@@ -14,29 +14,29 @@ type Command struct {
 	At time.Time `json:"at"`
 	By string    `json:"by,omitempty"`
 
-	ScheduleSwitchover *ScheduleSwitchover `json:"planned,omitempty"`
+	ScheduleSwitchover *ScheduleSwitchover `json:"schedule_switchover,omitempty"`
 
-	Bootstrap     *Bootstrap     `json:"form,omitempty"`
-	AcceptSpec    *AcceptSpec    `json:"accept,omitempty"`
-	HoldSpec      *HoldSpec      `json:"hold,omitempty"`
-	AddMember     *AddMember     `json:"admit,omitempty"`
-	BeginStep     *BeginStep     `json:"advance,omitempty"`
+	Bootstrap     *Bootstrap     `json:"bootstrap,omitempty"`
+	AcceptSpec    *AcceptSpec    `json:"accept_spec,omitempty"`
+	HoldSpec      *HoldSpec      `json:"hold_spec,omitempty"`
+	AddMember     *AddMember     `json:"add_member,omitempty"`
+	BeginStep     *BeginStep     `json:"begin_step,omitempty"`
 	Progress      *Progress      `json:"progress,omitempty"`
 	Pause         *SetPause      `json:"pause,omitempty"`
-	RequestAction *RequestAction `json:"ask,omitempty"`
+	RequestAction *RequestAction `json:"request_action,omitempty"`
 
-	BeginFailover    *BeginFailover    `json:"open,omitempty"`
-	CompleteFailover *CompleteFailover `json:"elect,omitempty"`
+	BeginFailover    *BeginFailover    `json:"begin_failover,omitempty"`
+	CompleteFailover *CompleteFailover `json:"complete_failover,omitempty"`
 
-	BeginJob       *BeginJob       `json:"begin,omitempty"`
-	EndJob         *EndJob         `json:"end,omitempty"`
-	CancelJob      *CancelJob      `json:"cancel,omitempty"`
-	RestoreCluster *RestoreCluster `json:"restore,omitempty"`
+	BeginJob       *BeginJob       `json:"begin_job,omitempty"`
+	EndJob         *EndJob         `json:"end_job,omitempty"`
+	CancelJob      *CancelJob      `json:"cancel_job,omitempty"`
+	RestoreCluster *RestoreCluster `json:"restore_cluster,omitempty"`
 
-	SetReplication *SetReplication `json:"replication,omitempty"`
+	SetReplication *SetReplication `json:"set_replication,omitempty"`
 
-	RotateSecrets *RotateSecrets `json:"rotate,omitempty"`
-	ChangeTokens  *access.Change `json:"tokens,omitempty"`
+	RotateSecrets *RotateSecrets `json:"rotate_secrets,omitempty"`
+	ChangeTokens  *access.Change `json:"change_tokens,omitempty"`
 	Notified      *SetNotified   `json:"notified,omitempty"`
 }
 
@@ -55,7 +55,7 @@ type AcceptSpec struct {
 	Message string        `json:"message,omitempty"`
 	// Base is the revision for which the spec was planned.
 	Base    uint64  `json:"base"`
-	Trigger Trigger `json:"cause"`
+	Trigger Trigger `json:"trigger"`
 	// Steps are the steps of the plan that the operator saw.
 	Steps []RunStep `json:"steps,omitempty"`
 }
@@ -73,7 +73,7 @@ type AddMember struct {
 // BeginStep begins a step of the plan and makes its changes to the record.
 type BeginStep struct {
 	Step   string      `json:"step"`
-	Change StateChange `json:"effect"`
+	Change StateChange `json:"change"`
 }
 
 // StateChange is what one step changes in the record.
@@ -83,31 +83,31 @@ type StateChange struct {
 	// Assignments replace those of some nodes. Each has the next Serial after the one that it
 	// replaces. The first one of a node may have any Serial, because its agent may remember an
 	// earlier cluster.
-	Assignments []NodeAssignment `json:"assign,omitempty"`
+	Assignments []NodeAssignment `json:"assignments,omitempty"`
 	// GrantPrimary names the primary of the next term.
-	GrantPrimary *GrantPrimary `json:"grant,omitempty"`
+	GrantPrimary *GrantPrimary `json:"grant_primary,omitempty"`
 	// SystemID records the system identifier of the new cluster.
-	SystemID pg.SystemID `json:"identify,omitempty"`
-	// Sync is the next sync set. If SyncInForce is set, the next sync set has been seen to be in
+	SystemID pg.SystemID `json:"system_id,omitempty"`
+	// Sync is the next sync set. If SyncActivated is set, the next sync set has been seen to be in
 	// force; Sync must then be that set.
-	Sync        *SyncSet `json:"sync,omitempty"`
-	SyncInForce bool     `json:"settle,omitempty"`
+	Sync          *SyncSet `json:"sync,omitempty"`
+	SyncActivated bool     `json:"sync_activated,omitempty"`
 	// Voter and Nonvoter change a member's vote in Raft. RemoveMember removes a member from Raft and
 	// from the record.
 	Voter        string `json:"voter,omitempty"`
 	Nonvoter     string `json:"nonvoter,omitempty"`
-	RemoveMember string `json:"leave,omitempty"`
+	RemoveMember string `json:"remove_member,omitempty"`
 	// MoveMember changes the address of a member.
-	MoveMember *MoveMember `json:"move,omitempty"`
+	MoveMember *MoveMember `json:"move_member,omitempty"`
 	// Remains says what a removed member leaves on its host, and how to remove that.
 	Remains string `json:"remains,omitempty"`
 	// BeginJob begins a backup job. RestoredAt ends the restore of the cluster; it is where the new
 	// timeline began.
-	BeginJob   *BeginJob `json:"begin,omitempty"`
-	RestoredAt pg.LSN    `json:"restored,omitempty"`
+	BeginJob   *BeginJob `json:"begin_job,omitempty"`
+	RestoredAt pg.LSN    `json:"restored_at,omitempty"`
 	// SecretsVersion is the version that all nodes have of secrets that are being replaced. The next
 	// change of the secrets follows.
-	SecretsVersion uint64 `json:"secrets,omitempty"`
+	SecretsVersion uint64 `json:"secrets_version,omitempty"`
 }
 
 // NodeAssignment replaces one node's assignment.
@@ -132,8 +132,8 @@ type GrantPrimary struct {
 type Progress struct {
 	Run uint64 `json:"run,omitempty"`
 	// BeginRun begins a new run if none is in progress.
-	BeginRun Trigger   `json:"open,omitempty"`
-	AddSteps []RunStep `json:"add,omitempty"`
+	BeginRun Trigger   `json:"begin_run,omitempty"`
+	AddSteps []RunStep `json:"add_steps,omitempty"`
 	Started  []string  `json:"started,omitempty"`
 	Done     []string  `json:"done,omitempty"`
 	Dropped  []string  `json:"dropped,omitempty"`
@@ -157,7 +157,7 @@ type SetReplication struct {
 
 // RequestAction is an operator's request to restart, reload or reinitialise nodes.
 type RequestAction struct {
-	Trigger Trigger `json:"cause"`
+	Trigger Trigger `json:"trigger"`
 	// Nodes are in the order in which they take their turns.
 	Nodes []string `json:"nodes"`
 	// Restore is the backup from which nodes are reinitialised; nil copies the primary.

@@ -17,7 +17,7 @@ type FailoverInput struct {
 	Format int `json:"format"`
 	// Term is the term that needs a primary.
 	Term uint64       `json:"term"`
-	Kind FailoverKind `json:"cause"`
+	Kind FailoverKind `json:"kind"`
 	// Target is the node that an operator asked for; empty for the best one.
 	Target string `json:"target,omitempty"`
 	// AcceptLoss is set if an operator accepts that acknowledged writes may be lost.
@@ -28,16 +28,16 @@ type FailoverInput struct {
 	MaxLag    pg.Bytes       `json:"max_lag"`
 	// SyncSets are the sync sets of the old primary's term that count.
 	SyncSets []SyncSet `json:"sync_sets"`
-	// EarlierSyncSets are sync sets of earlier terms. They count unless a standby has reached the
+	// PreviousSyncSets are sync sets of earlier terms. They count unless a standby has reached the
 	// timeline that the old primary began, because the old primary had every write that they
 	// acknowledged.
-	EarlierSyncSets []SyncSet `json:"former_sets,omitempty"`
+	PreviousSyncSets []SyncSet `json:"previous_sync_sets,omitempty"`
 
-	OldPrimary OldPrimary `json:"deposed"`
+	OldPrimary OldPrimary `json:"old_primary"`
 	// WaitedFor is how long nodes have been asked to disconnect from the old primary. WaitLimit is
 	// how long the choice waits for those that answer but have not done so.
-	WaitedFor time.Duration `json:"waited_ns"`
-	WaitLimit time.Duration `json:"patience_ns"`
+	WaitedFor time.Duration `json:"waited_for_ns"`
+	WaitLimit time.Duration `json:"wait_limit_ns"`
 	// Nodes are the data nodes, by ID. The old primary is among them only if it was never promoted.
 	Nodes []Candidate `json:"nodes"`
 }
@@ -56,24 +56,24 @@ type OldPrimary struct {
 	// Dead is set if its agent, which knows of the new term, has confirmed that no process of its
 	// server is left. DataIntact is set if its data directory can then be started again.
 	Dead       bool `json:"dead"`
-	DataIntact bool `json:"intact"`
+	DataIntact bool `json:"data_intact"`
 	// LeaseExpired is set if its lease has certainly expired.
-	LeaseExpired bool `json:"lease_over"`
+	LeaseExpired bool `json:"lease_expired"`
 	// Timeline is the timeline that it began as the primary; zero if it began none.
 	Timeline pg.Timeline `json:"timeline,omitempty"`
 	// SwitchPoint is where that timeline branched off from the one before; zero if unknown.
-	SwitchPoint pg.LSN `json:"began,omitempty"`
+	SwitchPoint pg.LSN `json:"switch_point,omitempty"`
 	// LSN is its last known WAL position; zero if unknown.
 	LSN pg.LSN `json:"lsn,omitempty"`
 	// ShutDownCleanly is set if it was shut down cleanly. LSN is then where the last record of its
 	// WAL begins, on EndTimeline.
-	ShutDownCleanly bool        `json:"clean,omitempty"`
+	ShutDownCleanly bool        `json:"shut_down_cleanly,omitempty"`
 	EndTimeline     pg.Timeline `json:"end_timeline,omitempty"`
 	// PromotionNotStarted is set if its server was never told to promote. SyncSets and Timeline are
 	// then those of the term before.
-	PromotionNotStarted bool `json:"untold,omitempty"`
+	PromotionNotStarted bool `json:"promotion_not_started,omitempty"`
 	// RestartedBefore is set if it was also restarted at the beginning of its own term.
-	RestartedBefore bool `json:"again,omitempty"`
+	RestartedBefore bool `json:"restarted_before,omitempty"`
 }
 
 // Candidate is a node that may become the primary, or whose promise may count.
@@ -83,7 +83,7 @@ type Candidate struct {
 	Priority int    `json:"priority"`
 	// Removed is set for a node that is no longer in the spec. Its promise counts, but it is chosen
 	// only if it may have writes that the others lack.
-	Removed bool `json:"leaves,omitempty"`
+	Removed bool `json:"removed,omitempty"`
 	// Reachable is set if its ramd answers and its server runs or starts.
 	Reachable bool `json:"reachable"`
 	// Promised is set if it has disconnected from every earlier primary for this term, and has said
@@ -98,9 +98,9 @@ type Candidate struct {
 	DamagedUpTo pg.LSN `json:"damaged_up_to,omitempty"`
 	// NeedsRewind is set for a stopped former primary. It has promised, because it can no longer
 	// acknowledge writes, but it cannot be chosen.
-	NeedsRewind bool `json:"barren,omitempty"`
-	// IntactFormerPrimary is set if NeedsRewind is, and an operator could continue with its data.
-	IntactFormerPrimary bool `json:"former,omitempty"`
+	NeedsRewind bool `json:"needs_rewind,omitempty"`
+	// IntactOldPrimary is set if NeedsRewind is, and an operator could continue with its data.
+	IntactOldPrimary bool `json:"intact_old_primary,omitempty"`
 	// PromotedByHand is set if NeedsRewind is, and the node has writes since somebody promoted it by hand.
 	PromotedByHand bool `json:"promoted_by_hand,omitempty"`
 	// CatchingUp is set if its data was restored from a backup or had damaged WAL, and has not caught
@@ -111,8 +111,8 @@ type Candidate struct {
 	CertificateRefused bool `json:"certificate_refused,omitempty"`
 	// ShortOfSpace is set if a disk of the node is almost full. Another node is preferred.
 	ShortOfSpace bool `json:"short_of_space,omitempty"`
-	// WhyNotPromised says why it has not promised.
-	WhyNotPromised string `json:"why,omitempty"`
+	// NotPromisedReason says why it has not promised.
+	NotPromisedReason string `json:"not_promised_reason,omitempty"`
 }
 
 // CanBeChosen reports whether the node may become the primary at all.
@@ -139,16 +139,16 @@ func (n Candidate) IsAheadOf(other Candidate) bool {
 type Decision struct {
 	Format int    `json:"format"`
 	Term   uint64 `json:"term"`
-	// Choose is the new primary; empty if none can be chosen yet.
-	Choose string `json:"choose,omitempty"`
+	// Chosen is the new primary; empty if none can be chosen yet.
+	Chosen string `json:"chosen,omitempty"`
 	// PromoteDiverged is a former primary that should take part with the history that it wrote. No
 	// other node is left, and an operator accepts the loss of later writes.
-	PromoteDiverged string `json:"reclaim,omitempty"`
+	PromoteDiverged string `json:"promote_diverged,omitempty"`
 	// AwaitReplay is the standby that will be chosen if it can replay the rest of its WAL.
 	AwaitReplay string `json:"await_replay,omitempty"`
 	Reason      string `json:"reason"`
 	// PossibleLoss says which acknowledged writes may be lost; empty for none.
-	PossibleLoss string `json:"may_lose,omitempty"`
+	PossibleLoss string `json:"possible_loss,omitempty"`
 	// Nodes say why each node was chosen or not.
 	Nodes []NodeDecision `json:"nodes"`
 }

@@ -127,12 +127,12 @@ type Notified struct {
 
 // SetNotified records that receivers were told of events, by the names of their blocks.
 type SetNotified struct {
-	Told map[string]Notified `json:"told"`
+	Receivers map[string]Notified `json:"receivers"`
 }
 
 func (r *Record) setNotified(cmd SetNotified) {
 	r.Notified = maps.Clone(r.Notified)
-	for name, told := range cmd.Told {
+	for name, told := range cmd.Receivers {
 		if before, known := r.Notified[name]; known && told.Event > before.Event {
 			r.Notified[name] = Notified{Event: told.Event, LeftOut: max(0, before.LeftOut-told.LeftOut)}
 		}

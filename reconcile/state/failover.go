@@ -23,9 +23,9 @@ const (
 // Failover is a failover or switchover in progress. While it lasts, the term has no primary, and no
 // assignment allows a server to be one. CompleteFailover ends it.
 type Failover struct {
-	Kind FailoverKind `json:"cause"`
+	Kind FailoverKind `json:"kind"`
 	// OldPrimary was the primary of the term before.
-	OldPrimary string    `json:"deposed"`
+	OldPrimary string    `json:"old_primary"`
 	Reason     string    `json:"reason"`
 	By         string    `json:"by,omitempty"`
 	At         time.Time `json:"at"`
@@ -35,7 +35,7 @@ type Failover struct {
 	AcceptLoss bool `json:"accept_data_loss,omitempty"`
 	// StoppingOldPrimary is set while a switchover waits for the old primary to shut down cleanly.
 	// Its standbys stay connected for that time.
-	StoppingOldPrimary bool `json:"stopping,omitempty"`
+	StoppingOldPrimary bool `json:"stopping_old_primary,omitempty"`
 }
 
 // BeginFailover begins a failover in the next term. If one is in progress, it changes that one: the
@@ -43,23 +43,23 @@ type Failover struct {
 type BeginFailover struct {
 	// Term is the record's term when this was decided.
 	Term        uint64           `json:"term"`
-	Failover    Failover         `json:"opening"`
-	Assignments []NodeAssignment `json:"assign,omitempty"`
+	Failover    Failover         `json:"failover"`
+	Assignments []NodeAssignment `json:"assignments,omitempty"`
 	// Scheduled is the ID of the scheduled switchover that this begins; zero for none.
-	Scheduled time.Time `json:"planned,omitzero"`
+	Scheduled time.Time `json:"scheduled,omitzero"`
 }
 
 // CompleteFailover ends a failover: Node becomes the primary of Term.
 type CompleteFailover struct {
 	Term        uint64           `json:"term"`
 	Node        string           `json:"node"`
-	Assignments []NodeAssignment `json:"assign,omitempty"`
+	Assignments []NodeAssignment `json:"assignments,omitempty"`
 	// Sync is the sync set that the new primary runs from its first write on. The previous sets also
 	// count until this one has been seen to be in force.
 	Sync *SyncSet `json:"sync,omitempty"`
 	// Timeline is the timeline that the new primary begins; zero if it continues its own.
 	Timeline pg.Timeline    `json:"timeline,omitempty"`
-	Decision DecisionRecord `json:"choice"`
+	Decision DecisionRecord `json:"decision"`
 }
 
 // DecisionRecord is a decision with everything that it was made from.
@@ -68,7 +68,7 @@ type DecisionRecord struct {
 	Event    uint64        `json:"event"`
 	At       time.Time     `json:"at"`
 	Input    FailoverInput `json:"input"`
-	Decision Decision      `json:"verdict"`
+	Decision Decision      `json:"decision"`
 }
 
 // checkRelease refuses a spec that releases the servers during a failover, and one that wants back what was released. The plan that
@@ -187,13 +187,13 @@ func (r *Record) replaceSyncSets(cmd CompleteFailover, oldPrimary string) {
 	}
 	previous := r.Sync.All()
 	if in := cmd.Decision.Input; in.OldPrimary.PromotionNotStarted {
-		previous = slices.Concat(in.EarlierSyncSets, in.SyncSets)
+		previous = slices.Concat(in.PreviousSyncSets, in.SyncSets)
 	}
 	r.Sync = SyncState{Current: *cmd.Sync}
 	for _, s := range previous {
-		known := slices.ContainsFunc(r.Sync.Earlier, func(earlier SyncSet) bool { return EqualSyncSets(earlier, s) })
+		known := slices.ContainsFunc(r.Sync.Previous, func(earlier SyncSet) bool { return EqualSyncSets(earlier, s) })
 		if cmd.Sync.K > 0 && !known {
-			r.Sync.Earlier = append(r.Sync.Earlier, s)
+			r.Sync.Previous = append(r.Sync.Previous, s)
 		}
 	}
 }

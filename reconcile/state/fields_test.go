@@ -33,7 +33,7 @@ func TestEveryFieldOfAReportWakesTheLeader(t *testing.T) {
 	reconciletest.CheckFieldList(t, reconciletest.CountingFields(state.Report{}, state.Significant), map[string]string{
 		"Node":                     "is the same in all reports of a node",
 		"Ramd":                     together,
-		"SinceFormerLeader":        moves,
+		"SincePreviousLeader":      moves,
 		"SuperuserRole":            shown,
 		"WatchesSpec":              "is the same as long as a ramd runs",
 		"FreeSpace":                moves,

@@ -18,8 +18,8 @@ type HostCheck struct {
 	Existing *pg.ExistingServer `json:"existing,omitempty"`
 	// PgBouncer is the one that the spec's pooler block would run; nil if it runs none.
 	PgBouncer *InstalledPooler `json:"pgbouncer,omitempty"`
-	// Untried is why the host was not tried; empty if it was.
-	Untried string `json:"untried,omitempty"`
+	// Unchecked is why the host was not tried; empty if it was.
+	Unchecked string `json:"unchecked,omitempty"`
 }
 
 // InstalledPooler is what a host has of PgBouncer.

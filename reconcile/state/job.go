@@ -54,7 +54,7 @@ type Job struct {
 	// Attempt is the number of this attempt for the same scheduled time, counted from 1.
 	Attempt int       `json:"attempt,omitempty"`
 	By      string    `json:"by"`
-	Started time.Time `json:"begun"`
+	Started time.Time `json:"started"`
 	// Cancelled is who cancelled the job.
 	Cancelled string `json:"cancelled,omitempty"`
 
@@ -157,12 +157,12 @@ type CatalogBackup struct {
 	Size     pg.Bytes    `json:"size"`
 	Stored   pg.Bytes    `json:"stored"`
 	// VerifiedAt is when the backup was last restored successfully as a test; zero for never.
-	VerifiedAt time.Time `json:"proved,omitzero"`
+	VerifiedAt time.Time `json:"verified_at,omitzero"`
 	// Invalid is why the backup cannot be restored; empty if no reason is known.
-	Invalid string `json:"broken,omitempty"`
+	Invalid string `json:"invalid,omitempty"`
 	// OnAbandonedTimeline is set if the cluster was restored to a time before this backup. The backup
 	// leads to the abandoned history, and not to the present data.
-	OnAbandonedTimeline bool `json:"left,omitempty"`
+	OnAbandonedTimeline bool `json:"on_abandoned_timeline,omitempty"`
 	// Unauthenticated is set if the repository has a key and nothing proves that somebody with that key made the
 	// backup. Nothing is restored from it unless the spec allows that and an operator names the backup.
 	Unauthenticated bool `json:"unauthenticated,omitempty"`
@@ -179,7 +179,7 @@ type BeginJob struct {
 	Job Job `json:"job"`
 	// ScheduleName is the schedule that began the job. Its times up to Until need no other job. It is
 	// empty if no schedule did.
-	ScheduleName string    `json:"mark,omitempty"`
+	ScheduleName string    `json:"schedule_name,omitempty"`
 	Until        time.Time `json:"until,omitzero"`
 }
 

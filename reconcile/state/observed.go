@@ -22,56 +22,56 @@ type Report struct {
 	Node        string `json:"node"`
 	Incarnation string `json:"incarnation"`
 	// SecretsVersion is the version of the cluster's secrets that the node uses.
-	SecretsVersion uint64 `json:"secrets,omitempty"`
+	SecretsVersion uint64 `json:"secrets_version,omitempty"`
 	// KeyID identifies the latest cluster key of the node's host; empty if it has none.
 	KeyID string `json:"key_id,omitempty"`
-	// FormerKeyID identifies the key before that one, as long as it is still in the host's key file.
-	FormerKeyID string `json:"former_key_id,omitempty"`
+	// PreviousKeyID identifies the key before that one, as long as it is still in the host's key file.
+	PreviousKeyID string `json:"previous_key_id,omitempty"`
 	// Ramd is the version of the reporting ramd, and RecordFormat the newest format of the record that it
 	// supports.
 	Ramd         string `json:"ramd,omitempty"`
 	RecordFormat int    `json:"record_format,omitempty"`
 	// Listens is where the reporting ramd listens.
 	Listens RamdAddress `json:"listens,omitzero"`
-	// SinceFormerLeader is the time since the node knew the Raft leader before the present one; zero if that is not known.
-	SinceFormerLeader time.Duration `json:"since_former_leader_ns,omitempty"`
+	// SincePreviousLeader is the time since the node knew the Raft leader before the present one; zero if that is not known.
+	SincePreviousLeader time.Duration `json:"since_previous_leader_ns,omitempty"`
 	// Serial is the assignment that the agent has. AppliedSerial is the last one that it has fully
 	// applied, including roles and replication slots.
 	Serial        uint64 `json:"serial"`
-	AppliedSerial uint64 `json:"settled"`
+	AppliedSerial uint64 `json:"applied_serial"`
 
 	Data   pg.DataDirectory `json:"data"`
 	Server pg.Server        `json:"server"`
 	// UsedStartPermit is the last StartPermit with which the server was started, or promoted, as a
 	// primary.
-	UsedStartPermit uint64 `json:"launched,omitempty"`
+	UsedStartPermit uint64 `json:"used_start_permit,omitempty"`
 	// SyncEffectiveLSN is the end of WAL when a new session first showed the
 	// synchronous_standby_names that the server runs; zero until then.
-	SyncEffectiveLSN pg.LSN `json:"sync_since,omitempty"`
+	SyncEffectiveLSN pg.LSN `json:"sync_effective_lsn,omitempty"`
 	// NotStreamingFor is how long a standby has run without receiving WAL, or has tried to become consistent; zero if
 	// it receives WAL.
-	NotStreamingFor time.Duration `json:"apart_ns,omitempty"`
+	NotStreamingFor time.Duration `json:"not_streaming_for_ns,omitempty"`
 	// SinceArchiveFetch is the time since the server last fetched WAL from the repository; zero for
 	// never.
-	SinceArchiveFetch time.Duration `json:"fetched_ns,omitempty"`
+	SinceArchiveFetch time.Duration `json:"since_archive_fetch_ns,omitempty"`
 	// UnresponsiveFor is how long new sessions have had no answer; zero if they have one.
-	UnresponsiveFor time.Duration `json:"hung_ns,omitempty"`
+	UnresponsiveFor time.Duration `json:"unresponsive_for_ns,omitempty"`
 	// UnknownFor is how long the state of the server has been unknown, if Server.State is pg.ServerUnknown. It counts only
 	// time in which the ramd of a primary was running.
-	UnknownFor time.Duration `json:"unknown_ns,omitempty"`
+	UnknownFor time.Duration `json:"unknown_for_ns,omitempty"`
 	// WrittenSerial is the serial in the configuration on disk, LoadedSerial the one that the running
 	// server shows, and StartedSerial the one that it was started for.
-	WrittenSerial uint64 `json:"written"`
-	LoadedSerial  uint64 `json:"loaded"`
-	StartedSerial uint64 `json:"started"`
+	WrittenSerial uint64 `json:"written_serial"`
+	LoadedSerial  uint64 `json:"loaded_serial"`
+	StartedSerial uint64 `json:"started_serial"`
 	// SuperuserRole is the role with which people get a superuser's session by the password in
 	// Secrets. Only the primary reports it.
 	SuperuserRole string `json:"superuser_role,omitempty"`
 	// SlotProblem is why the primary could not create a logical slot that the spec declares; empty if it
 	// has all of them.
 	SlotProblem string `json:"slot_problem,omitempty"`
-	// ProvesByTLS is set if the running server has proved by its certificate that it is this node's.
-	ProvesByTLS bool `json:"proves_by_tls,omitempty"`
+	// TLSVerified is set if the running server has proved by its certificate that it is this node's.
+	TLSVerified bool `json:"tls_verified,omitempty"`
 	// CertificateProblem is what is wrong with a certificate of the operator's on this node, or soon will be; empty if nothing is.
 	CertificateProblem string `json:"certificate_problem,omitempty"`
 	// Certificates are those by which others know the servers on this node.
@@ -96,10 +96,10 @@ type Report struct {
 	Remains *Remains `json:"remains,omitempty"`
 
 	// WatchesSpec is set if the ramd watches a spec file (ramd start --watch).
-	WatchesSpec bool `json:"watches,omitempty"`
+	WatchesSpec bool `json:"watches_spec,omitempty"`
 	// SpecFileProblem is why the watched spec file is not applied; empty if it is, and if no file is
 	// watched.
-	SpecFileProblem string `json:"watch,omitempty"`
+	SpecFileProblem string `json:"spec_file_problem,omitempty"`
 
 	Activity *Activity `json:"activity,omitempty"`
 	Problem  *Problem  `json:"problem,omitempty"`
@@ -120,7 +120,7 @@ type Report struct {
 	// UnusableBackups has, by repository, why this node cannot restore the newest backup.
 	UnusableBackups map[string]UnusableBackup `json:"unusable_backups,omitempty"`
 	// FreeSpace is the free space in the file system of the data directory.
-	FreeSpace pg.Bytes `json:"room,omitempty"`
+	FreeSpace pg.Bytes `json:"free_space,omitempty"`
 	// FileSystems are those that the node uses.
 	FileSystems []FileSystem `json:"file_systems,omitempty"`
 }
@@ -140,14 +140,14 @@ type Certificate struct {
 	Use CertificateUse `json:"use"`
 	// File is where the operator has put it. It is empty for one of ramd's, which renews it in time.
 	File string `json:"file,omitempty"`
-	// Ends is when others stop accepting it. Expired is set if that is over by the clock of the node.
-	Ends    time.Time `json:"ends"`
-	Expired bool      `json:"expired,omitempty"`
+	// NotAfter is when others stop accepting it. Expired is set if that is over by the clock of the node.
+	NotAfter time.Time `json:"not_after"`
+	Expired  bool      `json:"expired,omitempty"`
 }
 
 // NewCertificate returns what to report of a certificate.
 func NewCertificate(use CertificateUse, file string, ends, now time.Time) Certificate {
-	return Certificate{Use: use, File: file, Ends: ends.UTC(), Expired: !ends.After(now)}
+	return Certificate{Use: use, File: file, NotAfter: ends.UTC(), Expired: !ends.After(now)}
 }
 
 // PoolerReport is the state of PgBouncer on a node.
@@ -250,9 +250,9 @@ type NodeView struct {
 	Reachable bool `json:"reachable"`
 	// SinceReport is the time since the last report or, before the first one, since the leader was
 	// elected.
-	SinceReport time.Duration `json:"silent_ns"`
+	SinceReport time.Duration `json:"since_report_ns"`
 	// NotSentWALFor is how long the primary has run without sending WAL to the node; see WALSenders.
-	NotSentWALFor time.Duration `json:"unsent_ns,omitempty"`
+	NotSentWALFor time.Duration `json:"not_sent_wal_for_ns,omitempty"`
 }
 
 // WALSenders is what a leader remembers of the walsenders in the reports. A standby that is lost differs from one that has yet
@@ -304,7 +304,7 @@ type Observed struct {
 	// zero if unknown.
 	Now time.Time `json:"now,omitzero"`
 	// Primary is what the leader knows of the primary apart from its reports.
-	Primary PrimaryHealth `json:"pulse,omitzero"`
+	Primary PrimaryHealth `json:"primary,omitzero"`
 	// HostChecks has, by node, what the hosts say of the spec that an operator plans. It is nil for the
 	// plans that the leader makes for itself.
 	HostChecks map[string]HostCheck `json:"host_checks,omitempty"`
@@ -338,21 +338,21 @@ func (o Observed) HaveKey(rec *Record, id string) bool {
 type PrimaryHealth struct {
 	// SinceContact is the time since the last heartbeat of the primary. A new leader remembers the
 	// heartbeats that it received as a voter.
-	SinceContact time.Duration `json:"silent_ns,omitempty"`
+	SinceContact time.Duration `json:"since_contact_ns,omitempty"`
 	// ProbesFailed is set if the other nodes probed the primary's PostgreSQL, had enough time, and
 	// none got an answer. A probe that was never sent does not count as failed: a leader that was
 	// delayed probes first.
-	ProbesFailed bool `json:"unreached,omitempty"`
+	ProbesFailed bool `json:"probes_failed,omitempty"`
 	// LSN is the primary's last reported WAL position.
 	LSN pg.LSN `json:"lsn,omitempty"`
 	// FailoverFor is how long this leader has known of the failover in progress.
-	FailoverFor time.Duration `json:"open_ns,omitempty"`
-	// PromisesAskedFor is how long this leader has known that nodes are asked to disconnect from the
+	FailoverFor time.Duration `json:"failover_for_ns,omitempty"`
+	// PromisesRequestedFor is how long this leader has known that nodes are asked to disconnect from the
 	// old primary. Unlike FailoverFor, it does not include the clean shutdown of the old primary.
-	PromisesAskedFor time.Duration `json:"asked_ns,omitempty"`
+	PromisesRequestedFor time.Duration `json:"promises_requested_for_ns,omitempty"`
 	// LeasesRevokedFor is how long a majority of the voters has certainly refused to renew leases of
 	// earlier terms; zero if it has not.
-	LeasesRevokedFor time.Duration `json:"barred_ns,omitempty"`
+	LeasesRevokedFor time.Duration `json:"leases_revoked_for_ns,omitempty"`
 }
 
 // Running reports whether the node's PostgreSQL answers.

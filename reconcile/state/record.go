@@ -35,7 +35,7 @@ type Record struct {
 	History []Revision `json:"history,omitempty"`
 	// PendingSpec is a changed spec file that would destroy something. It waits until an operator
 	// runs ramctrl apply --allow-destroy.
-	PendingSpec *ProposedSpec `json:"waiting,omitempty"`
+	PendingSpec *ProposedSpec `json:"pending_spec,omitempty"`
 	Pause       *Pause        `json:"pause,omitempty"`
 
 	// SystemID is PostgreSQL's system identifier. It is zero until the first node has been
@@ -47,17 +47,17 @@ type Record struct {
 	// Timeline is the highest timeline that a server of the cluster was told to begin or was seen on.
 	Timeline pg.Timeline `json:"timeline,omitempty"`
 	// Failover is the failover or switchover that is in progress; nil for none.
-	Failover *Failover `json:"opening,omitempty"`
+	Failover *Failover `json:"failover,omitempty"`
 	Sync     SyncState `json:"sync"`
 	// Scheduled is the switchover that begins at a given time; nil for none.
-	Scheduled *ScheduledSwitchover `json:"planned_switchover,omitempty"`
+	Scheduled *ScheduledSwitchover `json:"scheduled_switchover,omitempty"`
 	// Decisions are the latest decisions about who is the primary, oldest first.
-	Decisions []DecisionRecord `json:"verdicts,omitempty"`
+	Decisions []DecisionRecord `json:"decisions,omitempty"`
 
 	Members     map[string]Member     `json:"members"`
 	Assignments map[string]Assignment `json:"assignments"`
 	// Requests are operators' requests for which no step has begun yet, by node.
-	Requests map[string]Request `json:"wishes,omitempty"`
+	Requests map[string]Request `json:"requests,omitempty"`
 	// StoppedReplication has the standbys whose replication an operator has stopped, and who did it.
 	StoppedReplication map[string]Pause `json:"stopped_replication,omitempty"`
 	// AwaitingApply are nodes that have no data yet and get none until an operator applies a spec: ramd
@@ -67,7 +67,7 @@ type Record struct {
 	// Restoring is the restore of the whole cluster that is in progress; nil for none. A data
 	// directory with a generation below MinGeneration is from before the last restore.
 	Restoring     *ClusterRestore `json:"restoring,omitempty"`
-	MinGeneration uint64          `json:"floor,omitempty"`
+	MinGeneration uint64          `json:"min_generation,omitempty"`
 
 	// Job is the backup job that is in progress, nil for none. Jobs are finished ones, oldest first.
 	Job     *Job   `json:"job,omitempty"`
@@ -75,11 +75,11 @@ type Record struct {
 	LastJob uint64 `json:"last_job,omitempty"`
 	// PastRestores are the restores of the whole cluster that abandoned a part of its history, oldest
 	// first.
-	PastRestores []PastRestore `json:"branches,omitempty"`
+	PastRestores []PastRestore `json:"past_restores,omitempty"`
 	// RestorePoints are the named restore points that were written, oldest first.
-	RestorePoints []RestorePoint `json:"points,omitempty"`
+	RestorePoints []RestorePoint `json:"restore_points,omitempty"`
 	// LastScheduled holds for each schedule the time up to which its jobs have been begun.
-	LastScheduled map[string]time.Time `json:"marks,omitempty"`
+	LastScheduled map[string]time.Time `json:"last_scheduled,omitempty"`
 	// Catalogs list what each repository holds, by the repository's name.
 	Catalogs map[string]Catalog `json:"catalogs,omitempty"`
 
@@ -235,15 +235,15 @@ type SyncState struct {
 	Next    *SyncSet `json:"next,omitempty"`
 	// Superseded were next sets in this term, but were replaced before they were seen to be in force.
 	// The primary may have run them.
-	Superseded []SyncSet `json:"passed,omitempty"`
-	// Earlier are sync sets of earlier terms. They count until the new primary has been seen to run
+	Superseded []SyncSet `json:"superseded,omitempty"`
+	// Previous are sync sets of earlier terms. They count until the new primary has been seen to run
 	// Current, or Next.
-	Earlier []SyncSet `json:"former,omitempty"`
+	Previous []SyncSet `json:"previous,omitempty"`
 }
 
 // All returns all sync sets that count.
 func (s SyncState) All() []SyncSet {
-	return slices.Concat(s.Earlier, s.OfThisTerm())
+	return slices.Concat(s.Previous, s.OfThisTerm())
 }
 
 // OfThisTerm returns the sync sets that count for commits in the present term.
@@ -256,7 +256,7 @@ func (s SyncState) OfThisTerm() []SyncSet {
 }
 
 // InForceAlone reports whether only one sync set counts.
-func (s SyncState) InForceAlone() bool { return s.Next == nil && len(s.Earlier) == 0 }
+func (s SyncState) InForceAlone() bool { return s.Next == nil && len(s.Previous) == 0 }
 
 // Target returns the sync set that PostgreSQL should run.
 func (s SyncState) Target() SyncSet {

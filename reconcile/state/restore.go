@@ -21,7 +21,7 @@ type RestoreSource struct {
 	Timeline pg.Timeline `json:"timeline,omitempty"`
 	// ArchivedUpTo is the last WAL position of the previous primary, which must be archived before
 	// the restore can begin. Zero waits for nothing.
-	ArchivedUpTo pg.LSN `json:"written,omitempty"`
+	ArchivedUpTo pg.LSN `json:"archived_up_to,omitempty"`
 }
 
 // BackupLatest stands for the latest backup from which the target can be reached.
@@ -33,7 +33,7 @@ type RecoveryTarget struct {
 	Time time.Time `json:"time,omitzero"`
 	LSN  pg.LSN    `json:"lsn,omitempty"`
 	// RestorePoint is a named restore point.
-	RestorePoint string `json:"point,omitempty"`
+	RestorePoint string `json:"restore_point,omitempty"`
 	// Immediate stands for the end of the backup itself, which needs no archived WAL.
 	Immediate bool `json:"immediate,omitempty"`
 }
@@ -56,18 +56,18 @@ func (t RecoveryTarget) String() string {
 // ClusterRestore is a restore of the whole cluster that is in progress. One node is restored and
 // becomes the primary; then the others copy it.
 type ClusterRestore struct {
-	Source RestoreSource `json:"order"`
+	Source RestoreSource `json:"source"`
 	Node   string        `json:"node"`
 	By     string        `json:"by"`
 	At     time.Time     `json:"at"`
 	// PreviousPrimary was the primary before the restore, and PreviousGenerations are the copies that
 	// the nodes had. The cluster goes back to them if the restore is aborted.
-	PreviousPrimary     string            `json:"former,omitempty"`
-	PreviousGenerations map[string]uint64 `json:"kept,omitempty"`
+	PreviousPrimary     string            `json:"previous_primary,omitempty"`
+	PreviousGenerations map[string]uint64 `json:"previous_generations,omitempty"`
 	// Timeline is the timeline that the cluster was on.
 	Timeline pg.Timeline `json:"timeline,omitempty"`
 	// MinGeneration is Record.MinGeneration from before the restore.
-	MinGeneration uint64 `json:"floor,omitempty"`
+	MinGeneration uint64 `json:"min_generation,omitempty"`
 }
 
 // RestoreCluster begins a restore of the whole cluster, or aborts the one in progress.

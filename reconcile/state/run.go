@@ -58,7 +58,7 @@ const (
 // from a new plan, and never from the run.
 type Run struct {
 	ID       uint64    `json:"id"`
-	Trigger  Trigger   `json:"cause"`
+	Trigger  Trigger   `json:"trigger"`
 	By       string    `json:"by"`
 	Revision uint64    `json:"revision"`
 	State    RunState  `json:"state"`

@@ -50,9 +50,9 @@ type Rotation struct {
 	// Replaced has the ReplacedMark of the latest peer tokens that are no longer valid. A node that still has
 	// one of them was removed while its ramd did not run.
 	Replaced []string `json:"replaced,omitempty"`
-	// Former has the latest passwords that are no longer valid, as Secrets.Superuser alone. A restore from an older backup
+	// Retired has the latest passwords that are no longer valid, as Secrets.Superuser alone. A restore from an older backup
 	// brings one of them back, and it is replaced again.
-	Former []Secrets `json:"former,omitempty"`
+	Retired []Secrets `json:"retired,omitempty"`
 }
 
 // maxReplaced is how many earlier peer tokens and passwords the record remembers.
@@ -76,7 +76,7 @@ func (r Rotation) Masked() Rotation {
 			*secrets = &Secrets{}
 		}
 	}
-	r.Former = nil
+	r.Retired = nil
 	return r
 }
 
@@ -125,7 +125,7 @@ func (r *Record) advanceRotation(at time.Time, from uint64) error {
 		previous := *r.Rotation.Previous
 		r.Rotation = Rotation{
 			Version: from + 1, Replaced: appendBounded(r.Rotation.Replaced, maxReplaced, ReplacedMark(previous.PeerToken)),
-			Former: appendBounded(r.Rotation.Former, maxReplaced, Secrets{Superuser: previous.Superuser}),
+			Retired: appendBounded(r.Rotation.Retired, maxReplaced, Secrets{Superuser: previous.Superuser}),
 		}
 		r.addEvent(at, Event{Kind: EventSecrets, Severity: Info, Message: "the cluster has new tokens and passwords, and refuses the old ones"})
 	}

@@ -49,7 +49,7 @@ func TestNoMemberMeetsASecretThatItRefuses(t *testing.T) {
 	if !slices.Equal(rec.Rotation.Replaced, []string{ReplacedMark("peer1")}) {
 		t.Errorf("a removed node cannot learn that its token was replaced: %q", rec.Rotation.Replaced)
 	}
-	if !slices.Equal(rec.Rotation.Former, []Secrets{{Superuser: "super1"}}) || rec.Rotation.Masked().Former != nil {
+	if !slices.Equal(rec.Rotation.Retired, []Secrets{{Superuser: "super1"}}) || rec.Rotation.Masked().Retired != nil {
 		t.Error("the former password is not known, or it is shown")
 	}
 	if _, err := Transition(rec, advance(3)); !errors.Is(err, ErrStale) {

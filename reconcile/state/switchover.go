@@ -17,7 +17,7 @@ type ScheduledSwitchover struct {
 	At   time.Time `json:"at"`
 	By   string    `json:"by"`
 	// ID is the time at which the switchover was scheduled. It identifies the switchover.
-	ID time.Time `json:"set"`
+	ID time.Time `json:"id"`
 }
 
 const (
@@ -34,10 +34,10 @@ type ScheduleSwitchover struct {
 	// Next is the new switchover, of which only To and At are used; nil for none.
 	Next *ScheduledSwitchover `json:"next,omitempty"`
 	// ExpectedID is the ID of the switchover that is replaced or cancelled; zero if there is none.
-	ExpectedID time.Time `json:"was,omitzero"`
+	ExpectedID time.Time `json:"expected_id,omitzero"`
 	// DropReason is why the switchover does not begin although its time has come; empty if an
 	// operator cancels it.
-	DropReason string `json:"dropped,omitempty"`
+	DropReason string `json:"drop_reason,omitempty"`
 }
 
 // Cancel returns the command that drops the switchover for a reason. An empty reason means that an

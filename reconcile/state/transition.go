@@ -292,15 +292,15 @@ func (r *Record) setRequest(node string, request Request) {
 
 func (r *Record) changeSync(at time.Time, change StateChange) error {
 	switch {
-	case change.SyncInForce && (r.Sync.InForceAlone() || change.Sync != nil && !EqualSyncSets(*change.Sync, r.Sync.Target())):
+	case change.SyncActivated && (r.Sync.InForceAlone() || change.Sync != nil && !EqualSyncSets(*change.Sync, r.Sync.Target())):
 		return fmt.Errorf("%w: this is not the next sync set", ErrStale)
-	case change.Sync != nil && !change.SyncInForce:
+	case change.Sync != nil && !change.SyncActivated:
 		if before := r.Sync.Next; before != nil && !slices.ContainsFunc(r.Sync.Superseded, func(s SyncSet) bool { return EqualSyncSets(s, *before) }) {
 			r.Sync.Superseded = append(slices.Clip(r.Sync.Superseded), *before)
 		}
 		r.Sync.Next = change.Sync
 	}
-	if change.SyncInForce {
+	if change.SyncActivated {
 		r.Sync = SyncState{Current: r.Sync.Target()}
 		r.addEvent(at, r.syncEvent())
 	}

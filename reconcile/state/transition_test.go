@@ -40,7 +40,7 @@ func TestCommandsAreRefused(t *testing.T) {
 		{"an assignment for an unknown node", change(state.StateChange{Revision: 1, Assignments: []state.NodeAssignment{{Node: "z", Assignment: state.Assignment{Serial: 1}}}}), "not a member"},
 		{"a term that does not follow", change(state.StateChange{Revision: 1, GrantPrimary: &state.GrantPrimary{Node: "b", Term: 9}}), "has changed"},
 		{"another system identifier", change(state.StateChange{Revision: 1, SystemID: 9}), "system identifier"},
-		{"a sync set in force that was never the next one", change(state.StateChange{Revision: 1, SyncInForce: true}), "has changed"},
+		{"a sync set in force that was never the next one", change(state.StateChange{Revision: 1, SyncActivated: true}), "has changed"},
 		{"restarting an unknown node", state.Command{RequestAction: &state.RequestAction{Trigger: state.TriggerRestart, Nodes: []string{"z"}}}, "not a member"},
 		{"restarting a witness", state.Command{RequestAction: &state.RequestAction{Trigger: state.TriggerRestart, Nodes: []string{"w"}}}, "holds no data"},
 		{"a new copy of the primary", state.Command{RequestAction: &state.RequestAction{Trigger: state.TriggerReinit, Nodes: []string{"a"}}}, "is the primary"},
@@ -57,7 +57,7 @@ func TestCommandsAreRefused(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		reconciletest.WantRefused(t, coming, change(state.StateChange{Revision: 1, SyncInForce: true, Sync: &state.SyncSet{K: 1}}), "not the next")
+		reconciletest.WantRefused(t, coming, change(state.StateChange{Revision: 1, SyncActivated: true, Sync: &state.SyncSet{K: 1}}), "not the next")
 	})
 	t.Run("a step while paused", func(t *testing.T) {
 		paused, err := state.Transition(rec, state.Command{Pause: &state.SetPause{Paused: true}})
@@ -163,7 +163,7 @@ func TestASyncSetThatIsReplacedBeforeItIsInForceStillCounts(t *testing.T) {
 	if diff := cmp.Diff([]state.SyncSet{{}, first, second}, rec.Sync.All()); diff != "" {
 		t.Errorf("sync sets that count (-want +got):\n%s", diff)
 	}
-	rec, err := state.Transition(rec, change(state.StateChange{Revision: 1, Sync: &second, SyncInForce: true}))
+	rec, err := state.Transition(rec, change(state.StateChange{Revision: 1, Sync: &second, SyncActivated: true}))
 	if err != nil {
 		t.Fatal(err)
 	}

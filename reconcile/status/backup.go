@@ -16,7 +16,7 @@ type BackupStatus struct {
 	// Last is the latest usable backup, and LastVerified the time at which a backup was last restored
 	// successfully as a test; zero for never.
 	Last         *state.CatalogBackup `json:"last,omitempty"`
-	LastVerified time.Time            `json:"last_proof,omitzero"`
+	LastVerified time.Time            `json:"last_verified,omitzero"`
 	Count        int                  `json:"count"`
 	// Next are the next times of all schedules, in the order of the spec.
 	Next []Upcoming `json:"next,omitempty"`

@@ -42,9 +42,9 @@ func Leaderless(rec *state.Record, obs state.Observed, led time.Duration) []stat
 			continue
 		}
 		voters++
-		if v := obs.Nodes[m.Name]; v.Reported && v.Report.SinceFormerLeader > 0 {
+		if v := obs.Nodes[m.Name]; v.Reported && v.Report.SincePreviousLeader > 0 {
 			known++
-			since = min(since, v.Report.SinceFormerLeader+v.SinceReport)
+			since = min(since, v.Report.SincePreviousLeader+v.SinceReport)
 		}
 	}
 	if known <= voters/2 || since-led < leaderlessLimit {
@@ -109,9 +109,9 @@ func filesKept(rec *state.Record, obs state.Observed) []state.Event {
 	var events []state.Event
 	for _, name := range slices.Sorted(maps.Keys(obs.Nodes)) {
 		for _, k := range obs.Nodes[name].Report.Kept {
-			e := state.Event{Kind: state.EventNode, Severity: state.Info, Node: name, Message: "node " + name + keptInfix + k.Path, Reason: k.Why}
+			e := state.Event{Kind: state.EventNode, Severity: state.Info, Node: name, Message: "node " + name + keptInfix + k.Path, Reason: k.Reason}
 			if k.WAL != nil {
-				e.Severity, e.Reason = state.Warning, fmt.Sprintf("%s: %s", k.Why, k.WAL)
+				e.Severity, e.Reason = state.Warning, fmt.Sprintf("%s: %s", k.Reason, k.WAL)
 			}
 			reported := slices.ContainsFunc(rec.Events, func(old state.Event) bool { return old.Message == e.Message })
 			if !k.Temporary && !reported && len(rec.Events) > 0 && k.At.After(rec.Events[0].At) {

@@ -136,7 +136,7 @@ func TestWhatANodeHasForItselfIsReportedOnce(t *testing.T) {
 	written := &pg.DivergedWAL{Timeline: 2, From: 0x3000000, To: 0x3010000, Transactions: 500, First: at, Last: at.Add(time.Minute)}
 	const since = "500 transactions (64 kB of WAL), committed from 2026-12-23 19:01:41 to 19:02:41 UTC"
 	rec := reconciletest.Apply(t, w.Record, state.Command{Progress: &state.Progress{Events: status.EventsOf(w.Record, reconciletest.Observe(t, w, ""))}})
-	kept := []pg.KeptFiles{{Path: "/data.ram-wal-1", At: at, Why: "node a lacks them", WAL: written}, {Path: "/data.ram-aside-1", At: at, Temporary: true}}
+	kept := []pg.KeptFiles{{Path: "/data.ram-wal-1", At: at, Reason: "node a lacks them", WAL: written}, {Path: "/data.ram-aside-1", At: at, Temporary: true}}
 	for _, look := range []struct {
 		written *pg.DivergedWAL
 		kept    []pg.KeptFiles
@@ -177,7 +177,7 @@ func TestATimeWithoutALeaderIsReportedByTheNextOne(t *testing.T) {
 			for _, name := range []string{"a", "b", "c"} {
 				obs.Raft = append(obs.Raft, state.RaftMember{Name: name, Voter: true})
 				v := state.NodeView{Reported: true, Reachable: true}
-				v.Report.SinceFormerLeader = rule.since[name]
+				v.Report.SincePreviousLeader = rule.since[name]
 				obs.Nodes[name] = v
 			}
 			var got string

@@ -14,23 +14,23 @@ import (
 
 // FailoverStatus describes the failover or switchover in progress.
 type FailoverStatus struct {
-	Kind       state.FailoverKind `json:"cause"`
-	OldPrimary string             `json:"deposed"`
+	Kind       state.FailoverKind `json:"kind"`
+	OldPrimary string             `json:"old_primary"`
 	Target     string             `json:"target,omitempty"`
 	Reason     string             `json:"reason"`
 	By         string             `json:"by,omitempty"`
 	Since      time.Time          `json:"since"`
 	// ElapsedMS is for how many milliseconds the leader has known of it.
-	ElapsedMS  int64 `json:"open_ms"`
+	ElapsedMS  int64 `json:"elapsed_ms"`
 	AcceptLoss bool  `json:"accept_data_loss,omitempty"`
 	// StoppingOldPrimary is set while the old primary shuts down cleanly.
-	StoppingOldPrimary bool `json:"stopping,omitempty"`
+	StoppingOldPrimary bool `json:"stopping_old_primary,omitempty"`
 	// Disconnected are the nodes that have disconnected from the old primary. Standbys is the number
 	// of nodes that could.
-	Disconnected []string `json:"promised"`
-	Standbys     int      `json:"of"`
+	Disconnected []string `json:"disconnected"`
+	Standbys     int      `json:"standbys"`
 	// WaitingFor is what has to happen first; empty if nothing has to, and without a Raft quorum.
-	WaitingFor string `json:"waits,omitempty"`
+	WaitingFor string `json:"waiting_for,omitempty"`
 }
 
 func failoverStatus(rec *state.Record, obs state.Observed, raft RaftStatus) *FailoverStatus {

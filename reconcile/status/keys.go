@@ -24,8 +24,8 @@ func keyWarnings(rec *state.Record, obs state.Observed) []string {
 			without = append(without, name)
 		default:
 			ids[v.Report.KeyID] = true
-			if v.Report.FormerKeyID != "" {
-				former[v.Report.FormerKeyID] = true
+			if v.Report.PreviousKeyID != "" {
+				former[v.Report.PreviousKeyID] = true
 				keeping = append(keeping, name)
 			}
 		}

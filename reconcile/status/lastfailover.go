@@ -37,7 +37,7 @@ func LastFailover(rec *state.Record) (last CompletedFailover, ok bool) {
 		}
 	}
 	for _, e := range rec.Events[at:] {
-		if e.Kind == state.EventNode && e.Node == d.Decision.Choose && strings.HasSuffix(e.Message, writesSuffix) {
+		if e.Kind == state.EventNode && e.Node == d.Decision.Chosen && strings.HasSuffix(e.Message, writesSuffix) {
 			last.Took = e.At.Sub(last.Began)
 			break
 		}

@@ -37,7 +37,7 @@ func (s Status) Problems() []string {
 	for _, n := range s.Nodes {
 		for _, c := range n.Certificates {
 			if c.Expired {
-				add("node %s: the certificate %s has expired on %s", n.Name, cmp.Or(c.File, "for "+string(c.Use)), c.Ends.Format(time.DateTime))
+				add("node %s: the certificate %s has expired on %s", n.Name, cmp.Or(c.File, "for "+string(c.Use)), c.NotAfter.Format(time.DateTime))
 			}
 		}
 	}

@@ -26,9 +26,9 @@ type Status struct {
 	Nodes     []NodeStatus `json:"nodes"`
 
 	// Scheduled is the switchover that begins at a given time; nil for none.
-	Scheduled *state.ScheduledSwitchover `json:"planned_switchover,omitempty"`
+	Scheduled *state.ScheduledSwitchover `json:"scheduled_switchover,omitempty"`
 	// Failover is the failover or switchover in progress; nil for none.
-	Failover *FailoverStatus `json:"opening,omitempty"`
+	Failover *FailoverStatus `json:"failover,omitempty"`
 	// Backups is nil if the spec has no repository.
 	Backups *BackupStatus `json:"backups,omitempty"`
 	// Run is the ID of the run in progress; zero for none.

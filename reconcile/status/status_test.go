@@ -179,7 +179,7 @@ func TestStatusNamesNodesWithoutTheClusterKey(t *testing.T) {
 				name := string(rune('a' + i))
 				v := obs.Nodes[name]
 				v.Reachable = key != "down"
-				v.Report.KeyID, v.Report.FormerKeyID, _ = strings.Cut(strings.Trim(key, "-"), "+")
+				v.Report.KeyID, v.Report.PreviousKeyID, _ = strings.Cut(strings.Trim(key, "-"), "+")
 				obs.Nodes[name] = v
 			}
 			got := strings.Join(status.Of(w.Record, obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true}).Warnings, "; ")

@@ -77,7 +77,7 @@ type BackupInfo struct {
 	Parts       int    `json:"parts"`
 	By          string `json:"by,omitempty"`
 	// Verification is the result of the latest verification, if there was one.
-	Verification *BackupVerification `json:"proof,omitempty"`
+	Verification *BackupVerification `json:"verification,omitempty"`
 }
 
 // BackupVerification is the result of a verification, which restores the backup.
@@ -100,7 +100,7 @@ type BackupDetail struct {
 	BackupInfo
 	Objects []BackupObject `json:"objects"`
 	// Range is the range of recovery from this backup. It is missing if it could not be read.
-	Range *RecoveryRange `json:"reach,omitempty"`
+	Range *RecoveryRange `json:"range,omitempty"`
 }
 
 // BackupObject is one object in the repository.
@@ -169,12 +169,12 @@ type RestoreRequest struct {
 type RestoreAnswer struct {
 	Backup BackupInfo           `json:"backup"`
 	Target state.RecoveryTarget `json:"target,omitzero"`
-	Range  *RecoveryRange       `json:"reach,omitempty"`
+	Range  *RecoveryRange       `json:"range,omitempty"`
 	Node   string               `json:"node"`
 	// Steps says in order what happens.
 	Steps []string `json:"steps"`
-	// Loses says what is lost.
-	Loses string `json:"loses,omitempty"`
+	// DataLoss says what is lost.
+	DataLoss string `json:"data_loss,omitempty"`
 	// Warnings are problems with the archived WAL that are not known to prevent the restore.
 	Warnings []string `json:"warnings,omitempty"`
 }

@@ -199,7 +199,7 @@ func preflight(b Backend, r *http.Request) (failover.Preview, error) {
 // one in progress.
 const latestDecision = "latest"
 
-func verdict(b Backend, r *http.Request) (DecisionAnswer, error) {
+func decision(b Backend, r *http.Request) (DecisionAnswer, error) {
 	text := r.PathValue("event")
 	if text == latestDecision {
 		return b.Decision(r.Context(), 0)

@@ -30,14 +30,14 @@ type FailoverAnswer struct {
 	// Term is the term of the new primary, or the current one if the switchover begins later.
 	Term uint64 `json:"term"`
 	// OldPrimary is the old primary.
-	OldPrimary string `json:"deposed"`
+	OldPrimary string `json:"old_primary"`
 	// Target is the node that is expected to become the primary, if that is known yet.
 	Target string `json:"target,omitempty"`
 	// Event is the number of the latest event after the failover had begun.
 	Event   uint64           `json:"event"`
-	Preview failover.Preview `json:"preflight"`
+	Preview failover.Preview `json:"preview"`
 	// Scheduled is the switchover, if it begins later.
-	Scheduled *state.ScheduledSwitchover `json:"planned_switchover,omitempty"`
+	Scheduled *state.ScheduledSwitchover `json:"scheduled_switchover,omitempty"`
 }
 
 // CancelSwitchoverRequest cancels the scheduled switchover.
@@ -47,14 +47,14 @@ type CancelSwitchoverRequest struct {
 
 // CancelSwitchoverAnswer is the switchover that was cancelled.
 type CancelSwitchoverAnswer struct {
-	Scheduled state.ScheduledSwitchover `json:"planned_switchover"`
+	Scheduled state.ScheduledSwitchover `json:"scheduled_switchover"`
 }
 
 // DecisionAnswer explains the choice of a primary.
 type DecisionAnswer struct {
 	state.DecisionRecord
 	// Began is the event that reports why the failover began. It is missing if it is too old.
-	Began *state.Event `json:"opened,omitempty"`
+	Began *state.Event `json:"began,omitempty"`
 }
 
 // check returns an error if the request has a time and is not a switchover without losses.

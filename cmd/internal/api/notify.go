@@ -18,8 +18,8 @@ type NotifyTested struct {
 	// Node is the Raft leader, which has sent the message.
 	Node      string `json:"node"`
 	Delivered bool   `json:"delivered"`
-	// Answer is what the command has written. Of a web service it is the status, or the first line of an error.
-	Answer string `json:"answer,omitempty"`
+	// Response is what the command has written. Of a web service it is the status, or the first line of an error.
+	Response string `json:"response,omitempty"`
 	// Error says why the message was not delivered.
 	Error string `json:"error,omitempty"`
 }

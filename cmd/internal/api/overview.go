@@ -11,10 +11,10 @@ import (
 // Overview is what the live page shows. Its texts are those of ramctrl, with the colours of a terminal as escape sequences.
 type Overview struct {
 	Status status.Status `json:"status"`
-	// Token is the name of the token that was shown. Operates is set if its role is enough for everything that can be
+	// Token is the name of the token that was shown. CanOperate is set if its role is enough for everything that can be
 	// previewed.
-	Token    string `json:"token"`
-	Operates bool   `json:"operates"`
+	Token      string `json:"token"`
+	CanOperate bool   `json:"can_operate"`
 	// Verdict says in a few words how the cluster is.
 	Verdict string `json:"verdict"`
 	// Nodes are in the order of those in Status.

@@ -305,7 +305,7 @@ func (c *Client) Decision(ctx context.Context, event uint64) (DecisionAnswer, er
 	if event > 0 {
 		which = strconv.FormatUint(event, 10)
 	}
-	return get[DecisionAnswer](ctx, c, "/verdicts/"+which)
+	return get[DecisionAnswer](ctx, c, "/decisions/"+which)
 }
 
 // Backups lists the backups in a repository. An empty name stands for all repositories of the spec.

@@ -98,7 +98,7 @@ var Routes = []Route{
 	{"POST", "/failover", Operator, Leader, body(changePrimary(state.KindFailover)), "Make a standby the primary when the primary has failed."},
 	{"POST", "/switchover", Operator, Leader, body(changePrimary(state.KindSwitchover)), "Make a standby the primary while the primary is healthy, now or at a given time."},
 	{"POST", "/switchover/cancel", Operator, Leader, body(Backend.CancelSwitchover), "Cancel the scheduled switchover."},
-	{"GET", "/verdicts/{event}", Viewer, Leader, query(verdict), "Explain the choice of a primary that an event reports, or the latest one."},
+	{"GET", "/decisions/{event}", Viewer, Leader, query(decision), "Explain the choice of a primary that an event reports, or the latest one."},
 
 	{"GET", "/backups", Viewer, Leader, query(backups, "repository"), "List the backups in one repository or in all."},
 	{"GET", "/backups/{id}", Viewer, Leader, query(backup, "repository"), "Return one backup with its objects and the range of its recovery."},

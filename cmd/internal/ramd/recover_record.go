@@ -26,7 +26,7 @@ func recoveredRecord(rec *state.Record, self state.Member, id peer.Identity, at 
 	next := *rec
 	next.Scheduled = nil // the scheduled switchover was meant for the old cluster
 	next.ClusterID, next.Secrets.PeerToken = id.ClusterID, id.PeerToken
-	next.Rotation = state.Rotation{Version: rec.Rotation.Version, Replaced: rec.Rotation.Replaced, Former: rec.Rotation.Former} // the lost nodes cannot take part in one
+	next.Rotation = state.Rotation{Version: rec.Rotation.Version, Replaced: rec.Rotation.Replaced, Retired: rec.Rotation.Retired} // the lost nodes cannot take part in one
 	next.Members = maps.Clone(rec.Members)
 	next.Members[self.Name] = self
 	next.Assignments = maps.Clone(rec.Assignments)

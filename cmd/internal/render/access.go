@@ -107,7 +107,7 @@ func NotifyTested(w io.Writer, tested []api.NotifyTested, style Style) error {
 			}
 			return plain("yes")
 		}},
-		{title: "ANSWER", cell: func(t test) cell { return plain(dash(oneLine(t.Answer))) }},
+		{title: "ANSWER", cell: func(t test) cell { return plain(dash(oneLine(t.Response))) }},
 	}}
 	return t.write(w, tested)
 }

@@ -175,7 +175,7 @@ func TestRestoreShowsWhatIsLost(t *testing.T) {
 	answer := api.RestoreAnswer{
 		Backup: daily(func(*api.BackupInfo) {}), Target: state.RecoveryTarget{Time: noon.Add(time.Hour)}, Node: "a",
 		Range: &api.RecoveryRange{From: 0x5000100, To: 0x7000000, Timeline: 2, Since: noon, Until: noon.Add(100 * time.Minute)},
-		Steps: []string{"stop PostgreSQL on a", "restore it"}, Loses: "everything that was written after 13:00",
+		Steps: []string{"stop PostgreSQL on a", "restore it"}, DataLoss: "everything that was written after 13:00",
 		Warnings: []string{"WAL archiving fails"},
 	}
 	want := `Restore the whole cluster demo

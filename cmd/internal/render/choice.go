@@ -17,7 +17,7 @@ import (
 func Choice(w io.Writer, c api.DecisionAnswer, style Style) error {
 	var out strings.Builder
 	choiceHeading(&out, c.DecisionRecord, style)
-	choiceInput(&out, c.Input, c.Decision.Choose, c.Began, style)
+	choiceInput(&out, c.Input, c.Decision.Chosen, c.Began, style)
 	out.WriteString("\n")
 	if err := choiceNodes(&out, c.DecisionRecord, style); err != nil {
 		return err
@@ -29,10 +29,10 @@ func Choice(w io.Writer, c api.DecisionAnswer, style Style) error {
 func choiceHeading(out *strings.Builder, c state.DecisionRecord, style Style) {
 	v := c.Decision
 	switch {
-	case v.Choose == "":
+	case v.Chosen == "":
 		fmt.Fprintf(out, "Term %d: %s\n", v.Term, style.Bad("no primary is chosen yet"))
 	default:
-		fmt.Fprintf(out, "Term %d: node %s was chosen\n", v.Term, style.Bold(v.Choose))
+		fmt.Fprintf(out, "Term %d: node %s was chosen\n", v.Term, style.Bold(v.Chosen))
 	}
 	if c.Event != 0 {
 		fmt.Fprintf(out, "  event     %d, %s\n", c.Event, style.stamp(c.At))
@@ -40,7 +40,7 @@ func choiceHeading(out *strings.Builder, c state.DecisionRecord, style Style) {
 	fmt.Fprintf(out, "  because   %s\n", oneLine(v.Reason))
 	if v.PossibleLoss != "" {
 		fmt.Fprintf(out, "  may lose  %s\n", style.Bad(oneLine(v.PossibleLoss)))
-	} else if v.Choose != "" {
+	} else if v.Chosen != "" {
 		fmt.Fprintf(out, "  may lose  nothing\n")
 	}
 }

@@ -110,8 +110,8 @@ func TestChoiceRuleAfterACleanShutdown(t *testing.T) {
 		Nodes:      []state.Candidate{{Node: "b", Priority: 100, Promised: true, Timeline: 1, LSN: 0x60}, {Node: "c", Priority: 100}},
 	}
 	want := "a has shut down cleanly, and b has all that it wrote"
-	if v := failover.ChoosePrimary(in); v.Choose != "b" || choiceRule(in, v.Choose) != want {
-		t.Errorf("%s is chosen by the rule %q", v.Choose, choiceRule(in, v.Choose))
+	if v := failover.ChoosePrimary(in); v.Chosen != "b" || choiceRule(in, v.Chosen) != want {
+		t.Errorf("%s is chosen by the rule %q", v.Chosen, choiceRule(in, v.Chosen))
 	}
 }
 
@@ -130,7 +130,7 @@ func TestChoiceWhoseRuleWasNotMet(t *testing.T) {
 		Nodes: []state.Candidate{{Node: "b", Priority: 100, Promised: true, Timeline: 1, LSN: 0x60}},
 	}
 	answer := api.DecisionAnswer{
-		DecisionRecord: state.DecisionRecord{Event: 41, Input: in, Decision: state.Decision{Term: 5, Choose: "b", Reason: "it is there", PossibleLoss: "writes after 0/60", Nodes: []state.NodeDecision{{Node: "b", Chosen: true, Reason: "it is there"}}}},
+		DecisionRecord: state.DecisionRecord{Event: 41, Input: in, Decision: state.Decision{Term: 5, Chosen: "b", Reason: "it is there", PossibleLoss: "writes after 0/60", Nodes: []state.NodeDecision{{Node: "b", Chosen: true, Reason: "it is there"}}}},
 		Began:          &state.Event{Seq: 40, Reason: "nothing was heard of a"},
 	}
 	want := `Term 5: node b was chosen

@@ -39,7 +39,7 @@ func Kept(k pg.KeptFiles) string {
 	if k.Size > 0 {
 		fmt.Fprintf(&line, ", %s", k.Size.Human())
 	}
-	fmt.Fprintf(&line, ": %s", k.Why)
+	fmt.Fprintf(&line, ": %s", k.Reason)
 	if !k.At.IsZero() {
 		fmt.Fprintf(&line, " (%s)", k.At.UTC().Format(time.RFC3339))
 	}

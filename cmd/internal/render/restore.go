@@ -28,8 +28,8 @@ func Restore(w io.Writer, cluster string, r api.RestoreAnswer, style Style) erro
 	for _, warning := range r.Warnings {
 		fmt.Fprintf(&out, "\n%s %s\n", style.Notice("Warning:"), oneLine(warning))
 	}
-	if r.Loses != "" {
-		fmt.Fprintf(&out, "\n%s\n  ! %s\n", style.Bad("THIS DATA IS LOST:"), oneLine(r.Loses))
+	if r.DataLoss != "" {
+		fmt.Fprintf(&out, "\n%s\n  ! %s\n", style.Bad("THIS DATA IS LOST:"), oneLine(r.DataLoss))
 	}
 	_, err := io.WriteString(w, out.String())
 	return err

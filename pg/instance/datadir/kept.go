@@ -40,9 +40,9 @@ func (d *Dir) Kept() ([]pg.KeptFiles, error) {
 			if err != nil {
 				return nil, err
 			}
-			k := pg.KeptFiles{Path: path, WAL: mark.Diverged, Why: "it was replaced"}
+			k := pg.KeptFiles{Path: path, WAL: mark.Diverged, Reason: "it was replaced"}
 			if at, why, ok := strings.Cut(mark.Removed, ": "); ok {
-				k.Why = why
+				k.Reason = why
 				k.At, _ = time.Parse(time.RFC3339, at)
 			}
 			kept = append(kept, k)
@@ -57,12 +57,12 @@ func (d *Dir) Kept() ([]pg.KeptFiles, error) {
 		if d.holdsWAL(place) {
 			what = "the WAL"
 		}
-		kept = append(kept, pg.KeptFiles{Path: place, At: at, Why: what + " of a data directory that was replaced"})
+		kept = append(kept, pg.KeptFiles{Path: place, At: at, Reason: what + " of a data directory that was replaced"})
 	}
 	slices.SortFunc(kept, func(a, b pg.KeptFiles) int { return cmp.Or(a.At.Compare(b.At), strings.Compare(a.Path, b.Path)) })
 	asides, _, err := d.asides()
 	for _, path := range asides {
-		kept = append(kept, pg.KeptFiles{Path: path, Why: "it was replaced by a new copy", Temporary: true})
+		kept = append(kept, pg.KeptFiles{Path: path, Reason: "it was replaced by a new copy", Temporary: true})
 	}
 	return kept, err
 }

@@ -102,7 +102,7 @@ func TestOnlyWhatIsKeptIsRemovedOnRequest(t *testing.T) {
 	madeByHand(t, d, d.Path, datadir.Marker{Generation: 2})
 	madeByHand(t, d, d.Path+".ram-aside-1", datadir.Marker{Generation: 2})
 	kept, err := d.Kept()
-	if err != nil || !slices.Equal(paths(kept), []string{filepath.Base(former), "data.ram-aside-1"}) || kept[0].Why != "it is old" || !kept[1].Temporary {
+	if err != nil || !slices.Equal(paths(kept), []string{filepath.Base(former), "data.ram-aside-1"}) || kept[0].Reason != "it is old" || !kept[1].Temporary {
 		t.Errorf("kept: %+v, %v", kept, err)
 	}
 	if err := d.RemoveKept(all); err != nil {

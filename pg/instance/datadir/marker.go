@@ -22,11 +22,11 @@ type Marker struct {
 	// Complete is only set beside a new data directory: it is finished and may be swapped in.
 	Complete bool `json:"complete,omitempty"`
 	// RewoundForTerm is the term for whose primary the directory was rewound last.
-	RewoundForTerm uint64 `json:"follows,omitempty"`
+	RewoundForTerm uint64 `json:"rewound_for_term,omitempty"`
 	// RewoundState and RewoundCheckpoint are copied from the control file after the rewind.
 	// They no longer match once a server has run on the directory as a primary.
-	RewoundState      string `json:"follows_state,omitempty"`
-	RewoundCheckpoint pg.LSN `json:"follows_checkpoint,omitempty"`
+	RewoundState      string `json:"rewound_state,omitempty"`
+	RewoundCheckpoint pg.LSN `json:"rewound_checkpoint,omitempty"`
 	// Restored is where the recovery of a restored directory ended.
 	Restored *Recovered `json:"restored,omitempty"`
 	// Tablespaces are the directories outside of the data directory that a clone fills. They

@@ -19,7 +19,7 @@ type JoinRequest struct {
 	Incarnation string `json:"incarnation"`
 	// Nonce is a secret of the ramd that asks. The leader compares it with the
 	// NodeInfo at the node's address, so that nobody else is given the peer token.
-	Nonce string `json:"key"`
+	Nonce string `json:"nonce"`
 	// Proof shows that a ramd that has lost its Raft directory still knows the peer token; see Prove.
 	Proof string `json:"proof,omitempty"`
 }

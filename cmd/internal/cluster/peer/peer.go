@@ -19,17 +19,17 @@ const Prefix = "/internal/"
 // only if the ramd at the sender's address in the spec confirms it: its NodeInfo must show the
 // fingerprint of a secret that only the sender knows.
 const (
-	PathNodeInfo  = "/internal/v1/hello"
-	PathBootstrap = "/internal/v1/found"
+	PathNodeInfo  = "/internal/v1/node-info"
+	PathBootstrap = "/internal/v1/bootstrap"
 	PathJoin      = "/internal/v1/join"
 
 	PathReport       = "/internal/v1/report" // state.Report, answered with agent.Instructions
 	PathAssign       = "/internal/v1/assign" // agent.Instructions
-	PathSpecFile     = "/internal/v1/watch"
-	PathLease        = "/internal/v1/beat" // failover.LeaseRequest, answered with failover.LeaseReply
-	PathProbe        = "/internal/v1/ask"
-	PathRefuseLeases = "/internal/v1/bar"
-	PathTryStart     = "/internal/v1/try"           // state.Assignment, answered with the reason why PostgreSQL would not start
+	PathSpecFile     = "/internal/v1/spec-file"
+	PathLease        = "/internal/v1/lease" // failover.LeaseRequest, answered with failover.LeaseReply
+	PathProbe        = "/internal/v1/probe"
+	PathRefuseLeases = "/internal/v1/refuse-leases"
+	PathTryStart     = "/internal/v1/try-start"     // state.Assignment, answered with the reason why PostgreSQL would not start
 	PathCheckHost    = "/internal/v1/check-host"    // spec.Cluster, answered with state.HostCheck
 	PathPrimaryOnly  = "/internal/v1/primary-only"  // answered with pg.PrimaryOnly
 	PathCheckRestore = "/internal/v1/check-restore" // state.Assignment, answered with the reason why the node cannot restore its backup
@@ -40,7 +40,7 @@ const (
 	PathAudit        = "/internal/v1/audit"         // api.AuditRequest, answered with the entries of this node's audit log
 	PathLogLevel     = "/internal/v1/log-level"     // api.LogLevelRequest
 
-	pathConnect = "/internal/v1/line"
+	pathConnect = "/internal/v1/connect"
 )
 
 // IsForAnybody reports whether ramds that are no members may make a call.
@@ -67,14 +67,14 @@ type NodeInfo struct {
 	Voters []string `json:"voters"`
 	// BootstrapFingerprint is the fingerprint of the peer token with which this node
 	// bootstraps the cluster; JoinFingerprint is that of JoinRequest.Nonce.
-	BootstrapFingerprint string `json:"founding,omitempty"`
-	JoinFingerprint      string `json:"joining,omitempty"`
+	BootstrapFingerprint string `json:"bootstrap_fingerprint,omitempty"`
+	JoinFingerprint      string `json:"join_fingerprint,omitempty"`
 	// JoinKey is the public part of the JoinKey of a ramd that asks to join.
 	JoinKey []byte `json:"join_key,omitempty"`
 	// Replaced has the state.ReplacedMark of earlier peer tokens of the cluster.
 	Replaced []string `json:"replaced,omitempty"`
 	// WaitsFor says why the node is not a member yet; empty once it is one.
-	WaitsFor string `json:"waits,omitempty"`
+	WaitsFor string `json:"waits_for,omitempty"`
 }
 
 // BootstrapRequest gives the cluster's identity to another initial voter, before the Raft
@@ -92,7 +92,7 @@ type BootstrapRequest struct {
 type SpecFileChange struct {
 	Node string `json:"node"`
 	// LastApplied is what the file held when it was last the version in force.
-	LastApplied filechange.LastApplied `json:"before"`
+	LastApplied filechange.LastApplied `json:"last_applied"`
 	Apply       api.ApplyRequest       `json:"apply"`
 }
 

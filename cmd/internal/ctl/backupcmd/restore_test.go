@@ -78,7 +78,7 @@ func restoring(t *testing.T, scenes ...status.Status) *ctltest.Cluster {
 	f.On("POST /backup/restore", func(int, *http.Request) (any, error) {
 		return api.RestoreAnswer{
 			Backup: twoBackups()[1], Target: state.RecoveryTarget{RestorePoint: "before-migration"}, Node: "a",
-			Steps: []string{"stop PostgreSQL on a", "restore it"}, Loses: "everything after the restore point",
+			Steps: []string{"stop PostgreSQL on a", "restore it"}, DataLoss: "everything after the restore point",
 		}, nil
 	})
 	f.On("GET /status", func(before int, _ *http.Request) (any, error) { return scenes[min(before, len(scenes)-1)], nil })

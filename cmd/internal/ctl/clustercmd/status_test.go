@@ -262,9 +262,9 @@ func TestCleanDeletesWhatStatusShows(t *testing.T) {
 	f := newCluster(t)
 	s := ctltest.Status()
 	s.Nodes[1].Kept = []pg.KeptFiles{
-		{Path: "/data.ram-removed-1", Why: "it was replaced", Size: 300 * pg.MB},
-		{Path: "/data.ram-wal-1", Why: "node a lacks these transactions", Size: 45 * pg.MB},
-		{Path: "/data.ram-aside-1", Why: "it was replaced by a new copy", Size: 300 * pg.MB, Temporary: true},
+		{Path: "/data.ram-removed-1", Reason: "it was replaced", Size: 300 * pg.MB},
+		{Path: "/data.ram-wal-1", Reason: "node a lacks these transactions", Size: 45 * pg.MB},
+		{Path: "/data.ram-aside-1", Reason: "it was replaced by a new copy", Size: 300 * pg.MB, Temporary: true},
 	}
 	f.Always("GET /status", s)
 	f.Always("POST /clean", api.CleanAnswer{})

@@ -74,7 +74,7 @@ type repeatedChoice struct {
 	// Same says whether the verdict is the one in the file; absent if the file has none.
 	Same     *bool               `json:"same,omitempty"`
 	Input    state.FailoverInput `json:"input"`
-	Decision state.Decision      `json:"verdict"`
+	Decision state.Decision      `json:"decision"`
 	// Saved is the verdict in the file, if it is another.
 	Saved *state.Decision `json:"saved,omitempty"`
 }
@@ -112,10 +112,10 @@ func (a app) explainFile(path string) error {
 }
 
 func verdictLine(v state.Decision) string {
-	if v.Choose == "" {
+	if v.Chosen == "" {
 		return v.Reason
 	}
-	return fmt.Sprintf("node %s, %s", v.Choose, v.Reason)
+	return fmt.Sprintf("node %s, %s", v.Chosen, v.Reason)
 }
 
 // readChoice reads the output of explain -o json, or its input alone. hasDecision is set if there
@@ -143,7 +143,7 @@ func (a app) readChoice(path string) (choice api.DecisionAnswer, hasDecision boo
 	if err := decoder.Decode(into); err != nil {
 		return choice, false, fmt.Errorf("%w (%w)", notAChoice(path), err)
 	}
-	_, hasDecision = keys["verdict"]
+	_, hasDecision = keys["decision"]
 	return choice, hasDecision, checkInput(path, choice.Input)
 }
 

@@ -189,7 +189,7 @@ type failoverResult struct {
 	Cause      state.FailoverKind `json:"cause"`
 	Outcome    string             `json:"outcome"`
 	Term       uint64             `json:"term"`
-	OldPrimary string             `json:"deposed"`
+	OldPrimary string             `json:"old_primary"`
 	// Primary is the new one; empty when it is not known.
 	Primary string `json:"primary"`
 	// Reason says why the outcome is another than Done, or why the primary was chosen.
@@ -200,7 +200,7 @@ type failoverResult struct {
 	Phases    []phaseResult     `json:"phases,omitempty"`
 	Preflight *failover.Preview `json:"preflight,omitempty"`
 	// Planned is the switchover that begins later, or that was cancelled.
-	Planned *state.ScheduledSwitchover `json:"planned_switchover,omitempty"`
+	Planned *state.ScheduledSwitchover `json:"scheduled_switchover,omitempty"`
 }
 
 // phaseResult is one phase. DoneMS is the time from the beginning of the failover to the end

@@ -74,7 +74,7 @@ func failingOver(t *testing.T, cause state.FailoverKind, to string, scenes ...st
 	f.On("GET /status", func(before int, _ *http.Request) (any, error) {
 		return scenes[min(before, len(scenes)-1)], nil
 	})
-	f.Always("GET /verdicts/latest", state.DecisionRecord{Event: 41, Decision: state.Decision{Format: 1, Term: 5, Choose: to, Reason: "it is the furthest"}})
+	f.Always("GET /decisions/latest", state.DecisionRecord{Event: 41, Decision: state.Decision{Format: 1, Term: 5, Chosen: to, Reason: "it is the furthest"}})
 	return f
 }
 

@@ -52,7 +52,7 @@ func newUpgradable(t *testing.T, standbys ...string) *upgradable {
 		u.status.Nodes[0].Role, u.status.Nodes[1].Role = state.RoleStandby, state.RolePrimary
 		return api.FailoverAnswer{Term: 5, OldPrimary: "a", Target: "b"}, nil
 	})
-	u.Always("GET /verdicts/latest", state.DecisionRecord{Decision: state.Decision{Term: 5, Choose: "b"}})
+	u.Always("GET /decisions/latest", state.DecisionRecord{Decision: state.Decision{Term: 5, Chosen: "b"}})
 	return u
 }
 

@@ -143,7 +143,7 @@ func (m *Manager) AddToReport(r *state.Report) {
 	service := m.walService
 	r.SuperuserRole, r.FileSystems, r.SlotProblem = m.needs.peoplesRole, m.disks, m.logicalSlots.problem
 	r.UnusableBackups = m.unusableBackups
-	r.ProvesByTLS, r.TLSProblem = m.certificate.proved, m.certificate.problem
+	r.TLSVerified, r.TLSProblem = m.certificate.proved, m.certificate.problem
 	r.CertificateProblem = cmp.Or(r.CertificateProblem, m.certificate.endsSoon)
 	r.Certificates = slices.Concat(r.Certificates, m.certificate.inUse)
 	m.mu.Unlock()

@@ -161,7 +161,7 @@ func replacePasswords(ctx context.Context, inst *instance.Instance, previous, la
 func replaceFormerPassword(ctx context.Context, inst *instance.Instance, rec *state.Record) error {
 	latest := rolesOf(rec.Secrets)[0]
 	have, err := inst.RoleState(ctx, latest)
-	for _, former := range rec.Rotation.Former {
+	for _, former := range rec.Rotation.Retired {
 		if err != nil || have != session.RoleChanged {
 			return err
 		}

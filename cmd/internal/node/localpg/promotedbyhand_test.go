@@ -16,7 +16,7 @@ func TestAReturningNodeKeepsWALByTheLatestFailover(t *testing.T) {
 	chosen := func(old, next string, acceptLoss bool) state.DecisionRecord {
 		return state.DecisionRecord{
 			Input:    state.FailoverInput{OldPrimary: state.OldPrimary{Node: old}, SyncSets: quorum, AcceptLoss: acceptLoss},
-			Decision: state.Decision{Choose: next},
+			Decision: state.Decision{Chosen: next},
 		}
 	}
 	earlier := []state.DecisionRecord{chosen("a", "b", false), chosen("b", "a", false)}

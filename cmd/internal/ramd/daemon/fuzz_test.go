@@ -36,7 +36,7 @@ func FuzzRequestsWithoutAToken(f *testing.F) {
 	f.Add("POST", "/api/v1/apply", "", `{"spec":{"name":"demo"}}`)
 	f.Add("GET", "/replica?lag=16MB&tag_x=%zz", "", "")
 	f.Add("GET", peer.PathNodeInfo, "", "")
-	f.Add("POST", peer.PathJoin, "", `{"cluster":"demo","node":"b","incarnation":"x","key":"y"}`)
+	f.Add("POST", peer.PathJoin, "", `{"cluster":"demo","node":"b","incarnation":"x","nonce":"y"}`)
 	f.Add("POST", peer.PathBootstrap, "", `{"cluster":"demo","founder":"a","voters":["a","b"],"identity":{"cluster_id":"x","peer_token":"y"}}`)
 	f.Add("POST", peer.PathReport, "Bearer ", `{"node":"b"}`)
 	f.Add("POST", "/internal/v1/../v1//report", "", "{}")

@@ -61,9 +61,9 @@ func (m *membership) checkHostOf(ctx context.Context, node string, c *spec.Clust
 	case peer.HasStatus(err, http.StatusNotFound):
 		return check, false
 	case ctx.Err() != nil:
-		check.Untried = fmt.Sprintf("no answer within %s", hostChecksTimeout)
+		check.Unchecked = fmt.Sprintf("no answer within %s", hostChecksTimeout)
 	case err != nil:
-		check.Untried = err.Error()
+		check.Unchecked = err.Error()
 	}
 	return check, true
 }

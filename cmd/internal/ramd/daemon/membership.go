@@ -255,14 +255,14 @@ const secretsInterval = 10 * time.Second
 func (m *membership) addToReport(r *state.Report) {
 	r.SecretsVersion, r.CertificateProblem = m.identity.Get().SecretsVersion, m.certificateProblem.Load()
 	if ids := m.reportedKeyIDs.Load(); ids != nil {
-		r.KeyID, r.FormerKeyID = ids[0], ids[1]
+		r.KeyID, r.PreviousKeyID = ids[0], ids[1]
 	}
 	if inUse := m.certificates.Load(); inUse != nil {
 		r.Certificates = *inUse
 	}
 	leader, _, _ := m.raft.Leader()
 	m.lastLeader.update(leader, time.Now())
-	r.SinceFormerLeader = m.lastLeader.sinceFormer(time.Now())
+	r.SincePreviousLeader = m.lastLeader.sinceFormer(time.Now())
 	r.SlowBalancers = m.balancers.Slow(time.Now())
 	if m.host != nil {
 		m.host.AddToReport(r)

@@ -219,7 +219,7 @@ func (n *Notifier) save(ctx context.Context, rec *state.Record) time.Duration {
 	}
 	ctx, cancel := context.WithTimeout(ctx, saveTimeout)
 	defer cancel()
-	cmd := state.Command{At: now.UTC(), By: n.cfg.Node, Notified: &state.SetNotified{Told: told}}
+	cmd := state.Command{At: now.UTC(), By: n.cfg.Node, Notified: &state.SetNotified{Receivers: told}}
 	if err := n.cfg.Store.Propose(ctx, cmd); err != nil && ctx.Err() == nil {
 		n.cfg.Logger.Warn().Err(err).Msg("could not record what the receivers were told; after the loss of this leader they are told again")
 	}

@@ -50,7 +50,7 @@ func (r *recorder) CancelSwitchover(_ context.Context, c api.CancelSwitchoverReq
 
 func (r *recorder) Decision(_ context.Context, event uint64) (api.DecisionAnswer, error) {
 	r.asked = append(r.asked, fmt.Sprintf("verdict %d", event))
-	return api.DecisionAnswer{DecisionRecord: state.DecisionRecord{Event: 41, Decision: state.Decision{Choose: "b"}}, Began: &state.Event{Seq: 40}}, nil
+	return api.DecisionAnswer{DecisionRecord: state.DecisionRecord{Event: 41, Decision: state.Decision{Chosen: "b"}}, Began: &state.Event{Seq: 40}}, nil
 }
 
 func (r *recorder) HolderOf(secret string) (access.Holder, error) {
@@ -143,8 +143,8 @@ func TestWrongFailoverRequestsAreRefused(t *testing.T) {
 		{"a term that is over", "POST", "/failover", `{"term":3}`, http.StatusConflict, "term 3 is over", 1},
 		{"a preflight of something else", "GET", "/preflight/restart", "", http.StatusNotFound, `not of "restart"`, 0},
 		{"a word that is neither true nor false", "GET", "/preflight/failover?accept_data_loss=maybe", "", http.StatusBadRequest, "true or false", 0},
-		{"an event that is no number", "GET", "/verdicts/last", "", http.StatusBadRequest, "or latest", 0},
-		{"event zero, which never was", "GET", "/verdicts/0", "", http.StatusBadRequest, "or latest", 0},
+		{"an event that is no number", "GET", "/decisions/last", "", http.StatusBadRequest, "or latest", 0},
+		{"event zero, which never was", "GET", "/decisions/0", "", http.StatusBadRequest, "or latest", 0},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			r, s, _ := serve(t)
@@ -189,7 +189,7 @@ func TestAuditNamesTheClientOfAForwardedRequest(t *testing.T) {
 
 func TestFailoverNeedsAToken(t *testing.T) {
 	r, s, _ := serve(t)
-	for _, call := range []string{"POST /failover", "POST /switchover", "POST /switchover/cancel", "GET /preflight/failover", "GET /verdicts/latest"} {
+	for _, call := range []string{"POST /failover", "POST /switchover", "POST /switchover/cancel", "GET /preflight/failover", "GET /decisions/latest"} {
 		method, path, _ := strings.Cut(call, " ")
 		request, err := http.NewRequestWithContext(t.Context(), method, s.URL+api.Prefix+path, strings.NewReader("{}"))
 		if err != nil {
@@ -208,7 +208,7 @@ func TestFailoverNeedsAToken(t *testing.T) {
 
 func TestEveryAnswerIsAWholeEnvelope(t *testing.T) {
 	_, s, _ := serve(t)
-	for _, path := range []string{"/verdicts/latest", "/verdicts/none", "/nowhere"} {
+	for _, path := range []string{"/decisions/latest", "/decisions/none", "/nowhere"} {
 		request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, s.URL+api.Prefix+path, nil)
 		if err != nil {
 			t.Fatal(err)

@@ -32,7 +32,7 @@ func (f *Failovers) Count(decisions []state.DecisionRecord) map[state.FailoverKi
 			continue
 		}
 		f.last = d.Event
-		if d.At.After(f.started) && d.Decision.Choose != d.Input.OldPrimary.Node {
+		if d.At.After(f.started) && d.Decision.Chosen != d.Input.OldPrimary.Node {
 			f.counted[d.Input.Kind]++
 		}
 	}

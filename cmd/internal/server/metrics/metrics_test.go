@@ -94,7 +94,7 @@ func TestRequestsAreCountedByRoute(t *testing.T) {
 
 func decision(event uint64, at time.Time, kind state.FailoverKind, chosen string) state.DecisionRecord {
 	return state.DecisionRecord{
-		Event: event, At: at, Input: state.FailoverInput{Kind: kind, OldPrimary: state.OldPrimary{Node: "a"}}, Decision: state.Decision{Choose: chosen},
+		Event: event, At: at, Input: state.FailoverInput{Kind: kind, OldPrimary: state.OldPrimary{Node: "a"}}, Decision: state.Decision{Chosen: chosen},
 	}
 }
 

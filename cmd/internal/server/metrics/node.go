@@ -41,7 +41,7 @@ func (n Node) AddTo(set Set) {
 		set.With("kind", string(kind)).Counter("ramd_failovers_total", "Changes of the primary since this ramd started, by kind.", float64(n.Failovers[kind]))
 	}
 	for _, c := range n.Certificates {
-		set.With("use", string(c.Use)).Gauge("ramd_certificate_expiry_timestamp_seconds", "When a certificate expires, in seconds since 1970.", float64(c.Ends.Unix()))
+		set.With("use", string(c.Use)).Gauge("ramd_certificate_expiry_timestamp_seconds", "When a certificate expires, in seconds since 1970.", float64(c.NotAfter.Unix()))
 	}
 	if n.Report != nil {
 		n.addServer(set, *n.Report)

@@ -94,7 +94,7 @@ func (b *Backend) planUntried(desired *spec.Cluster) reconcile.Plan {
 	rec, obs := b.Store.Record(), b.Leader.Observed()
 	obs.HostChecks = map[string]state.HostCheck{}
 	for _, n := range desired.Nodes {
-		obs.HostChecks[n.Name] = state.HostCheck{Untried: "that needs a token with the role admin"}
+		obs.HostChecks[n.Name] = state.HostCheck{Unchecked: "that needs a token with the role admin"}
 	}
 	return reconcile.Diff(desired, rec, obs)
 }

@@ -32,7 +32,7 @@ func (b *Backend) TestNotify(ctx context.Context, r api.TestNotifyRequest) ([]ap
 	for i, n := range blocks {
 		tests.Go(func() {
 			answer, err := b.Notifier.Try(ctx, n, notify.Test(rec.Cluster, n, r.By))
-			results[i] = api.NotifyTested{Notify: n.Name, Node: b.Raft().Leader, Delivered: err == nil, Answer: answer}
+			results[i] = api.NotifyTested{Notify: n.Name, Node: b.Raft().Leader, Delivered: err == nil, Response: answer}
 			if err != nil {
 				results[i].Error = err.Error()
 			}

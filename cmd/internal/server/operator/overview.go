@@ -31,7 +31,7 @@ func (b *Backend) Overview(ctx context.Context, zone *time.Location) (api.Overvi
 		o.Plan = "Not known without a leader."
 	}
 	holder := api.HolderIn(ctx)
-	o.Token, o.Operates = holder.Token, holder.Role.Includes(access.Operator)
+	o.Token, o.CanOperate = holder.Token, holder.Role.Includes(access.Operator)
 	for i, n := range o.Nodes {
 		if m, is := rec.Members[n.Name]; is {
 			o.Nodes[i].API = transport.Address(m.Host, m.APIPort)

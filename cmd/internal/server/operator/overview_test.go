@@ -87,8 +87,8 @@ func TestOnlyOperatorsAreOfferedActions(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if want := role != access.Viewer; o.Operates != want {
-			t.Errorf("%s: operates is %t", role, o.Operates)
+		if want := role != access.Viewer; o.CanOperate != want {
+			t.Errorf("%s: operates is %t", role, o.CanOperate)
 		}
 	}
 }

@@ -94,7 +94,7 @@ func (b *Backend) prepareRestore(ctx context.Context, rec *state.Record, r api.R
 	return cmd, api.RestoreAnswer{
 		Backup: backupInfo(found.Name, entry, wal.ClusterHistory{}), Target: r.Target, Range: chosen.window, Node: cmd.Begin.Node,
 		Warnings: chosen.warnings,
-		Steps:    restoreSteps(rec, cmd.Begin), Loses: fmt.Sprintf("everything that was written after %s", r.Target),
+		Steps:    restoreSteps(rec, cmd.Begin), DataLoss: fmt.Sprintf("everything that was written after %s", r.Target),
 	}, nil
 }
 

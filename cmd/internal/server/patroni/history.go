@@ -16,8 +16,8 @@ type Switch [5]any
 func (f Facts) History() []Switch {
 	history := []Switch{}
 	for _, d := range f.record().Decisions {
-		i := slices.IndexFunc(d.Input.Nodes, func(n state.Candidate) bool { return n.Node == d.Decision.Choose })
-		if i < 0 || d.Decision.Choose == d.Input.OldPrimary.Node {
+		i := slices.IndexFunc(d.Input.Nodes, func(n state.Candidate) bool { return n.Node == d.Decision.Chosen })
+		if i < 0 || d.Decision.Chosen == d.Input.OldPrimary.Node {
 			continue // the primary stayed the same, and so did its timeline
 		}
 		chosen := d.Input.Nodes[i]

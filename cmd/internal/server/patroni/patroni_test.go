@@ -136,7 +136,7 @@ func TestHistoryHasEachNewPrimary(t *testing.T) {
 	decision := func(kind state.FailoverKind, old, chosen string) state.DecisionRecord {
 		return state.DecisionRecord{
 			At: at, Input: state.FailoverInput{Kind: kind, OldPrimary: state.OldPrimary{Node: old}, Nodes: []state.Candidate{{Node: chosen, Timeline: 3, LSN: 0x2000028}}},
-			Decision: state.Decision{Choose: chosen, Reason: "it has the most WAL"},
+			Decision: state.Decision{Chosen: chosen, Reason: "it has the most WAL"},
 		}
 	}
 	facts := patroni.Facts{Record: &state.Record{Decisions: []state.DecisionRecord{

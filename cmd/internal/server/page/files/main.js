@@ -119,7 +119,7 @@ function showOverview(overview) {
   show($("name"), status.cluster);
   show($("verdict"), overview.verdict);
   knows(overview.nodes.map((n) => n.api));
-  const operates = overview.operates;
+  const operates = overview.can_operate;
   fill($("actions"), operates ? [status.paused ? "resume" : "pause", ...(overview.backups.length ? ["backup"] : [])] : []);
   draw(overview, (place, node) => {
     const possible = node.role === "standby" ? ["switchover", "restart"] : node.role === "primary" ? ["restart"] : [];

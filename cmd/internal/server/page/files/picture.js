@@ -49,7 +49,7 @@ function update(card, node, more, buttons) {
 // depths returns how many servers are between a node and the top of the picture, by name.
 function depths(overview) {
   const { status, nodes } = overview;
-  const top = status.primary || status.opening?.deposed;
+  const top = status.primary || status.failover?.old_primary;
   const upstream = new Map(nodes.map((n) => [n.name, n.upstream]));
   const depth = (name, seen) => (name === top || seen > nodes.length ? 0 : 1 + (upstream.get(name) ? depth(upstream.get(name), seen + 1) : 0));
   return new Map(nodes.map((n) => [n.name, depth(n.name, 0)]));
