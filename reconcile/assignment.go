@@ -95,11 +95,7 @@ func (d *planner) nextAssignment(n spec.Node, target state.Assignment) state.Ass
 		next.Settings = d.deferRestartSettings(current.Settings, target.Settings)
 		next.Server = current.Server
 	}
-	for _, name := range pgconf.HotStandbyMinimums {
-		if least := d.minimumFor(name, n.Name, current); d.settingValue(next.Settings[name], name) < least {
-			next.Settings[name] = strconv.FormatInt(least, 10)
-		}
-	}
+	d.raiseToMinimums(n, next.Settings)
 	upstream := *target.Upstream
 	upstream.Host, upstream.Port = d.primaryHost(), d.primaryPort(current.Upstream)
 	next.Upstream = &upstream

@@ -188,6 +188,9 @@ func specObjects(c *spec.Cluster) map[string]any {
 	for _, n := range c.Notify {
 		objects["notify "+n.Name] = n
 	}
+	for _, w := range c.MaintenanceWindows {
+		objects["maintenance_window "+w.Name] = w
+	}
 	if c.Bootstrap != nil {
 		objects["bootstrap"] = *c.Bootstrap
 	}

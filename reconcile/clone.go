@@ -194,7 +194,7 @@ func (d *planner) planClone(n spec.Node, view state.NodeView, current state.Assi
 		s.change = &state.StateChange{Assignments: []state.NodeAssignment{{Node: n.Name, Assignment: a}}}
 	}
 	if view.StreamingFrom(current.Upstream) {
-		s.Interrupts = d.interruptionBy(n)
+		s.Interrupts, s.Disruption = d.interruptionBy(n), d.disruptionBy(n)
 	}
 	d.addStep(s)
 	if later := d.settingsNeedingRestart(a.Settings, target.Settings); len(later) > 0 {
@@ -202,7 +202,7 @@ func (d *planner) planClone(n spec.Node, view state.NodeView, current state.Assi
 			ID: stepID(state.StepRestart, n.Name), Kind: state.StepRestart, Node: n.Name,
 			Summary: fmt.Sprintf("restart PostgreSQL on %s", n.Name),
 			Reason:  strings.Join(later, ", "),
-			After:   []string{s.ID},
+			After:   []string{s.ID}, elective: true,
 		})
 	}
 	// The new copy is the remedy for a damaged directory, so that problem does not block the plan.

@@ -16,7 +16,8 @@ import (
 // requested a reload.
 func (d *planner) planConfigure(n spec.Node, view state.NodeView, current, target state.Assignment) {
 	id := stepID(state.StepConfigure, n.Name)
-	next := d.nextAssignment(n, target)
+	inWindow := d.nextAssignment(n, target)
+	next := d.assignableNow(n, inWindow)
 	s := Step{
 		ID: id, Kind: state.StepConfigure, Node: n.Name,
 		Summary: fmt.Sprintf("write and load the configuration of %s", n.Name),
@@ -55,6 +56,8 @@ func (d *planner) planConfigure(n spec.Node, view state.NodeView, current, targe
 	case d.rec.Requests[n.Name].Reload:
 		s.Reason = "an operator requested a reload"
 		s.change = reissue(n.Name, current)
+	case !current.Equal(inWindow):
+		s.Reason, s.Disruption, s.elective = d.describeChanges(current, inWindow), d.disruptionBy(n), true
 	case !current.Equal(target) && current.Equal(next) && d.differsInTLS(next, target):
 		s.Reason, s.WaitingFor = d.describeChanges(current, target), d.tls.WaitingFor
 	case !current.Equal(target):

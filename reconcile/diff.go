@@ -18,7 +18,7 @@ import (
 func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 	obs = withCheckedData(rec, obs)
 	d := &planner{desired: desired, rec: rec, obs: obs, nodes: spec.NodesByID(desired.Nodes), ids: map[string]bool{}}
-	d.hbaFor = desired
+	d.hbaFor, d.accepted = desired, desired
 	d.missingSlots, d.held, d.hba = map[string][]state.Drift{}, map[string][]string{}, map[state.TLSPhase][]string{}
 	for name, v := range obs.Nodes {
 		if drift := slotDrift(rec.Assignments[name], v.Report); len(drift) > 0 {
@@ -49,6 +49,7 @@ func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 	default:
 		d.addWarnings()
 		d.planSteps()
+		d.deferDependents()
 		d.markDestructiveChanges()
 	}
 	d.plan.Summary = d.summary()
@@ -103,6 +104,11 @@ type planner struct {
 	nodes   []spec.Node // of desired, by ID
 	plan    Plan
 	ids     map[string]bool // IDs of the plan's steps
+
+	// accepted is desired as it was passed to Diff. window is valid once windowKnown is set; see closedWindow.
+	accepted    *spec.Cluster
+	window      *state.WindowWait
+	windowKnown bool
 
 	// primary is the current primary or, before there is one, the node that is to become
 	// the first primary.
@@ -166,6 +172,8 @@ func (d *planner) block(node, format string, args ...any) {
 }
 
 func (d *planner) addStep(s Step) {
+	classify(&s)
+	d.gate(&s)
 	if s.change != nil {
 		s.change.Revision = d.rec.Revision
 	}

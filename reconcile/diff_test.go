@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -25,6 +26,9 @@ var update = flag.Bool("update", false, "rewrite the expected plans in testdata"
 //	fresh SPEC       a cluster that has been formed and has no spec yet
 //	change SPEC      the spec that the plan is made for
 //	accept           makes the change the spec in force
+//	accept now       the same with --now
+//	clock 2h30m      advances the wall clock to that time of day; it is midnight at first
+//	settle           runs until nothing more can be done
 //	turns N          lets the leader and every agent act N times
 //	ask CAUSE NODE   an operator's request
 //	break NODE FAULT something goes wrong
@@ -93,7 +97,16 @@ func (s *scene) do(line string) error {
 		if err != nil {
 			return err
 		}
+		if rest == "now" {
+			return s.world.AcceptNow(c)
+		}
 		return s.world.Accept(c)
+	case "clock":
+		d, err := time.ParseDuration(rest)
+		s.world.SetClock(d)
+		return err
+	case "settle":
+		return s.world.Converge(200)
 	case "turns":
 		n, err := strconv.Atoi(rest)
 		s.world.Rounds(n)

@@ -103,6 +103,15 @@ func (d *planner) minimumFor(name, node string, current state.Assignment) int64 
 	return max(least, d.settingValue(current.Settings[name], name))
 }
 
+// raiseToMinimums raises the HotStandbyMinimums in a standby's settings to the lowest values that it may have.
+func (d *planner) raiseToMinimums(n spec.Node, settings map[string]string) {
+	for _, name := range pgconf.HotStandbyMinimums {
+		if least := d.minimumFor(name, n.Name, d.rec.Assignments[n.Name]); d.settingValue(settings[name], name) < least {
+			settings[name] = strconv.FormatInt(least, 10)
+		}
+	}
+}
+
 // raiseForReplay gives a standby that is made from a backup the highest values of HotStandbyMinimums that
 // the cluster has had since then: it replays WAL of that time, and would not start with lower ones. They
 // are lowered when it has caught up.

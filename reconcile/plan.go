@@ -29,6 +29,8 @@ type Plan struct {
 	// Blocked has what cannot be done now, with reasons for the operator.
 	Blocked  []Obstacle `json:"blocked"`
 	Warnings []string   `json:"warnings"`
+	// Window is the maintenance window for which the deferred steps wait; nil if no step is deferred.
+	Window *state.WindowWait `json:"window,omitempty"`
 	// NotSurviving is what does not survive the restart of the primary, if the plan has that. Diff leaves
 	// it out, because the primary has to be asked for it.
 	NotSurviving []failover.NotSurviving `json:"does_not_survive,omitempty"`
@@ -132,6 +134,10 @@ type Step struct {
 	Bytes pg.Bytes `json:"bytes,omitempty"`
 	// Interrupts says how clients notice the step. It is empty when they do not.
 	Interrupts string `json:"interrupts,omitempty"`
+	// Disruption is the class of the step's effect on clients.
+	Disruption state.Disruption `json:"disruption,omitempty"`
+	// Deferred is set if the step waits for Plan.Window, or comes after a step that does.
+	Deferred bool `json:"deferred,omitempty"`
 	// Destroys says which data the step destroys. It is empty when it destroys none.
 	Destroys string `json:"destroys,omitempty"`
 	// Details are what else an operator should know before the step.
@@ -143,6 +149,9 @@ type Step struct {
 	WaitingFor string `json:"waiting_for,omitempty"`
 
 	change *state.StateChange
+	// elective is set for a step that maintenance windows apply to: it rolls out a change, and is neither a repair,
+	// nor requested by an operator, nor in progress.
+	elective bool
 }
 
 // Change returns the change of the record with which the leader begins the step, or records

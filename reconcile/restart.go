@@ -87,13 +87,19 @@ func (d *planner) planRestart(n spec.Node, view state.NodeView, current, target 
 		Interrupts: d.interruptionBy(n),
 	}
 	needing := d.settingsNeedingRestart(current.Settings, target.Settings)
+	urgent := d.rec.Requests[n.Name].Restart || d.restartIsRepair(n)
+	if urgent && d.closedWindow() != nil {
+		// The restart does not wait for settings that are withheld until the window opens.
+		needing = d.settingsNeedingRestart(current.Settings, d.assignableNow(n, d.nextAssignment(n, target)).Settings)
+	}
+	s.elective = !urgent
 	if rejected := rejectedSettings(r, current); rejected != nil && len(needing) == 0 && !d.rec.Requests[n.Name].Restart {
 		d.planRejected(n, s, *rejected)
 		return
 	}
 	configure := stepID(state.StepConfigure, n.Name)
 	held := slices.Contains(d.heldConfigs, configure)
-	if !held {
+	if !held && !d.isDeferred(configure) {
 		s.After = d.planned(configure)
 	}
 	pending := pendingRestart(current, r)
@@ -101,7 +107,7 @@ func (d *planner) planRestart(n spec.Node, view state.NodeView, current, target 
 	case !view.Reported && len(needing) == 0:
 		return // nothing is known about this node
 	case inRestart, current.Restart > r.StartedSerial:
-		s.Reason = inProgress
+		s.Reason, s.elective = inProgress, false
 		if !view.Reachable {
 			s.WaitingFor = fmt.Sprintf("ramd on %s to answer", n.Name)
 		}

@@ -15,7 +15,7 @@ import (
 // another one is being restarted or is not healthy.
 func (d *planner) scheduleRestart(n spec.Node, s *Step) {
 	if s.change == nil {
-		s.After = append(s.After, d.restartsBefore(n)...)
+		s.After = append(s.After, d.restartsBefore(n, *s)...)
 		return
 	}
 	if !d.obs.Nodes[n.Name].Reachable {
@@ -24,7 +24,7 @@ func (d *planner) scheduleRestart(n spec.Node, s *Step) {
 	}
 	other := d.anotherRestarting(n.Name)
 	if n.Name == d.primary.Name || d.healthy(n) {
-		s.After = append(s.After, d.restartsBefore(n)...)
+		s.After = append(s.After, d.restartsBefore(n, *s)...)
 		other = cmp.Or(other, d.anotherUnhealthy(n.Name))
 	} else {
 		// The server is not healthy itself and may need this restart to become healthy. If it
@@ -37,22 +37,26 @@ func (d *planner) scheduleRestart(n spec.Node, s *Step) {
 		s.WaitingFor, s.change = fmt.Sprintf("node %s to be healthy, because only one server may be down at a time", other), nil
 	case n.Name == d.primary.Name && d.plan.Revision == d.rec.Revision && d.obs.Postponed.Waits(d.obs.Now): // a new spec is tried at once
 		s.WaitingFor, s.change = fmt.Sprintf("%s, when it is tried again, because %s", d.obs.Postponed.Until.UTC().Format(time.RFC3339), d.obs.Postponed.Reason), nil
-	case len(s.After) == 0:
+	case len(s.After) == 0 && !(s.elective && d.closedWindow() != nil):
 		d.restartsNow = append(d.restartsNow, s.ID)
 	}
 }
 
 // restartsBefore returns the IDs of the restart steps that come directly before that of n.
 // Standbys are restarted one after the other, the primary after all of them or before all of
-// them.
-func (d *planner) restartsBefore(n spec.Node) []string {
-	if n.Name == d.primary.Name {
-		return d.planned(d.standbyRestarts...)
+// them. A restart s that is not elective overtakes those that wait for a maintenance window.
+func (d *planner) restartsBefore(n spec.Node, s Step) []string {
+	relevant := func(ids ...string) []string {
+		return slices.DeleteFunc(d.planned(ids...), func(id string) bool { return !s.elective && d.isDeferred(id) })
 	}
-	if len(d.standbyRestarts) > 0 {
-		return d.planned(d.standbyRestarts[len(d.standbyRestarts)-1])
+	standbys := relevant(d.standbyRestarts...)
+	switch {
+	case n.Name == d.primary.Name:
+		return standbys
+	case len(standbys) > 0:
+		return standbys[len(standbys)-1:]
 	}
-	return d.planned(stepID(state.StepRestart, d.primary.Name))
+	return relevant(stepID(state.StepRestart, d.primary.Name))
 }
 
 // healthy reports whether a node's server does its job, as of the last report: the primary

@@ -44,6 +44,7 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 		return state.Progress{}
 	}
 	progress := state.Progress{AwaitApply: newlyAwaitingApply(rec, obs, p)}
+	trackWindow(&progress, rec, p)
 	known := []state.RunStep{}
 	switch {
 	case rec.Run != nil:
@@ -65,10 +66,11 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 		}
 	}
 	for _, k := range known {
-		if slices.ContainsFunc(p.Steps, func(s Step) bool { return s.ID == k.ID }) {
+		// A step that has begun and is deferred now has done the part that needs no window.
+		begun := k.State == state.StepRunning
+		if slices.ContainsFunc(p.Steps, func(s Step) bool { return s.ID == k.ID && !(s.Deferred && begun) }) {
 			continue
 		}
-		begun := k.State == state.StepRunning
 		switch {
 		case !begun && k.State != state.StepPending:
 		case (begun || needsNoCommand[k.Kind]) && outcomeSeen(k, rec, obs):

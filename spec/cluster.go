@@ -44,6 +44,9 @@ type Cluster struct {
 	Backups      []Backup     `json:"backups,omitempty"`
 	Bootstrap    *Bootstrap   `json:"bootstrap,omitempty"`
 	Notify       []Notify     `json:"notify,omitempty"`
+
+	MaintenanceWindows []MaintenanceWindow `json:"maintenance_windows,omitempty"`
+
 	// Protect is what a plan must not destroy unless it is applied with --allow-destroy: data
 	// directories and replication slots ("data"), backups, or both.
 	//

@@ -38,6 +38,7 @@ func (c *Cluster) Validate() []Problem {
 	c.validateBackups(&p)
 	c.validateBootstrap(&p)
 	c.validateNotify(&p)
+	c.validateWindows(&p)
 	c.validateProtect(&p)
 	if !slices.Contains([]string{"", ReleaseToService, ReleaseToPatroni}, c.ReleaseTo) {
 		p.errorf("release_to", `write "service" or "patroni", or leave it out`, "servers cannot be released to %q", c.ReleaseTo)

@@ -149,7 +149,7 @@ func (l *leadership) leavePrimaryHost(ctx context.Context) {
 	if l.checkpoint != nil || l.holds.Load() > 0 { // a planned change is about to begin
 		return
 	}
-	if rec.Primary != l.cfg.Name || rec.Run != nil || rec.Pause != nil || !l.ReadyToDecide() {
+	if rec.Primary != l.cfg.Name || rec.Run != nil && rec.Run.Window == nil || rec.Pause != nil || !l.ReadyToDecide() {
 		return
 	}
 	obs := l.Observed()

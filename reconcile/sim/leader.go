@@ -64,7 +64,7 @@ func (w *World) runLeader(h *host) (idle bool) {
 			return false
 		}
 	}
-	return len(plan.Steps) == 0 && len(plan.Blocked) == 0 && w.Record.Run == nil
+	return len(plan.Blocked) == 0 && (plan.AwaitsWindow() || len(plan.Steps) == 0 && w.Record.Run == nil)
 }
 
 // readyToDecide is Leader.ReadyToDecide. Safety must not depend on it, so that some leaders do not

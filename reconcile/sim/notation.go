@@ -17,7 +17,7 @@ import (
 // ParseSpec parses a spec that is written in one line: nodes, and then clauses after semicolons.
 //
 //	a b(priority=0,port=5433,work_mem=1MB) w(witness); k=2; max_connections=300; hba host all all 10.0.0.0/8 md5
-//	a b c; async
+//	a b c; async; window=0 2 * * * for 2h
 //
 // Nodes have the IDs 1, 2, ... in their order, unless id=N says otherwise. Their addresses are
 // 10.0.1.ID for the first 249 IDs, and then 10.0.2.0 and so on.
@@ -90,6 +90,13 @@ func parseClause(c *spec.Cluster, clause string) error {
 		c.Name = value
 	case key == "existing":
 		c.Bootstrap = &spec.Bootstrap{Existing: &spec.Existing{SystemIdentifier: value, Superuser: pg.Superuser}}
+	case key == "window":
+		window := spec.NewMaintenanceWindow(fmt.Sprintf("w%d", len(c.MaintenanceWindows)+1))
+		schedule, duration, _ := strings.Cut(value, " for ")
+		window.Schedule = schedule
+		err := window.Duration.UnmarshalText([]byte(duration))
+		c.MaintenanceWindows = append(c.MaintenanceWindows, window)
+		return err
 	case key == "version":
 		c.Postgres.Version, _ = strconv.Atoi(value)
 	case key == "when_short":

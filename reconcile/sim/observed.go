@@ -43,7 +43,7 @@ func (l *leadership) add(r state.Report, at time.Duration) {
 // observed returns what the leader knows.
 func (h *host) observed() state.Observed {
 	l, rec := h.ramd.leadership, h.appliedRecord()
-	obs := state.Observed{Nodes: map[string]state.NodeView{}, Raft: h.w.raftMembers(), Primary: h.primaryHealth()}
+	obs := state.Observed{Nodes: map[string]state.NodeView{}, Raft: h.w.raftMembers(), Primary: h.primaryHealth(), Now: h.w.time()}
 	for name, m := range rec.Members {
 		v := state.NodeView{SinceReport: h.clock() - l.since}
 		if x, ok := l.reports[name]; ok && x.report.Incarnation == m.Incarnation {

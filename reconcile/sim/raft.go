@@ -90,7 +90,9 @@ func (w *World) propose(h *host, cmd state.Command) error {
 }
 
 // time returns the time of day.
-func (w *World) time() time.Time { return time.Date(2026, 11, 22, 0, 0, 0, 0, time.UTC).Add(w.now) }
+func (w *World) time() time.Time {
+	return time.Date(2026, 11, 22, 0, 0, 0, 0, time.UTC).Add(w.now + w.clockShift)
+}
 
 // commit applies a command to the record.
 func (w *World) commit(cmd state.Command) error {

@@ -14,7 +14,20 @@ import (
 )
 
 // Accept puts a spec in force, as ramctrl apply does, and starts ramd on the hosts that are new.
-func (w *World) Accept(desired *spec.Cluster) error {
+func (w *World) Accept(desired *spec.Cluster) error { return w.accept(desired, false) }
+
+// AcceptNow is Accept with --now.
+func (w *World) AcceptNow(desired *spec.Cluster) error { return w.accept(desired, true) }
+
+// SetClock advances the wall clock to the next occurrence of a time of day in UTC, given as the time since midnight.
+// It is midnight when a World is created.
+func (w *World) SetClock(timeOfDay time.Duration) {
+	const day = 24 * time.Hour
+	w.clockShift += (timeOfDay - (w.now+w.clockShift)%day + day) % day
+	w.logf("the wall clock shows %s", w.time())
+}
+
+func (w *World) accept(desired *spec.Cluster, immediate bool) error {
 	h := w.electedLeader()
 	if h == nil {
 		return errors.New("there is no leader")
@@ -29,6 +42,7 @@ func (w *World) Accept(desired *spec.Cluster) error {
 	w.SeenSteps = nil
 	return w.decide(h, state.Command{AcceptSpec: &state.AcceptSpec{
 		Spec: desired, Base: h.appliedRecord().Revision, Trigger: state.TriggerApply, Steps: reconcile.StepsOfRun(plan),
+		Immediate: immediate,
 	}}, fmt.Sprintf("OPERATOR revision %d", plan.Revision))
 }
 
@@ -196,11 +210,11 @@ func (w *World) reportInOrder() {
 func (w *World) Observed() state.Observed { return w.electedLeader().observed() }
 
 // converged reports whether there is a primary, all other nodes stream from it, and a leader with a
-// quorum has nothing left to do.
+// quorum has nothing left to do outside of maintenance windows.
 func (w *World) converged() bool {
 	rec := w.Record
 	p := w.byName[rec.Primary]
-	if rec.Spec == nil || rec.Failover != nil || rec.Run != nil || p == nil || !p.server.writable() {
+	if rec.Spec == nil || rec.Failover != nil || p == nil || !p.server.writable() {
 		return false
 	}
 	for _, n := range rec.Spec.Nodes {
@@ -212,11 +226,11 @@ func (w *World) converged() bool {
 			return false
 		}
 	}
-	return w.PendingWork() == ""
+	return (rec.Run == nil || rec.Run.Window != nil) && w.PendingWork() == ""
 }
 
-// PendingWork describes what a leader with a quorum still has to do. It is empty if there is
-// nothing.
+// PendingWork describes what a leader with a quorum still has to do outside of maintenance windows. It is
+// empty if there is nothing.
 func (w *World) PendingWork() string {
 	i := slices.IndexFunc(w.hosts, func(h *host) bool { return h.responsive() && w.hasQuorum(h) })
 	if i < 0 {
@@ -229,6 +243,9 @@ func (w *World) PendingWork() string {
 	plan := reconcile.Diff(rec.Spec, rec, obs)
 	text := failover.Decide(rec, obs).WaitingFor
 	for _, s := range plan.Steps {
+		if plan.AwaitsWindow() {
+			break
+		}
 		text += fmt.Sprintf(" %s (%s; after %v; waits %q; change %v)", s.ID, s.Reason, s.After, s.WaitingFor, s.Change() != nil)
 	}
 	for _, b := range plan.Blocked {
@@ -236,7 +253,7 @@ func (w *World) PendingWork() string {
 	}
 	switch {
 	case text != "" || rec.Failover != nil:
-	case rec.Run != nil:
+	case rec.Run != nil && (rec.Run.Window == nil || !plan.AwaitsWindow()):
 		return fmt.Sprintf("run %d has not ended", rec.Run.ID)
 	default:
 		return ""

@@ -22,10 +22,12 @@ type World struct {
 	// they first had no other step to wait for.
 	SeenSteps []string
 
-	random   *rand.Rand
-	now      time.Duration
-	mutation Mutation
-	first    *spec.Cluster // with which the cluster was formed
+	random *rand.Rand
+	now    time.Duration
+	// clockShift is how far SetClock has moved the wall clock. Monotonic clocks do not move with it.
+	clockShift time.Duration
+	mutation   Mutation
+	first      *spec.Cluster // with which the cluster was formed
 	// calm is set while everything happens in order and takes no time; see Rounds.
 	calm bool
 

@@ -56,6 +56,8 @@ type AcceptSpec struct {
 	// Base is the revision for which the spec was planned.
 	Base    uint64  `json:"base"`
 	Trigger Trigger `json:"trigger"`
+	// Immediate exempts the steps of this revision from maintenance windows.
+	Immediate bool `json:"immediate,omitempty"`
 	// Steps are the steps of the plan that the operator saw.
 	Steps []RunStep `json:"steps,omitempty"`
 }
@@ -141,6 +143,11 @@ type Progress struct {
 	Events   []Event   `json:"events,omitempty"`
 	// AwaitApply are nodes to add to Record.AwaitingApply.
 	AwaitApply []string `json:"await_apply,omitempty"`
+	// Window sets Run.Window, and Resumed clears it.
+	Window  *WindowWait `json:"window,omitempty"`
+	Resumed bool        `json:"resumed,omitempty"`
+	// RolledOut clears Record.Rollout if it is the current revision.
+	RolledOut uint64 `json:"rolled_out,omitempty"`
 }
 
 // SetPause pauses or resumes the cluster.
@@ -168,5 +175,6 @@ type RequestAction struct {
 // Empty reports whether the progress changes nothing.
 func (p Progress) Empty() bool {
 	return p.BeginRun == "" && len(p.AddSteps) == 0 && len(p.Started) == 0 && len(p.Done) == 0 &&
-		len(p.Dropped) == 0 && !p.Finish && len(p.Events) == 0 && len(p.AwaitApply) == 0
+		len(p.Dropped) == 0 && !p.Finish && len(p.Events) == 0 && len(p.AwaitApply) == 0 &&
+		p.Window == nil && !p.Resumed && p.RolledOut == 0
 }

@@ -308,6 +308,8 @@ type Observed struct {
 	// HostChecks has, by node, what the hosts say of the spec that an operator plans. It is nil for the
 	// plans that the leader makes for itself.
 	HostChecks map[string]HostCheck `json:"host_checks,omitempty"`
+	// IgnoreWindows is set for the plan of ramctrl apply --now. Like Now, it makes no plan stale.
+	IgnoreWindows bool `json:"ignore_windows,omitempty"`
 	// Postponed is set after a planned change of the primary was given up. It makes no plan stale.
 	Postponed *Postponed `json:"postponed,omitempty"`
 }

@@ -11,7 +11,7 @@ import (
 func (r *Record) beginRun(at time.Time, by string, trigger Trigger, steps []RunStep) {
 	if r.Run != nil {
 		old := *r.Run
-		old.State, old.Finished = RunSuperseded, at
+		old.State, old.Finished, old.Window = RunSuperseded, at, nil
 		r.Runs = appendBounded(r.Runs, maxRuns, old)
 	}
 	r.LastRun++
@@ -61,6 +61,9 @@ func (r *Record) recordProgress(at time.Time, p Progress) error {
 	if len(p.AwaitApply) > 0 {
 		r.AwaitingApply = slices.Compact(slices.Sorted(slices.Values(slices.Concat(r.AwaitingApply, p.AwaitApply))))
 	}
+	if p.RolledOut == r.Revision {
+		r.Rollout = nil
+	}
 	if p.Finish && p.Run != 0 {
 		r.finishRun(at)
 	}
@@ -80,6 +83,7 @@ func (r *Record) updateRun(at time.Time, p Progress) {
 	for _, id := range p.Dropped {
 		r.setStepState(at, id, StepDropped)
 	}
+	r.setWindowWait(at, p)
 }
 
 // setStepState changes a step of r.Run, which updateRun has copied.

@@ -33,6 +33,8 @@ type Record struct {
 	// History holds the latest accepted revisions, oldest first, the one in
 	// force last.
 	History []Revision `json:"history,omitempty"`
+	// Rollout is set while other maintenance windows apply than those of Spec.
+	Rollout *Rollout `json:"rollout,omitempty"`
 	// PendingSpec is a changed spec file that would destroy something. It waits until an operator
 	// runs ramctrl apply --allow-destroy.
 	PendingSpec *ProposedSpec `json:"pending_spec,omitempty"`

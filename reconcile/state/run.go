@@ -65,6 +65,8 @@ type Run struct {
 	Started  time.Time `json:"started"`
 	Finished time.Time `json:"finished,omitzero"`
 	Steps    []RunStep `json:"steps"`
+	// Window is set while all remaining steps wait for a maintenance window.
+	Window *WindowWait `json:"window,omitempty"`
 }
 
 // StepState is how far a step of a run has come.

@@ -117,6 +117,7 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 	if err := r.checkRelease(cmd.Spec); err != nil {
 		return err
 	}
+	r.Rollout = r.RolloutOf(cmd.Spec, cmd.Immediate)
 	digest := cmd.Spec.Digest()
 	if r.Spec == nil || r.Spec.Digest() != digest {
 		r.Revision++

@@ -48,10 +48,13 @@ func (s Status) Problems() []string {
 		}
 		reasons = append(reasons, s.Backups.Unusable...)
 	}
-	if s.Run != 0 && !s.Converged {
+	if s.Converged || s.Window != nil {
+		return reasons
+	}
+	if s.Run != 0 {
 		add("run %d is in progress", s.Run)
 	}
-	if !s.Converged && len(reasons) == 0 {
+	if len(reasons) == 0 {
 		add("the cluster does not match its spec: see ramctrl plan")
 	}
 	return reasons

@@ -33,6 +33,9 @@ type Status struct {
 	Backups *BackupStatus `json:"backups,omitempty"`
 	// Run is the ID of the run in progress; zero for none.
 	Run uint64 `json:"run,omitempty"`
+	// Window is set if the cluster is healthy and differs from its spec only by steps that wait for a maintenance
+	// window. Converged is false meanwhile.
+	Window *state.WindowWait `json:"awaiting_window,omitempty"`
 	// Blocked says why the cluster does not converge, Drift what was changed manually, and Watch why
 	// a changed spec file is not applied.
 	Blocked []reconcile.Obstacle `json:"blocked,omitempty"`
@@ -167,6 +170,9 @@ func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftSta
 	}
 	s.Warnings = slices.Concat(clusterWarnings(rec, obs, raft), keyWarnings(rec, obs), poolerWarnings(rec, obs, s.Nodes), balancerWarnings(obs), slotWarnings(rec, obs, s.Nodes), ProgramWarnings(obs), backupWarnings(rec, obs))
 	s.Converged = rec.Revision > 0 && rec.Failover == nil && plan.Empty() && len(plan.Blocked) == 0 && healthy
+	if plan.AwaitsWindow() && len(plan.Blocked) == 0 && healthy {
+		s.Window = plan.Window
+	}
 	if rec.PendingSpec != nil {
 		s.Watch = append(s.Watch, "the changed spec file needs approval (ramctrl apply --allow-destroy): "+rec.PendingSpec.Reason)
 	}

@@ -64,6 +64,9 @@ func Encode(c *spec.Cluster) []byte {
 	for _, n := range c.Notify {
 		encodeNotify(w.block("notify", n.Name), n, spec.NewNotify(n.Name))
 	}
+	for _, window := range c.MaintenanceWindows {
+		encodeWindow(w.block("maintenance_window", window.Name), window, spec.NewMaintenanceWindow(window.Name))
+	}
 	if !slices.Equal(c.Protect, defaults.Protect) {
 		w.body.AppendNewline()
 		w.strings("protect", c.Protect)
@@ -295,6 +298,12 @@ func encodeBackup(w writer, b, defaults spec.Backup) {
 	if b.Verify != nil {
 		w.block("verify").text("schedule", b.Verify.Schedule)
 	}
+}
+
+func encodeWindow(w writer, window, defaults spec.MaintenanceWindow) {
+	w.text("schedule", window.Schedule)
+	w.text("duration", window.Duration.String())
+	w.textUnlessDefault("timezone", window.Timezone, defaults.Timezone)
 }
 
 func encodeBootstrap(w writer, b *spec.Bootstrap) {

@@ -7,6 +7,7 @@ import (
 	"go/token"
 	"path/filepath"
 	"reflect"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -46,12 +47,17 @@ func fieldsOf(owner reflect.Type, block string, labelled bool) []field {
 			all = append(all, fieldsOf(inner, join(block, name), false)...)
 		case inner.Kind() == reflect.Slice && inner.Elem().Kind() == reflect.Struct:
 			inner = inner.Elem()
-			all = append(all, fieldsOf(inner, join(block, strings.ToLower(inner.Name())), true)...)
+			all = append(all, fieldsOf(inner, join(block, blockName(inner)), true)...)
 		default:
 			all = append(all, field{block, name, owner, f})
 		}
 	}
 	return all
+}
+
+// blockName returns the name of a type in snake case.
+func blockName(t reflect.Type) string {
+	return strings.ToLower(regexp.MustCompile(`([a-z])([A-Z])`).ReplaceAllString(t.Name(), "${1}_$2"))
 }
 
 func isText(t reflect.Type) bool { return t.Implements(reflect.TypeFor[encoding.TextMarshaler]()) }
@@ -72,6 +78,7 @@ func defaultCluster() *spec.Cluster {
 	pooler := spec.NewPooler()
 	c.Pooler = &pooler
 	c.Notify = []spec.Notify{spec.NewNotify("oncall")}
+	c.MaintenanceWindows = []spec.MaintenanceWindow{spec.NewMaintenanceWindow("nightly")}
 	addMissingBlocks(reflect.ValueOf(c).Elem())
 	return c
 }
@@ -107,7 +114,7 @@ func valueAt(v reflect.Value, path string) reflect.Value {
 		}
 		if inner.Kind() == reflect.Slice && inner.Type().Elem().Kind() == reflect.Struct {
 			inner = inner.Index(0)
-			tag = strings.ToLower(inner.Type().Name())
+			tag = blockName(inner.Type())
 		}
 		if tag != name {
 			continue

@@ -77,6 +77,9 @@ func (r *reader) readCluster(name string, b *block) *spec.Cluster {
 		readNotify(b, &notify)
 		c.Notify = append(c.Notify, notify)
 	})
+	b.named("maintenance_window", func(name string, b *block) {
+		c.MaintenanceWindows = append(c.MaintenanceWindows, readWindow(name, b))
+	})
 	b.strings("protect", &c.Protect, `protect = ["data", "backups"]`, nil)
 	b.text("release_to", &c.ReleaseTo)
 	b.close()
@@ -223,6 +226,16 @@ func readBackup(b *block, backup *spec.Backup) {
 		b.text("schedule", &backup.Verify.Schedule)
 		b.require("schedule", `a cron line, such as schedule = "0 5 * * 0"`)
 	})
+}
+
+func readWindow(name string, b *block) spec.MaintenanceWindow {
+	w := spec.NewMaintenanceWindow(name)
+	b.text("schedule", &w.Schedule)
+	b.require("schedule", `a cron line, such as schedule = "0 2 * * *"`)
+	b.duration("duration", &w.Duration)
+	b.require("duration", `duration = "2h"`)
+	b.text("timezone", &w.Timezone)
+	return w
 }
 
 func readRestore(b *block, restore *spec.Restore) {

@@ -87,6 +87,11 @@ func (d dice) cluster() *spec.Cluster {
 		}
 		c.Notify = []spec.Notify{oncall, page}
 	}
+	if d.chance() {
+		c.MaintenanceWindows = []spec.MaintenanceWindow{{
+			Name: "nightly", Schedule: "0 2 * * *", Duration: spec.Duration(time.Hour), Timezone: pick(d, "UTC", "Asia/Tokyo"),
+		}}
+	}
 	c.Protect = pick(d, []string{}, []string{"data"}, []string{"data", "backups"})
 	c.ReleaseTo = pick(d, "", spec.ReleaseToService)
 	d.backups(c)

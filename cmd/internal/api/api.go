@@ -24,6 +24,8 @@ type PlanRequest struct {
 	// Spec is the spec in force if it is missing; before the first one, it is the file that the
 	// leader was started with.
 	Spec *spec.Cluster `json:"spec,omitempty"`
+	// Now plans as if there were no maintenance windows.
+	Now bool `json:"now,omitempty"`
 }
 
 // PlanAnswer is a plan and the spec that it leads to.
@@ -44,6 +46,8 @@ type ApplyRequest struct {
 	// Base is the base of the plan that the operator has seen. The request is refused if the
 	// cluster has changed since. Without it, whatever the plan is now is carried out.
 	Base *reconcile.Base `json:"base,omitempty"`
+	// Now exempts the steps of the plan from maintenance windows.
+	Now bool `json:"now,omitempty"`
 	// AllowDestroy permits steps that delete data.
 	AllowDestroy bool          `json:"allow_destroy,omitempty"`
 	Cause        state.Trigger `json:"cause,omitempty"`

@@ -281,6 +281,9 @@ func PlanSummary(p reconcile.Plan) string {
 	} else if len(p.Steps) > 0 && p.Base.Revision > 0 {
 		line += "; writes continue"
 	}
+	if p.Window != nil {
+		line += "; restarts wait for " + p.Window.String()
+	}
 	if s.Destructive {
 		line += "; needs --allow-destroy"
 	}

@@ -76,6 +76,8 @@ func statusVerdict(s status.Status, style Style) string {
 		return style.Notice("paused: the cluster changes nothing by itself until ramctrl resume")
 	case s.Converged:
 		return style.Good("converged")
+	case s.Window != nil:
+		return style.Notice(fmt.Sprintf("run %d waits for %s", s.Run, s.Window))
 	case hasFullDisk(s, func(n status.NodeStatus) bool { return n.Role == state.RolePrimary }):
 		return style.Bad("THE DISK OF THE PRIMARY IS FULL: writes fail, or will soon")
 	case s.Revision == 0:

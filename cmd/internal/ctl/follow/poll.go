@@ -21,6 +21,7 @@ const (
 	Detached   = "detached"   // it goes on, and nobody follows it
 	TimedOut   = "timeout"    // it goes on after --timeout
 	Blocked    = "blocked"    // it cannot go on now; the cluster keeps trying
+	Waiting    = "waiting"    // the rest is done in a maintenance window
 	Superseded = "superseded" // something later took its place
 	Failed     = "failed"     // a job has failed
 	Cancelled  = "cancelled"  // an operator has cancelled it

@@ -24,6 +24,8 @@ type RunResult struct {
 	ElapsedMS int64           `json:"elapsed_ms,omitempty"`
 	Steps     []state.RunStep `json:"steps,omitempty"`
 	Plan      *reconcile.Plan `json:"plan,omitempty"`
+	// Window is set if the outcome is Waiting.
+	Window *state.WindowWait `json:"window,omitempty"`
 	// Remains says what removed nodes have left on their hosts, and which commands delete it.
 	Remains []string `json:"remains,omitempty"`
 }
@@ -58,11 +60,16 @@ func Watch(ctx context.Context, a *cli.App, client *api.Client, result RunResult
 	if result.Revision == 0 {
 		result.Revision = w.last.Run.Revision
 	}
-	if now := w.last.Run.Revision; end.Outcome == Done && now != result.Revision {
+	if now := w.last.Run.Revision; (end.Outcome == Done || end.Outcome == Waiting) && now != result.Revision {
 		end = End{Outcome: Superseded, Reason: fmt.Sprintf("revision %d was replaced by revision %d before it was complete", result.Revision, now)}
 	}
 	result.Run, result.Outcome, result.Reason = w.run, end.Outcome, end.Reason
 	result.Steps, result.ElapsedMS, result.Remains = w.last.Run.Steps, w.last.Elapsed.Milliseconds(), w.last.Remains
+	if end.Outcome == Waiting {
+		result.Window = w.last.Run.Window
+		a.Say("Waiting: %s.\nTo continue at once: ramctrl apply --now", end.Reason)
+		return result, nil
+	}
 	if end.Outcome == Done {
 		a.Say("Done: run %d of revision %d took %s.", result.Run, result.Revision, render.Elapsed(w.last.Elapsed))
 		for _, left := range result.Remains {
@@ -113,6 +120,9 @@ func (w *runWatcher) read(now time.Time, answer api.RunAnswer) End {
 			return blocked(answer)
 		}
 		return End{Outcome: Done}
+	}
+	if window := answer.Run.Window; window != nil && len(answer.Blocked) == 0 {
+		return End{Outcome: Waiting, Reason: fmt.Sprintf("the remaining steps of run %d wait for %s", w.run, window)}
 	}
 	if !isStuck(answer) {
 		w.stuck = time.Time{}

@@ -19,6 +19,7 @@ import (
 type applyFlags struct {
 	follow.Flags
 	allowDestroy bool
+	now          bool
 	message      string
 }
 
@@ -27,6 +28,10 @@ func (f *applyFlags) add(cmd *cobra.Command) {
 	f.AddApprove(cmd)
 	cmd.Flags().BoolVar(&f.allowDestroy, "allow-destroy", false, "allow what the plan destroys")
 	cmd.Flags().StringVarP(&f.message, "message", "m", "", "`TEXT` that is kept with the revision and says why")
+}
+
+func (f *applyFlags) addNow(cmd *cobra.Command) {
+	cmd.Flags().BoolVar(&f.now, "now", false, "do not wait for a maintenance window")
 }
 
 func (a app) applyCommand() *cobra.Command {
@@ -48,6 +53,10 @@ changed since.
 If ramd watches a spec file, and a change of it waits for approval because it destroys
 something, --allow-destroy without a SPEC applies that change.
 
+If the spec has maintenance windows, restarts wait for the next one. ramctrl then
+returns with exit code 0 once the other steps are done. --now restarts at once, also
+for a revision that is already waiting.
+
 Without a terminal, ramctrl changes nothing unless --auto-approve is given. Exit code
 1 also means that the run is stuck, because a step keeps failing or cannot begin:
 ramctrl says why, and the cluster keeps trying.`,
@@ -60,8 +69,9 @@ ramctrl says why, and the cluster keeps trying.`,
 	}
 	s.add(cmd)
 	f.add(cmd)
+	f.addNow(cmd)
 	cmd.Flags().Uint64Var(&run, "follow", 0, "apply nothing, and follow the `RUN` with this number")
-	for _, other := range []string{"spec", "var", "var-file", "allow-destroy", "auto-approve", "detach", "message"} {
+	for _, other := range []string{"spec", "var", "var-file", "allow-destroy", "auto-approve", "detach", "message", "now"} {
 		cmd.MarkFlagsMutuallyExclusive("follow", other)
 	}
 	cmd.RunE = a.Do(func(ctx context.Context, cmd *cobra.Command, args []string) error {
@@ -109,7 +119,7 @@ func (a app) apply(ctx context.Context, p proposal, f applyFlags) error {
 		}
 	}
 	for range maxReplans {
-		planned, err := client.Plan(ctx, api.PlanRequest{Spec: p.spec})
+		planned, err := client.Plan(ctx, api.PlanRequest{Spec: p.spec, Now: f.now})
 		if err != nil {
 			return err
 		}
@@ -119,7 +129,7 @@ func (a app) apply(ctx context.Context, p proposal, f applyFlags) error {
 		}
 		answer, err := client.Apply(ctx, api.ApplyRequest{
 			Spec: p.spec, Source: p.source, Message: p.message, By: a.Sys.User,
-			Base: &plan.Base, AllowDestroy: f.allowDestroy, Cause: p.cause,
+			Base: &plan.Base, AllowDestroy: f.allowDestroy, Cause: p.cause, Now: f.now,
 		})
 		if err == nil {
 			if err := a.followApplied(ctx, client, answer, f.Flags); err != nil || f.Detach || !concernsPoolers(answer.Plan, planned.Spec) {

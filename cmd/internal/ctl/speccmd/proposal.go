@@ -94,11 +94,11 @@ func (p proposal) checkAgainst(now reconcile.Plan) error {
 	if p.plan.Base != now.Base {
 		return errors.New("the saved plan is stale, because the cluster has changed since: plan again")
 	}
-	shown, err := json.Marshal([]any{p.plan.Spec, p.plan.Changes, p.plan.Steps})
+	shown, err := json.Marshal([]any{p.plan.Spec, p.plan.Changes, effects(p.plan.Steps)})
 	if err != nil {
 		return fmt.Errorf("encode plan: %w", err)
 	}
-	done, err := json.Marshal([]any{now.Spec, now.Changes, now.Steps})
+	done, err := json.Marshal([]any{now.Spec, now.Changes, effects(now.Steps)})
 	if err != nil {
 		return fmt.Errorf("encode plan: %w", err)
 	}
@@ -106,6 +106,18 @@ func (p proposal) checkAgainst(now reconcile.Plan) error {
 		return errors.New("the saved plan shows other changes than its spec makes, so it was altered after it was saved, or it is from another version of ram: nothing was changed; plan again")
 	}
 	return nil
+}
+
+// effects returns the parts of the steps that do not depend on the time of planning. What a step waits for does,
+// because maintenance windows open and close, and so do sizes and the ages of transactions.
+func effects(steps []reconcile.Step) []reconcile.Step {
+	list := make([]reconcile.Step, len(steps))
+	for i, s := range steps {
+		list[i] = reconcile.Step{
+			ID: s.ID, Kind: s.Kind, Node: s.Node, Summary: s.Summary, From: s.From, Interrupts: s.Interrupts, Destroys: s.Destroys,
+		}
+	}
+	return list
 }
 
 // propose reads what the arguments and flags name: a spec, or a saved plan where plans are

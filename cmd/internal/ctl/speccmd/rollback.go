@@ -22,6 +22,7 @@ has the newer content: change it back as well.`,
 		Args: cobra.ExactArgs(1),
 	}
 	f.add(cmd)
+	f.addNow(cmd)
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
 		number, err := revisionNumber(args[0])
 		if err != nil {

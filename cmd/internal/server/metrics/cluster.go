@@ -10,6 +10,7 @@ import (
 // AddCluster adds what only the leader knows, so that nothing is counted twice. The set has the label cluster.
 func AddCluster(set Set, rec *state.Record, s status.Status) {
 	set.Flag("ramd_converged", "1 if every server is as the spec says.", s.Converged)
+	set.Flag("ramd_awaiting_window", "1 if the only remaining steps wait for a maintenance window.", s.Window != nil)
 	healthy := 0
 	for _, n := range s.Nodes {
 		if n.Healthy {

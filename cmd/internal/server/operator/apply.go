@@ -51,9 +51,9 @@ func (b *Backend) Plan(ctx context.Context, r api.PlanRequest) (api.PlanAnswer, 
 		if text, err := json.Marshal(desired); err != nil || len(text) > maxUntried {
 			return api.PlanAnswer{}, api.Errorf(http.StatusForbidden, "to plan a spec of this size needs a token with the role %s", access.Admin)
 		}
-		return b.answerPlan(b.planUntried(desired), desired), nil
+		return b.answerPlan(b.planUntried(desired, r.Now), desired), nil
 	}
-	return b.answerPlan(b.plan(ctx, desired), desired), nil
+	return b.answerPlan(b.plan(ctx, desired, r.Now), desired), nil
 }
 
 // answerPlan returns a plan with a warning if its spec is an earlier revision. So it is when nodes were added over REST or in
@@ -88,11 +88,11 @@ const maxUntried = 256 << 10
 
 // planUntried returns the plan of a spec from somebody who may not change it. Nothing in it is tried on the hosts: to
 // start PostgreSQL with somebody's settings is to run their programs.
-func (b *Backend) planUntried(desired *spec.Cluster) reconcile.Plan {
+func (b *Backend) planUntried(desired *spec.Cluster, now bool) reconcile.Plan {
 	b.untried.Lock()
 	defer b.untried.Unlock()
 	rec, obs := b.Store.Record(), b.Leader.Observed()
-	obs.HostChecks = map[string]state.HostCheck{}
+	obs.HostChecks, obs.IgnoreWindows = map[string]state.HostCheck{}, now
 	for _, n := range desired.Nodes {
 		obs.HostChecks[n.Name] = state.HostCheck{Unchecked: "that needs a token with the role admin"}
 	}
@@ -103,8 +103,8 @@ func (b *Backend) planUntried(desired *spec.Cluster) reconcile.Plan {
 const tryTimeout = 5 * time.Second
 
 // plan returns the plan of a spec, with what the hosts and the primary say of it.
-func (b *Backend) plan(ctx context.Context, desired *spec.Cluster) reconcile.Plan {
-	plan := b.planTried(ctx, desired)
+func (b *Backend) plan(ctx context.Context, desired *spec.Cluster, now bool) reconcile.Plan {
+	plan := b.planTried(ctx, desired, now)
 	if rec := b.Store.Record(); !plan.Refused() && plan.Restarts(rec.Primary) {
 		plan.NotSurviving = failover.LostByRestart(b.primaryOnly(ctx, rec))
 	}
@@ -125,10 +125,10 @@ func (b *Backend) primaryOnly(ctx context.Context, rec *state.Record) pg.Primary
 // planTried returns the plan of a spec, with what the hosts say of it. If servers would have to restart,
 // each of them first tries whether PostgreSQL starts with its new settings; if not, the plan is
 // refused. A node that does not answer in time does not count: it tries them again before it restarts.
-func (b *Backend) planTried(ctx context.Context, desired *spec.Cluster) reconcile.Plan {
+func (b *Backend) planTried(ctx context.Context, desired *spec.Cluster, now bool) reconcile.Plan {
 	checks := b.CheckHosts(ctx, desired)
 	rec, obs := b.Store.Record(), b.Leader.Observed()
-	obs.HostChecks = checks
+	obs.HostChecks, obs.IgnoreWindows = checks, now
 	plan := reconcile.Diff(desired, rec, obs)
 	if plan.Refused() || plan.Revision == rec.Revision {
 		return plan
@@ -181,7 +181,7 @@ func (b *Backend) Apply(ctx context.Context, r api.ApplyRequest) (api.ApplyAnswe
 	if r.Cause == "" {
 		r.Cause = state.TriggerApply
 	}
-	plan := b.plan(ctx, desired)
+	plan := b.plan(ctx, desired, r.Now)
 	plan.Spec = desired.PublicDigest()
 	answer := api.ApplyAnswer{Revision: plan.Revision, Plan: plan}
 	if err := refuseApply(b.Store.Record(), plan, r); err != nil {
@@ -192,7 +192,7 @@ func (b *Backend) Apply(ctx context.Context, r api.ApplyRequest) (api.ApplyAnswe
 	}
 	after, err := b.Store.ProposeRecord(ctx, state.Command{At: time.Now().UTC(), By: r.By, AcceptSpec: &state.AcceptSpec{
 		Spec: desired, Source: storedSource(r), Message: r.Message, Base: plan.Base.Revision, Trigger: r.Cause,
-		Steps: reconcile.StepsOfRun(plan),
+		Steps: reconcile.StepsOfRun(plan), Immediate: r.Now,
 	}})
 	if err != nil {
 		return answer, err

@@ -44,7 +44,7 @@ func (b *Backend) withdraw(ctx context.Context, by string) error {
 }
 
 func (b *Backend) applyOrHold(ctx context.Context, r api.ApplyRequest) (waitsFor string, err error) {
-	plan := b.plan(ctx, r.Spec)
+	plan := b.plan(ctx, r.Spec, false)
 	if i := slices.IndexFunc(plan.Blocked, func(o reconcile.Obstacle) bool { return o.AwaitsApply }); i >= 0 {
 		return b.hold(ctx, r, plan.Blocked[i].Reason)
 	}

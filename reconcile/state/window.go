@@ -1,0 +1,120 @@
+package state
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/ramhq/ram/spec"
+)
+
+// Disruption classifies a step by its effect on clients.
+type Disruption string
+
+const (
+	// DisruptsNothing is the class of steps that clients do not notice, such as a reload.
+	DisruptsNothing Disruption = ""
+	// DisruptsStandby steps disconnect the clients of a standby. Writes continue.
+	DisruptsStandby Disruption = "standby"
+	// DisruptsWrites steps interrupt or block writes.
+	DisruptsWrites Disruption = "writes"
+)
+
+// Rollout holds the maintenance windows that apply instead of the spec's own until the current revision has been
+// applied to all nodes.
+type Rollout struct {
+	// Windows is empty if no step waits.
+	Windows []spec.MaintenanceWindow `json:"windows,omitempty"`
+}
+
+// RolloutOf returns the Rollout that the record has once next is accepted, or nil if the windows of next apply. A
+// revision cannot relax the windows that it is subject to, so those of the previous revision apply if it has any.
+// Nothing waits if immediate is set, or while the cluster is bootstrapped.
+func (r *Record) RolloutOf(next *spec.Cluster, immediate bool) *Rollout {
+	var windows []spec.MaintenanceWindow
+	switch {
+	case immediate, r.Spec == nil, r.SystemID == 0:
+	case r.Spec == next || r.Spec.Digest() == next.Digest():
+		return r.Rollout
+	case len(r.Spec.MaintenanceWindows) == 0:
+		return nil
+	default:
+		windows = r.Spec.MaintenanceWindows
+	}
+	if slices.Equal(windows, next.MaintenanceWindows) {
+		return nil
+	}
+	return &Rollout{Windows: windows}
+}
+
+// WindowWait describes the wait for a maintenance window. It is comparable.
+type WindowWait struct {
+	// Window is the name of the next window that is long enough. It is empty if there is none.
+	Window string `json:"window,omitempty"`
+	// Until is when that window opens, in UTC. It is zero if Window is empty or the current time is unknown.
+	Until time.Time `json:"until,omitzero"`
+	// Expected is the expected duration of the waiting work.
+	Expected spec.Duration `json:"expected"`
+}
+
+// AwaitWindow returns the wait for disruptive work of the expected duration, or nil if it may begin now. With a zero
+// now, which stands for an unknown time, every window counts as closed.
+func AwaitWindow(windows []spec.MaintenanceWindow, now time.Time, expected time.Duration) *WindowWait {
+	switch {
+	case len(windows) == 0:
+		return nil
+	case now.IsZero():
+		return &WindowWait{Window: windows[0].Name, Expected: spec.Duration(expected)}
+	}
+	name, begin := spec.NextWindow(windows, now, expected)
+	if begin.Equal(now) {
+		return nil
+	}
+	return &WindowWait{Window: name, Until: begin.UTC(), Expected: spec.Duration(expected)}
+}
+
+// String completes the sentence "The step waits for ...".
+func (w WindowWait) String() string {
+	switch {
+	case w.Window == "":
+		return fmt.Sprintf("a maintenance window longer than %s", w.Expected)
+	case w.Until.IsZero():
+		return "a maintenance window"
+	}
+	return fmt.Sprintf("maintenance window %s, which opens at %s", w.Window, w.Until.UTC().Format(time.RFC3339))
+}
+
+// Expected durations of a restart.
+const (
+	minRestart = time.Minute
+	// restartMargin is the factor by which a restart may take longer than the last one.
+	restartMargin = 2
+)
+
+// ExpectedRestart returns how long the restart of one server is expected to take: twice the longest restart of the
+// latest finished run that restarted a server, and at least a minute.
+func (r *Record) ExpectedRestart() time.Duration {
+	var longest time.Duration
+	for _, run := range slices.Backward(r.Runs) {
+		for _, s := range run.Steps {
+			if s.Kind == StepRestart && s.State == StepDone {
+				longest = max(longest, s.Finished.Sub(s.Started))
+			}
+		}
+		if longest > 0 {
+			break
+		}
+	}
+	return max(minRestart, (restartMargin * longest).Round(time.Second))
+}
+
+// setWindowWait updates Run.Window of r.Run, which updateRun has copied.
+func (r *Record) setWindowWait(at time.Time, p Progress) {
+	switch {
+	case p.Resumed:
+		r.Run.Window = nil
+	case p.Window != nil:
+		r.Run.Window = p.Window
+		r.addEvent(at, Event{Kind: EventRun, Severity: Info, Message: fmt.Sprintf("run %d waits for %s", r.Run.ID, p.Window)})
+	}
+}

@@ -1,0 +1,131 @@
+package reconcile
+
+import (
+	"slices"
+	"strconv"
+
+	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// AwaitsWindow reports whether the plan has steps and all of them wait for Plan.Window, directly or through other
+// steps. The cluster is then idle, and not stuck.
+func (p Plan) AwaitsWindow() bool {
+	return p.Window != nil && !slices.ContainsFunc(p.Steps, func(s Step) bool { return !s.Deferred })
+}
+
+// closedWindow returns the wait for the maintenance window, or nil if a restart may begin now. The result is the same
+// for all nodes, so that the window does not change the order of restarts.
+func (d *planner) closedWindow() *state.WindowWait {
+	if !d.windowKnown {
+		windows := d.accepted.MaintenanceWindows
+		if rollout := d.rec.RolloutOf(d.accepted, d.obs.IgnoreWindows); rollout != nil {
+			windows = rollout.Windows
+		}
+		d.window, d.windowKnown = state.AwaitWindow(windows, d.obs.Now, d.rec.ExpectedRestart()), true
+	}
+	return d.window
+}
+
+// gate defers a disruptive step while no maintenance window is open. Every step passes through it.
+func (d *planner) gate(s *Step) {
+	if s.Disruption == state.DisruptsNothing || !s.elective || d.closedWindow() == nil {
+		return
+	}
+	s.Deferred, s.WaitingFor, s.change = true, d.window.String(), nil
+	if d.plan.Window == nil && d.window.Window == "" {
+		d.block("", "no maintenance window is longer than a restart is expected to take (%s): "+
+			"lengthen a window and run ramctrl apply --now", d.window.Expected)
+	}
+	d.plan.Window = d.window
+}
+
+// deferDependents marks the steps that come after a deferred step.
+func (d *planner) deferDependents() {
+	for changed := d.plan.Window != nil; changed; {
+		changed = false
+		for i, s := range d.plan.Steps {
+			if !s.Deferred && slices.ContainsFunc(s.After, d.isDeferred) {
+				d.plan.Steps[i].Deferred, changed = true, true
+			}
+		}
+	}
+}
+
+func (d *planner) isDeferred(id string) bool {
+	return d.plan.Window != nil && slices.ContainsFunc(d.plan.Steps, func(s Step) bool { return s.ID == id && s.Deferred })
+}
+
+// assignableNow returns next, the node's next assignment, without the changes that need a restart if that has to wait
+// for a window. Withholding them keeps them out of the configuration files: a server that restarts after a crash
+// does not pick them up, and a later revision can withdraw them without a restart.
+func (d *planner) assignableNow(n spec.Node, next state.Assignment) state.Assignment {
+	view, current := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name]
+	if len(d.settingsNeedingRestart(current.Settings, next.Settings)) == 0 || d.closedWindow() == nil {
+		return next
+	}
+	cannotStart := view.Report.Rejected != nil || !view.Running() && view.Report.Problem != nil
+	if cannotStart || d.listensElsewhere(n) {
+		return next
+	}
+	next.Settings, next.Server.Port = d.deferRestartSettings(current.Settings, next.Settings), current.Server.Port
+	if n.Name != d.primary.Name {
+		d.raiseToMinimums(n, next.Settings)
+	}
+	return next
+}
+
+// restartIsRepair reports whether a running server does not work until it is restarted: it does not listen on its
+// node's address, or it is a standby that cannot replay WAL because one of its HotStandbyMinimums is below the
+// primary's. That follows a failover in the middle of a rolling restart.
+func (d *planner) restartIsRepair(n spec.Node) bool {
+	return d.listensElsewhere(n) || slices.ContainsFunc(pgconf.HotStandbyMinimums, func(name string) bool {
+		least, known := d.runningOnPrimary(name)
+		have, err := strconv.ParseInt(d.obs.Nodes[n.Name].Report.Server.Settings[name], 10, 64)
+		return known && err == nil && have < least
+	})
+}
+
+// listensElsewhere reports whether a node has moved to another address, and its server still listens on the old one.
+func (d *planner) listensElsewhere(n spec.Node) bool {
+	listens := d.obs.Nodes[n.Name].Report.Server.Settings[pgconf.ListenSetting]
+	return listens != "" && pgconf.ReachableAt(listens, n.Host) != n.Host
+}
+
+// disruptionBy returns the class of a step that stops the server of n.
+func (d *planner) disruptionBy(n spec.Node) state.Disruption {
+	if d.interruptionBy(n) != "" {
+		return state.DisruptsWrites
+	}
+	return state.DisruptsStandby
+}
+
+// classify sets the class of a step for which the planner has set none.
+func classify(s *Step) {
+	switch {
+	case s.Disruption != state.DisruptsNothing:
+	case s.Interrupts != "":
+		s.Disruption = state.DisruptsWrites
+	case slices.Contains([]state.StepKind{state.StepRestart, state.StepTakeOver, state.StepRelease, state.StepRetire}, s.Kind):
+		s.Disruption = state.DisruptsStandby
+	}
+}
+
+// trackWindow adds to progress whether the current run has begun or ceased to wait for a window, and the end of the
+// revision's rollout.
+func trackWindow(progress *state.Progress, rec *state.Record, p Plan) {
+	var recorded *state.WindowWait
+	if rec.Run != nil {
+		recorded = rec.Run.Window
+	}
+	switch {
+	case !p.AwaitsWindow():
+		progress.Resumed = recorded != nil
+	case recorded == nil || *recorded != *p.Window:
+		progress.Window = p.Window
+	}
+	if rec.Rollout != nil && len(p.Steps) == 0 && len(p.Blocked) == 0 {
+		progress.RolledOut = rec.Revision
+	}
+}
