@@ -21,9 +21,9 @@ func (d *planner) targetAssignment(n spec.Node) state.Assignment {
 	a := state.Assignment{
 		Node: n.Name, Role: state.RoleStandby, Term: max(d.rec.Term, 1), SystemID: d.rec.SystemID,
 		Generation: current.Generation, Restart: current.Restart, Serial: current.Serial,
-		Server:    state.ServerOf(d.desired, n),
-		Settings:  d.settingsFor(n),
-		Ident:     d.desired.Postgres.Ident,
+		Server:   state.ServerOf(d.desired, n),
+		Settings: d.settingsFor(n),
+		Ident:    d.desired.Postgres.Ident, DriftPolicy: d.desired.Drift,
 		MovedFrom: current.MovedFrom, TakeOver: d.takenOver(n, current), TLSCAFile: d.tlsCAFile(),
 	}
 	d.setTLS(&a, d.tls.Next)
@@ -223,6 +223,7 @@ func (d *planner) assignSlots(a *state.Assignment, n spec.Node, current state.As
 			a.LogicalSlots = append(a.LogicalSlots, s)
 		}
 	}
+	a.AbsentSlots = d.absentSlots
 	a.DropSlots = d.noLongerDeclared(*a, current)
 }
 

@@ -191,6 +191,9 @@ func specObjects(c *spec.Cluster) map[string]any {
 	for _, w := range c.MaintenanceWindows {
 		objects["maintenance_window "+w.Name] = w
 	}
+	if c.Drift != nil {
+		objects["drift"] = *c.Drift
+	}
 	if c.Bootstrap != nil {
 		objects["bootstrap"] = *c.Bootstrap
 	}

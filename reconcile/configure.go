@@ -37,7 +37,7 @@ func (d *planner) planConfigure(n spec.Node, view state.NodeView, current, targe
 	case !current.Equal(next):
 		s.Reason = d.describeChanges(current, next)
 		next.Serial = current.Serial + 1
-		s.change = &state.StateChange{Assignments: []state.NodeAssignment{{Node: n.Name, Assignment: next}}}
+		s.change = &state.StateChange{Assignments: []state.NodeAssignment{{Node: n.Name, Assignment: next, Reverts: drift}}}
 	case !view.Reachable && current.Equal(target):
 		return
 	case !view.Reachable:
@@ -53,6 +53,7 @@ func (d *planner) planConfigure(n spec.Node, view state.NodeView, current, targe
 		d.addDrift(n, drift)
 		s.Reason = "changed by hand: " + state.DescribeDrift(drift)
 		s.change = reissue(n.Name, current)
+		s.change.Assignments[0].Reverts = drift
 	case d.rec.Requests[n.Name].Reload:
 		s.Reason = "an operator requested a reload"
 		s.change = reissue(n.Name, current)

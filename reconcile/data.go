@@ -24,7 +24,11 @@ func (d *planner) planData() {
 		}
 	}
 	for _, s := range d.desired.Slots {
-		if !s.Logical() {
+		switch {
+		case s.Logical():
+		case d.staysAbsent(s.Name):
+			d.absentSlots = append(d.absentSlots, s.Name)
+		default:
 			d.slots = append(d.slots, memberSlot{"", s.Name})
 		}
 	}

@@ -116,6 +116,8 @@ type planner struct {
 	// slots has the replication slot of every member with data, and the physical ones that the spec
 	// declares, sorted by slot name.
 	slots []memberSlot
+	// absentSlots is the Assignment.AbsentSlots of all nodes.
+	absentSlots []string
 	// hbaFor has the nodes that pg_hba.conf lets in. hba has its lines for each phase of TLS, made when they are first
 	// needed. They are the same on all nodes.
 	hbaFor *spec.Cluster

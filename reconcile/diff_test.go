@@ -29,6 +29,8 @@ var update = flag.Bool("update", false, "rewrite the expected plans in testdata"
 //	accept now       the same with --now
 //	clock 2h30m      advances the wall clock to that time of day; it is midnight at first
 //	settle           runs until nothing more can be done
+//	pause            pauses the cluster
+//	alter NODE LINE  ALTER SYSTEM
 //	turns N          lets the leader and every agent act N times
 //	ask CAUSE NODE   an operator's request
 //	break NODE FAULT something goes wrong
@@ -105,6 +107,13 @@ func (s *scene) do(line string) error {
 		d, err := time.ParseDuration(rest)
 		s.world.SetClock(d)
 		return err
+	case "pause":
+		s.world.Pause(true)
+		return nil
+	case "alter":
+		node, setting, _ := strings.Cut(rest, " ")
+		s.world.AlterSystem(node, setting)
+		return nil
 	case "settle":
 		return s.world.Converge(200)
 	case "turns":

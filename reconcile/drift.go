@@ -29,6 +29,9 @@ func (d *planner) describeChanges(from, to state.Assignment) string {
 	if !state.EqualLists(from.Ident, to.Ident) {
 		parts = append(parts, "pg_ident.conf")
 	}
+	if !from.DriftPolicy.Equal(to.DriftPolicy) {
+		parts = append(parts, "drift policy")
+	}
 	if !state.EqualLists(from.Slots, to.Slots) {
 		parts = append(parts, slotChanges(from.Slots, to.Slots))
 	}
@@ -68,9 +71,24 @@ func slotChanges(from, to []string) string {
 	return strings.Join(parts, ", ")
 }
 
-// slotDrift returns the replication slots that somebody dropped, or that PostgreSQL has marked
-// as lost.
+// DriftToRevert returns the manual changes on a node's running server that the planner reverts.
+func DriftToRevert(current state.Assignment, view state.NodeView) []state.Drift {
+	if !view.Running() {
+		return nil
+	}
+	return slices.Concat(view.Report.Drift, slotDrift(current, view.Report))
+}
+
+// slotDrift returns the replication slots that have to be created again, because they were dropped or PostgreSQL has
+// marked them as lost.
 func slotDrift(current state.Assignment, r state.Report) []state.Drift {
+	return slices.DeleteFunc(unusableSlots(current, r), func(x state.Drift) bool {
+		return current.Role == state.RolePrimary && x.Have == state.SlotDropped && current.DriftPolicy.Keeps(x.Path, current.Server.Version)
+	})
+}
+
+// unusableSlots returns the assigned physical slots that were dropped or are lost.
+func unusableSlots(current state.Assignment, r state.Report) []state.Drift {
 	if r.Server.State != pg.ServerRunning || r.AppliedSerial < current.Serial || hasAllSlots(current.Slots, r.Server.Slots) {
 		return nil
 	}
@@ -81,12 +99,26 @@ func slotDrift(current state.Assignment, r state.Report) []state.Drift {
 	var drift []state.Drift
 	for _, name := range current.Slots {
 		if s, ok := have[name]; !ok {
-			drift = append(drift, state.Drift{Where: "slot", Name: name, Have: "dropped", Want: "present"})
+			drift = append(drift, state.SlotDrift(name, state.SlotDropped))
 		} else if s.WALStatus == "lost" {
-			drift = append(drift, state.Drift{Where: "slot", Name: name, Have: "lost", Want: "present"})
+			drift = append(drift, state.SlotDrift(name, "lost"))
 		}
 	}
 	return drift
+}
+
+// staysAbsent reports whether a physical slot of the spec was dropped on the primary, and the drift policy keeps that.
+// The slot then counts as undeclared until it exists on the primary again: its copies on the standbys are dropped,
+// because they would retain WAL indefinitely.
+func (d *planner) staysAbsent(slot string) bool {
+	current, r := d.rec.Assignments[d.primary.Name], d.obs.Nodes[d.primary.Name].Report
+	switch {
+	case !d.desired.Drift.Keeps(spec.SlotsPath+slot, d.major()):
+		return false
+	case slices.Contains(current.AbsentSlots, slot):
+		return !slices.ContainsFunc(r.Server.Slots, func(s pg.Slot) bool { return s.Name == slot })
+	}
+	return slices.Contains(unusableSlots(current, r), state.SlotDrift(slot, state.SlotDropped))
 }
 
 // hasAllSlots reports whether exactly the wanted slots are there, in the same order and none of

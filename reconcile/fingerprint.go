@@ -42,6 +42,7 @@ type planInputs struct {
 	Settings       map[string]string
 	Pending        []string // settings that need a restart
 	Drift          []state.Drift
+	KeptPending    []string `json:",omitempty"` // those of Pending that are kept drift
 	Rejected       []string `json:",omitempty"` // settings with which PostgreSQL does not start there
 	HasRejected    bool     `json:",omitempty"`
 	FilesUncertain bool     `json:",omitempty"`
@@ -138,6 +139,11 @@ func planInputsOf(name string, d *planner, slots []state.Drift) planInputs {
 	in.Released, in.NotTakenOver = r.ReleasedTo != "", current.Role != "" && d.notTakenOver(name)
 	in.PromotedByHand, in.LacksSecrets = r.PromotedByHand != nil, lacksSecrets(rec, r)
 	in.TLSProblem, in.Unproven = r.TLSProblem != "", current.TLS == state.TLSOffered && !r.TLSVerified
+	for _, x := range r.KeptDrift {
+		if slices.Contains(in.Pending, x.Name) {
+			in.KeptPending = append(in.KeptPending, x.Name)
+		}
+	}
 	in.StreamLost = d.streamLost(name)
 	in.DataUnusable = r.Data.Rewinding || r.Problem != nil && r.Problem.Impossible
 	for _, setting := range append([]string{pgconf.SyncNamesSetting, pgconf.PortSetting}, pgconf.HotStandbyMinimums...) {

@@ -111,6 +111,10 @@ func (d *planner) planRelease() {
 	}
 	var standbys []spec.Node
 	for _, n := range d.nodes {
+		if kept := d.obs.Nodes[n.Name].Report.KeptDrift; len(kept) > 0 && d.plan.Revision > d.rec.Revision {
+			d.plan.Warnings = append(d.plan.Warnings, fmt.Sprintf("the release discards the manual changes that node %s keeps: %s; "+
+				"add them to the spec first", n.Name, state.DescribeDrift(kept)))
+		}
 		if d.rec.Assignments[n.Name].Role == state.RoleStandby {
 			standbys = append(standbys, n)
 		}

@@ -147,15 +147,15 @@ func (d *planner) planRestart(n spec.Node, view state.NodeView, current, target 
 }
 
 // pendingRestart returns the names of the settings that PostgreSQL reports as pending restart.
-// Settings that somebody changed by hand are left out, because ramd puts them back and then no
-// restart is needed. Nothing is returned as long as the server has not loaded its current
+// Settings that somebody changed by hand are left out, because ramd either reverts them or leaves
+// the restart to the operator. Nothing is returned as long as the server has not loaded its current
 // configuration.
 func pendingRestart(current state.Assignment, r state.Report) []string {
 	if r.LoadedSerial < current.Serial {
 		return nil
 	}
 	return slices.DeleteFunc(slices.Clone(r.Server.PendingRestart), func(name string) bool {
-		return slices.ContainsFunc(r.Drift, func(x state.Drift) bool { return x.Name == name })
+		return slices.ContainsFunc(slices.Concat(r.Drift, r.KeptDrift), func(x state.Drift) bool { return x.Name == name })
 	})
 }
 

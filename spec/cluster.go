@@ -46,6 +46,7 @@ type Cluster struct {
 	Notify       []Notify     `json:"notify,omitempty"`
 
 	MaintenanceWindows []MaintenanceWindow `json:"maintenance_windows,omitempty"`
+	Drift              *Drift              `json:"drift,omitempty"`
 
 	// Protect is what a plan must not destroy unless it is applied with --allow-destroy: data
 	// directories and replication slots ("data"), backups, or both.

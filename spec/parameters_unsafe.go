@@ -54,6 +54,9 @@ var sameEverywhere = []string{
 	"max_prepared_transactions", "max_locks_per_transaction", "wal_level",
 }
 
+// SameOnAllNodes reports whether a parameter, named in lower case, cannot be set for single nodes.
+func SameOnAllNodes(name string) bool { return slices.Contains(sameEverywhere, name) }
+
 // validateSafety checks a value that PostgreSQL accepts. Value is what SHOW would print.
 func (c *Cluster) validateSafety(p *problems, at, name, value string) {
 	for _, rule := range unsafeValues {

@@ -39,6 +39,7 @@ func (c *Cluster) Validate() []Problem {
 	c.validateBootstrap(&p)
 	c.validateNotify(&p)
 	c.validateWindows(&p)
+	c.validateDrift(&p)
 	c.validateProtect(&p)
 	if !slices.Contains([]string{"", ReleaseToService, ReleaseToPatroni}, c.ReleaseTo) {
 		p.errorf("release_to", `write "service" or "patroni", or leave it out`, "servers cannot be released to %q", c.ReleaseTo)

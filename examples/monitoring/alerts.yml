@@ -68,6 +68,14 @@ groups:
           summary: "Cluster {{ $labels.cluster }} has been paused for an hour: no failover happens"
           runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#rampaused
 
+      - alert: RamDrift
+        expr: max by (cluster, peer) (ramd_node_reported_drift) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.peer }} of cluster {{ $labels.cluster }} has had manual changes for an hour that are not in the spec"
+          runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramdrift
+
       - alert: RamArchiveBehind
         expr: max by (cluster, node) (ramd_archive_backlog_seconds) > 300
         for: 5m

@@ -30,6 +30,7 @@ func TestEveryFieldOfTheHostIsReportedAtOnce(t *testing.T) {
 		"Refusal":               "is reported as a problem",
 		"Failure":               "is reported as a problem",
 		"NoSpace":               "is reported as a problem",
+		"KeptDrift":             byNumber,
 		"Drift":                 byNumber,
 		"PromotedByHand":        "counts when there is something or nothing any more",
 		"Server.PID":            withOther,

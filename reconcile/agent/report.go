@@ -82,7 +82,7 @@ func (a *Agent) CurrentReport() state.Report {
 		Data: l.Data, Server: l.Server, UsedStartPermit: l.UsedStartPermit, SyncEffectiveLSN: l.SyncEffectiveLSN,
 		UnresponsiveFor: a.unresponsiveFor(), NotStreamingFor: a.notStreamingFor(time.Now()),
 		WrittenSerial: l.WrittenSerial, LoadedSerial: l.LoadedSerial, StartedSerial: l.StartedSerial,
-		Drift: l.Drift, Rejected: l.Rejected, PromotedByHand: l.PromotedByHand, SpecFileProblem: a.specFileProblem, ReleasedTo: l.ReleasedTo,
+		Drift: l.Drift, KeptDrift: l.KeptDrift, Rejected: l.Rejected, PromotedByHand: l.PromotedByHand, SpecFileProblem: a.specFileProblem, ReleasedTo: l.ReleasedTo,
 		Retired: a.hasObserved && a.assignment.Role == state.RoleRetired && l.Data.State == pg.DirAbsent && l.Server.State == pg.ServerStopped,
 	}
 	if a.action != nil {
@@ -131,7 +131,7 @@ func isSignificant(a, b nodeplan.HostState) bool {
 		a.UsedStartPermit != b.UsedStartPermit || a.SyncEffectiveLSN != b.SyncEffectiveLSN || hasFollowerBehind(a) != hasFollowerBehind(b) ||
 		a.WrittenSerial != b.WrittenSerial || a.LoadedSerial != b.LoadedSerial || a.StartedSerial != b.StartedSerial || a.AppliedSerial != b.AppliedSerial ||
 		a.TakeOverFailed != b.TakeOverFailed || a.ReleasedTo != b.ReleasedTo || a.ReleaseFailed != b.ReleaseFailed ||
-		(a.PromotedByHand == nil) != (b.PromotedByHand == nil) || len(a.Drift) != len(b.Drift) || !a.Rejected.Equal(b.Rejected) || len(a.Server.PendingRestart) != len(b.Server.PendingRestart) ||
+		(a.PromotedByHand == nil) != (b.PromotedByHand == nil) || len(a.Drift) != len(b.Drift) || len(a.KeptDrift) != len(b.KeptDrift) || !a.Rejected.Equal(b.Rejected) || len(a.Server.PendingRestart) != len(b.Server.PendingRestart) ||
 		len(a.Server.Slots) != len(b.Server.Slots) || len(a.Server.LogicalSlots) != len(b.Server.LogicalSlots) || len(a.Server.Senders) != len(b.Server.Senders)
 }
 

@@ -21,7 +21,8 @@ type HostState struct {
 	Failure string
 	Files   pg.ConfigFiles
 	// Drift has the differences between Files and what ramd wrote (pgconf.FindDrift).
-	Drift []state.Drift
+	// KeptDrift has those that the drift policy keeps.
+	Drift, KeptDrift []state.Drift
 	// OlderFormat is set if the files are as an older ramd wrote them for this assignment.
 	OlderFormat bool
 	// The following fields are as in state.Report.

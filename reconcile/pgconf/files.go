@@ -9,7 +9,6 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/spec"
 )
 
 // HostValues has the parts of the configuration that only the node's own host knows. Agents add
@@ -43,6 +42,8 @@ type HostValues struct {
 	// Rejected has the settings that keep another value than the assigned one. It is nil when
 	// there are none.
 	Rejected *RejectedSettings
+	// Found has the files that are on disk. The manual changes in them that the drift policy keeps are carried over.
+	Found pg.ConfigFiles
 }
 
 // These settings have no meaning for PostgreSQL. A running server shows through them which
@@ -147,14 +148,14 @@ func filesFor(a state.Assignment, host HostValues, peerRoles ...string) pg.Confi
 			ident += fmt.Sprintf("%s \"%s\" %s\n", pg.IdentMap, user, role)
 		}
 	}
-	return pg.ConfigFiles{
+	return keepDrift(a, pg.ConfigFiles{
 		Main:    mainConf,
 		Managed: pg.RenderConf(managedHeader, settings),
 		Auto:    autoConf,
 		HBA:     hba + strings.Join(a.HBA, "\n") + "\n",
 		Ident:   ident + joinLines(a.Ident),
 		Standby: a.Role == state.RoleStandby || host.AwaitingPromotion,
-	}
+	}, host.Found)
 }
 
 func joinLines(lines []string) string {
@@ -208,31 +209,6 @@ func WrittenSerial(f pg.ConfigFiles) uint64 {
 	return n
 }
 
-// FindDrift returns the differences that somebody made by hand: where the files on disk are not
-// as ramd wrote them for assignment a.
-func FindDrift(a state.Assignment, host HostValues, have pg.ConfigFiles) []state.Drift {
-	want := FilesFor(a, host)
-	if have == want || WrittenByOlderRamd(a, host, have) {
-		return nil
-	}
-	var drift []state.Drift
-	drift = append(drift, confDrift("ram.conf", want.Managed, have.Managed)...)
-	drift = append(drift, confDrift("ALTER SYSTEM", want.Auto, have.Auto)...)
-	if have.Main != want.Main {
-		drift = append(drift, state.Drift{Where: "file", Name: "postgresql.conf", Have: "edited", Want: "as written by ramd"})
-	}
-	if have.HBA != want.HBA {
-		drift = append(drift, state.Drift{Where: "file", Name: "pg_hba.conf", Have: "edited", Want: "as written by ramd"})
-	}
-	if have.Ident != want.Ident {
-		drift = append(drift, state.Drift{Where: "file", Name: "pg_ident.conf", Have: "edited", Want: "as written by ramd"})
-	}
-	if have.Standby != want.Standby {
-		drift = append(drift, state.Drift{Where: "file", Name: "standby.signal", Have: presence(have.Standby), Want: presence(want.Standby)})
-	}
-	return drift
-}
-
 // archivesWAL reports whether PostgreSQL gives its WAL to ramd. If another program archives it, the spec has the command.
 func archivesWAL(a state.Assignment) bool {
 	_, byOther := a.Settings[archiveCommandSetting]
@@ -245,60 +221,10 @@ func ArchivedByOther(a state.Assignment) bool {
 	return mode != "" && !sameValue(archiveModeSetting, mode, "off", a.Server.Version) && a.Settings[archiveCommandSetting]+a.Settings["archive_library"] != ""
 }
 
-func presence(there bool) string {
-	if there {
-		return "present"
-	}
-	return "absent"
-}
-
-func confDrift(where, want, have string) []state.Drift {
-	if want == have {
-		return nil
-	}
-	wanted, err := pg.ParseConf(want)
-	if err != nil {
-		panic("reconcile: what RenderConf wrote always parses: " + err.Error())
-	}
-	found, err := pg.ParseConf(have)
-	if err != nil {
-		return []state.Drift{{Where: where, Name: "syntax", Have: err.Error(), Want: "as written by ramd"}}
-	}
-	from, to := confValues(found), confValues(wanted)
-	var drift []state.Drift
-	for _, name := range changedKeys(from, to) {
-		x := state.Drift{Where: where, Name: name, Have: from[name], Want: to[name]}
-		if spec.LooksSecret(name, x.Have) || spec.LooksSecret(name, x.Want) {
-			x.Have, x.Want = spec.Masked(x.Have), spec.Masked(x.Want)
-		}
-		drift = append(drift, x)
-	}
-	if len(drift) == 0 && where == "ram.conf" {
-		drift = append(drift, state.Drift{Where: "file", Name: where, Have: "edited", Want: "as written by ramd"})
-	}
-	return drift
-}
-
 func confValues(entries []pg.ConfEntry) map[string]string {
 	values := make(map[string]string, len(entries))
 	for _, e := range entries {
 		values[e.Name] = e.Value
 	}
 	return values
-}
-
-func changedKeys(from, to map[string]string) []string {
-	var names []string
-	for name, v := range to {
-		if old, ok := from[name]; !ok || old != v {
-			names = append(names, name)
-		}
-	}
-	for name := range from {
-		if _, ok := to[name]; !ok {
-			names = append(names, name)
-		}
-	}
-	slices.Sort(names)
-	return names
 }

@@ -73,7 +73,7 @@ func TestFilesOfAnOlderRamdAreNotChangedByHand(t *testing.T) {
 		t.Error("today's files pass for old ones")
 	}
 	host.RequireSCRAM = true // libpq was upgraded
-	if drift := pgconf.FindDrift(a, host, files); !pgconf.WrittenByOlderRamd(a, host, files) || len(drift) > 0 {
+	if drift, _ := pgconf.FindDrift(a, host, files); !pgconf.WrittenByOlderRamd(a, host, files) || len(drift) > 0 {
 		t.Errorf("the files from before an upgrade of libpq pass for edited ones: %+v", drift)
 	}
 	if now := pgconf.FilesFor(a, host); !strings.Contains(now.Managed, "require_auth=scram-sha-256") || pgconf.WrittenByOlderRamd(a, host, now) {
@@ -81,11 +81,11 @@ func TestFilesOfAnOlderRamdAreNotChangedByHand(t *testing.T) {
 	}
 	files.HBA = strings.Replace(files.HBA, "local all ram_superuser peer map=ramd\n", "", 1)
 	files.Ident = strings.Replace(files.Ident, "ramd \"root\" ram_superuser\n", "", 1)
-	if drift := pgconf.FindDrift(a, host, files); !pgconf.WrittenByOlderRamd(a, host, files) || len(drift) > 0 {
+	if drift, _ := pgconf.FindDrift(a, host, files); !pgconf.WrittenByOlderRamd(a, host, files) || len(drift) > 0 {
 		t.Errorf("old files pass for edited ones: %+v", drift)
 	}
 	files.HBA += "local all all trust\n"
-	if drift := pgconf.FindDrift(a, host, files); pgconf.WrittenByOlderRamd(a, host, files) || len(drift) == 0 {
+	if drift, _ := pgconf.FindDrift(a, host, files); pgconf.WrittenByOlderRamd(a, host, files) || len(drift) == 0 {
 		t.Error("edited files pass for old ones")
 	}
 }
@@ -109,21 +109,21 @@ func TestDriftIsWhatSomebodyChanged(t *testing.T) {
 		{"nothing", func(*pg.ConfigFiles) {}, nil},
 		{
 			"ALTER SYSTEM", func(f *pg.ConfigFiles) { f.Auto += "work_mem = '1GB'\n" },
-			[]state.Drift{{Where: "ALTER SYSTEM", Name: "work_mem", Have: "1GB"}},
+			[]state.Drift{{Path: "postgres.parameters.work_mem", Where: "ALTER SYSTEM", Name: "work_mem", Have: "1GB", Want: "4MB"}},
 		},
 		{
 			"ALTER SYSTEM of a secret", func(f *pg.ConfigFiles) {
 				f.Auto += "primary_conninfo = 'host=x password=hunter2'\nmy.token = 'hunter2'\n"
 			},
 			[]state.Drift{
-				{Where: "ALTER SYSTEM", Name: "my.token", Have: "(sensitive)"},
-				{Where: "ALTER SYSTEM", Name: "primary_conninfo", Have: "(sensitive)"},
+				{Path: "postgres.parameters.my.token", Where: "ALTER SYSTEM", Name: "my.token", Have: "(sensitive)"},
+				{Path: "postgres.parameters.primary_conninfo", Where: "ALTER SYSTEM", Name: "primary_conninfo", Have: "(sensitive)"},
 			},
 		},
 		{"ALTER SYSTEM taken back", func(f *pg.ConfigFiles) { f.Auto += "# a comment\n" }, nil},
 		{
 			"an edited setting", func(f *pg.ConfigFiles) { f.Managed = strings.Replace(f.Managed, "4MB", "8MB", 1) },
-			[]state.Drift{{Where: "ram.conf", Name: "work_mem", Have: "8MB", Want: "4MB"}},
+			[]state.Drift{{Path: "postgres.parameters.work_mem", Where: "ram.conf", Name: "work_mem", Have: "8MB", Want: "4MB"}},
 		},
 		{
 			"an edited comment", func(f *pg.ConfigFiles) { f.Managed += "# hello\n" },
@@ -135,11 +135,11 @@ func TestDriftIsWhatSomebodyChanged(t *testing.T) {
 		},
 		{
 			"pg_hba.conf", func(f *pg.ConfigFiles) { f.HBA += "host all all all trust\n" },
-			[]state.Drift{{Where: "file", Name: "pg_hba.conf", Have: "edited", Want: "as written by ramd"}},
+			[]state.Drift{{Path: "postgres.hba", Where: "pg_hba.conf", Name: "line 3", Have: "host all all all trust"}},
 		},
 		{
 			"pg_ident.conf", func(f *pg.ConfigFiles) { f.Ident += "ramd nobody postgres\n" },
-			[]state.Drift{{Where: "file", Name: "pg_ident.conf", Have: "edited", Want: "as written by ramd"}},
+			[]state.Drift{{Path: "postgres.ident", Where: "pg_ident.conf", Name: "line 2", Have: "ramd nobody postgres"}},
 		},
 		{
 			"standby.signal", func(f *pg.ConfigFiles) { f.Standby = false },
@@ -149,14 +149,15 @@ func TestDriftIsWhatSomebodyChanged(t *testing.T) {
 		t.Run(rule.name, func(t *testing.T) {
 			files := pgconf.FilesFor(a, pgconf.HostValues{})
 			rule.edit(&files)
-			if diff := cmp.Diff(rule.want, pgconf.FindDrift(a, pgconf.HostValues{}, files)); diff != "" {
+			got, _ := pgconf.FindDrift(a, pgconf.HostValues{}, files)
+			if diff := cmp.Diff(rule.want, got); diff != "" {
 				t.Error(diff)
 			}
 		})
 	}
 	broken := pgconf.FilesFor(a, pgconf.HostValues{})
 	broken.Managed += "what is this\n"
-	if got := pgconf.FindDrift(a, pgconf.HostValues{}, broken); len(got) != 1 || got[0].Name != "syntax" {
+	if got, _ := pgconf.FindDrift(a, pgconf.HostValues{}, broken); len(got) != 1 || got[0].Name != "syntax" {
 		t.Errorf("a file that cannot be read: %+v", got)
 	}
 }

@@ -155,7 +155,7 @@ func HBAFor(c *spec.Cluster, tls state.TLSPhase) []string {
 			lines = append(lines, fmt.Sprintf("%s all %s %s scram-sha-256", host, pooling.LoginRole, address))
 		}
 	}
-	if c.Postgres.HBAFirst || len(c.Postgres.HBA) > 0 {
+	if c.Postgres.HBAFirst || c.Drift.Keeps(spec.HBAPath, c.Postgres.Version) || len(c.Postgres.HBA) > 0 {
 		lines = append(lines, linesForOwnRoles(tls)...)
 	}
 	lines = slices.Concat(lines, c.Postgres.HBA, last)

@@ -53,7 +53,7 @@ func (h *host) report() state.Report {
 	r := state.Report{
 		Node: h.name, Incarnation: h.id, Serial: h.ramd.assignment.Serial, AppliedSerial: l.AppliedSerial,
 		Data: l.Data, Server: l.Server, WrittenSerial: l.WrittenSerial, LoadedSerial: l.LoadedSerial, StartedSerial: l.StartedSerial,
-		UsedStartPermit: l.UsedStartPermit, SyncEffectiveLSN: l.SyncEffectiveLSN, Drift: l.Drift, Problem: h.ramd.problem,
+		UsedStartPermit: l.UsedStartPermit, SyncEffectiveLSN: l.SyncEffectiveLSN, Drift: l.Drift, KeptDrift: l.KeptDrift, Problem: h.ramd.problem,
 		NotStreamingFor: h.clock() - h.ramd.lastStreaming, FileSystems: []state.FileSystem{fileSystemWith(100 * pg.GB)},
 		Retired: h.ramd.assignment.Role == state.RoleRetired && l.Data.State == pg.DirAbsent && l.Server.State == pg.ServerStopped,
 	}

@@ -69,9 +69,14 @@ func (w *World) dropSlots(h *host) {
 // dropSlot drops one of the replication slots.
 func (w *World) dropSlot(h *host) {
 	if name := w.anySlot(h); name != "" {
-		w.endSlot(h, name)
-		delete(h.disk.slots, name)
+		w.DropSlot(h.name, name)
 	}
+}
+
+// DropSlot drops a replication slot on a node whose server runs.
+func (w *World) DropSlot(node, slot string) {
+	w.endSlot(w.byName[node], slot)
+	delete(w.byName[node].disk.slots, slot)
 }
 
 // loseSlot lets one of the replication slots lose its WAL.
@@ -103,6 +108,9 @@ func (w *World) endSlot(h *host, name string) {
 }
 
 func (w *World) recycleWAL(h *host) { h.disk.removeOldWAL() }
+
+// AlterSystem adds a line such as "work_mem = '1GB'" to a node's postgresql.auto.conf, and reloads the configuration.
+func (w *World) AlterSystem(node, line string) { w.alterSystem(w.byName[node], line+"\n") }
 
 // alterSystem runs ALTER SYSTEM and reloads the configuration.
 func (w *World) alterSystem(h *host, line string) {

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -90,6 +91,12 @@ func parseClause(c *spec.Cluster, clause string) error {
 		c.Name = value
 	case key == "existing":
 		c.Bootstrap = &spec.Bootstrap{Existing: &spec.Existing{SystemIdentifier: value, Superuser: pg.Superuser}}
+	case key == "slot":
+		c.Slots = append(c.Slots, spec.Slot{Name: value})
+	case key == "report":
+		c.Drift = &spec.Drift{Report: strings.Fields(value), Ignore: cmp.Or(c.Drift, &spec.Drift{}).Ignore}
+	case key == "ignore":
+		c.Drift = &spec.Drift{Report: cmp.Or(c.Drift, &spec.Drift{}).Report, Ignore: strings.Fields(value)}
 	case key == "window":
 		window := spec.NewMaintenanceWindow(fmt.Sprintf("w%d", len(c.MaintenanceWindows)+1))
 		schedule, duration, _ := strings.Cut(value, " for ")

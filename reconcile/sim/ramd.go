@@ -68,12 +68,13 @@ type parsedFiles struct {
 	role    state.Role
 	written uint64
 	drift   []state.Drift
+	kept    []state.Drift
 }
 
 // configValues returns the parts of the configuration that only the host knows.
 func (h *host) configValues() pgconf.HostValues {
 	return pgconf.HostValues{
-		Passfile: "/etc/" + h.name, Certificate: "/etc/" + h.name, Authorities: "/etc/ca.crt",
+		Passfile: "/etc/" + h.name, Certificate: "/etc/" + h.name, Authorities: "/etc/ca.crt", Found: h.disk.files,
 		AwaitingPromotion: h.ramd.assignment.Role == state.RolePrimary && h.disk.files.Standby,
 	}
 }
@@ -87,7 +88,7 @@ func (h *host) observe() nodeplan.HostState {
 	}
 	if h.disk.state == pg.DirCluster {
 		h.parseFiles()
-		l.WrittenSerial, l.Drift = h.parsed.written, h.parsed.drift
+		l.WrittenSerial, l.Drift, l.KeptDrift = h.parsed.written, h.parsed.drift, h.parsed.kept
 	}
 	if h.server != nil && l.Server.State == pg.ServerRunning {
 		l.LoadedSerial = parseNumber(h.server.settings[pgconf.SerialSetting])
@@ -104,7 +105,7 @@ func (h *host) parseFiles() {
 	}
 	h.parsed = parsedFiles{files: h.disk.files, serial: a.Serial, role: a.Role, written: pgconf.WrittenSerial(h.disk.files)}
 	if h.parsed.written == a.Serial {
-		h.parsed.drift = pgconf.FindDrift(a, h.configValues(), h.disk.files)
+		h.parsed.drift, h.parsed.kept = pgconf.FindDrift(a, h.configValues(), h.disk.files)
 	}
 }
 

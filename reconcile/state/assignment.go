@@ -97,6 +97,8 @@ type Assignment struct {
 	HBA      []string          `json:"hba,omitempty"`
 	// Ident are the lines of pg_ident.conf that come from the spec.
 	Ident []string `json:"ident,omitempty"`
+	// DriftPolicy selects the manual changes that are kept when the files are written; nil keeps none.
+	DriftPolicy *spec.Drift `json:"drift_policy,omitempty"`
 	// TLS says how the server and its connections to other nodes use TLS.
 	TLS TLSPhase `json:"tls,omitempty"`
 	// TLSCAFile has the authorities of the servers' certificates. It is empty if ramd makes the certificates.
@@ -110,6 +112,9 @@ type Assignment struct {
 	// DropSlots are slots that the spec no longer declares, sorted. They are removed from this list when the
 	// node does not have them any more.
 	DropSlots []string `json:"drop_slots,omitempty"`
+	// AbsentSlots are physical slots of the spec that were dropped on the primary, and that the drift policy does not
+	// create again. They are not in Slots. Every node has the list, so that it survives a failover.
+	AbsentSlots []string `json:"absent_slots,omitempty"`
 	// DropUndeclaredSlots is set if a standby drops the slots that it should not have.
 	DropUndeclaredSlots bool `json:"drop_undeclared_slots,omitempty"`
 	// Restart is the Serial at which a restart was last requested. A server that was started for a
@@ -295,10 +300,10 @@ func (a Assignment) Equal(b Assignment) bool {
 		a.Role == b.Role && a.Term == b.Term && a.SystemID == b.SystemID && a.Generation == b.Generation &&
 		a.StopReceiver == b.StopReceiver && a.ShutDownCleanly == b.ShutDownCleanly && a.CatchUpTo == b.CatchUpTo && a.Rewind == b.Rewind &&
 		a.PromoteDiverged == b.PromoteDiverged && a.CatchingUp == b.CatchingUp && a.KeepOldCopy == b.KeepOldCopy && a.ReplacesCopy == b.ReplacesCopy &&
-		a.FinishReplay == b.FinishReplay &&
+		a.FinishReplay == b.FinishReplay && a.DriftPolicy.Equal(b.DriftPolicy) &&
 		a.Server == b.Server && a.Restart == b.Restart && a.TLS == b.TLS && a.TLSCAFile == b.TLSCAFile &&
 		maps.Equal(a.Settings, b.Settings) && EqualLists(a.HBA, b.HBA) && EqualLists(a.Ident, b.Ident) && EqualLists(a.Slots, b.Slots) &&
-		slices.Equal(a.LogicalSlots, b.LogicalSlots) && slices.Equal(a.DropSlots, b.DropSlots) && a.DropUndeclaredSlots == b.DropUndeclaredSlots
+		slices.Equal(a.LogicalSlots, b.LogicalSlots) && slices.Equal(a.DropSlots, b.DropSlots) && slices.Equal(a.AbsentSlots, b.AbsentSlots) && a.DropUndeclaredSlots == b.DropUndeclaredSlots
 }
 
 func equalPointers[T comparable](a, b *T) bool {

@@ -116,6 +116,8 @@ type StateChange struct {
 type NodeAssignment struct {
 	Node       string     `json:"node"`
 	Assignment Assignment `json:"assignment"`
+	// Reverts lists the manual changes that the assignment reverts, for Record.Reverted.
+	Reverts []Drift `json:"reverts,omitempty"`
 }
 
 // MoveMember says that a member's ramd is reached at another address.

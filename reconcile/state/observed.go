@@ -3,7 +3,6 @@ package state
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -78,8 +77,10 @@ type Report struct {
 	Certificates []Certificate `json:"certificates,omitempty"`
 	// TLSProblem is why PostgreSQL on this node cannot use TLS as assigned; empty if it can.
 	TLSProblem string `json:"tls_problem,omitempty"`
-	// Drift lists manual changes to the assigned configuration.
-	Drift []Drift `json:"drift,omitempty"`
+	// Drift lists the manual changes to the assigned configuration that are to be reverted, and KeptDrift those that
+	// the drift policy reports or ignores.
+	Drift     []Drift `json:"drift,omitempty"`
+	KeptDrift []Drift `json:"kept_drift,omitempty"`
 	// Rejected is set if PostgreSQL does not start with the assigned settings on this node.
 	Rejected *RejectedSettings `json:"rejected,omitempty"`
 	// PromotedByHand is what a standby has written since somebody promoted it by hand; nil for nothing. It
@@ -197,24 +198,6 @@ func (r *RejectedSettings) Equal(other *RejectedSettings) bool {
 		return r == other
 	}
 	return r.Reason == other.Reason && slices.Equal(r.Names, other.Names)
-}
-
-// Drift is one manual change.
-type Drift struct {
-	// Where is "ALTER SYSTEM", "slot" or the name of a file.
-	Where string `json:"where"`
-	Name  string `json:"name"`
-	Have  string `json:"have"`
-	Want  string `json:"want"`
-}
-
-// DescribeDrift names what was changed manually, and where.
-func DescribeDrift(drift []Drift) string {
-	names := make([]string, len(drift))
-	for i, x := range drift {
-		names[i] = fmt.Sprintf("%s (%s)", x.Name, x.Where)
-	}
-	return strings.Join(names, ", ")
 }
 
 // Activity is something that takes an agent a long time.

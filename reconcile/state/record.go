@@ -91,6 +91,9 @@ type Record struct {
 	Runs    []Run  `json:"runs,omitempty"`
 	LastRun uint64 `json:"last_run"`
 
+	// Reverted holds the latest manual changes that were reverted, oldest first.
+	Reverted []RevertedDrift `json:"reverted,omitempty"`
+
 	// Events are the latest events, oldest first.
 	Events    []Event `json:"events,omitempty"`
 	LastEvent uint64  `json:"last_event"`

@@ -141,16 +141,7 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 	r.Archive = edited(r.Archive, func(a *ArchiveReport) { a.Failure = redact(a.Failure) })
 	r.Pooler = edited(r.Pooler, func(p *PoolerReport) { p.Problem = redact(p.Problem) })
 	r.ReadPooler = edited(r.ReadPooler, func(p *PoolerReport) { p.Problem = redact(p.Problem) })
-	r.Drift = slices.Clone(r.Drift)
-	for i := range r.Drift {
-		d := &r.Drift[i]
-		d.Have, d.Want = redact(d.Have), redact(d.Want)
-		for value := range s.values { // whatever was set by hand for a sensitive parameter is probably a secret too
-			if strings.EqualFold(value.name, d.Name) {
-				d.Have, d.Want = spec.Masked(d.Have), spec.Masked(d.Want)
-			}
-		}
-	}
+	r.Drift, r.KeptDrift = s.redactDrifts(r.Drift), s.redactDrifts(r.KeptDrift)
 }
 
 // edited returns a pointer to an edited copy of *p, or nil if p is nil.
@@ -172,6 +163,10 @@ func (r *Record) Redacted() *Record {
 	out.History, out.Assignments = slices.Clone(r.History), maps.Clone(r.Assignments)
 	for i, revision := range out.History {
 		out.History[i] = s.Revision(revision, (*spec.Cluster).Redacted)
+	}
+	out.Reverted = slices.Clone(r.Reverted)
+	for i, reverted := range out.Reverted {
+		out.Reverted[i].Drift = s.RedactDrift(reverted.Drift)
 	}
 	for node, a := range out.Assignments {
 		out.Assignments[node] = s.assignment(a)

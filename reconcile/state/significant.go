@@ -15,7 +15,7 @@ func Significant(a, b Report) bool {
 	return a.Incarnation != b.Incarnation || a.RecordFormat != b.RecordFormat || a.SecretsVersion != b.SecretsVersion || a.KeyID != b.KeyID || a.PreviousKeyID != b.PreviousKeyID || a.CertificateProblem != b.CertificateProblem || poolerStateOf(a.Pooler) != poolerStateOf(b.Pooler) || poolerStateOf(a.ReadPooler) != poolerStateOf(b.ReadPooler) || hookOf(a) != hookOf(b) || !slices.Equal(a.Certificates, b.Certificates) || a.Listens != b.Listens || a.Serial != b.Serial || a.AppliedSerial != b.AppliedSerial ||
 		a.WrittenSerial != b.WrittenSerial || a.LoadedSerial != b.LoadedSerial || a.StartedSerial != b.StartedSerial || a.UsedStartPermit != b.UsedStartPermit ||
 		a.Data != b.Data || a.Retired != b.Retired || a.ReleasedTo != b.ReleasedTo || a.ShortOfSpace() != b.ShortOfSpace() || hasFullDisk(a) != hasFullDisk(b) || a.SpecFileProblem != b.SpecFileProblem || a.SlotProblem != b.SlotProblem || a.TLSVerified != b.TLSVerified || a.TLSProblem != b.TLSProblem || a.SyncEffectiveLSN != b.SyncEffectiveLSN ||
-		(a.UnresponsiveFor > 0) != (b.UnresponsiveFor > 0) || (a.NotStreamingFor > StreamLossLimit) != (b.NotStreamingFor > StreamLossLimit) || !slices.Equal(a.Drift, b.Drift) || !a.Rejected.Equal(b.Rejected) ||
+		(a.UnresponsiveFor > 0) != (b.UnresponsiveFor > 0) || (a.NotStreamingFor > StreamLossLimit) != (b.NotStreamingFor > StreamLossLimit) || !slices.Equal(a.Drift, b.Drift) || !slices.Equal(a.KeptDrift, b.KeptDrift) || !a.Rejected.Equal(b.Rejected) ||
 		(a.PromotedByHand == nil) != (b.PromotedByHand == nil) || jobOf(a) != jobOf(b) || problemOf(a) != problemOf(b) || activityOf(a) != activityOf(b) || serverChanged(a.Server, b.Server, b.SyncEffectiveLSN)
 }
 

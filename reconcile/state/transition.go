@@ -204,6 +204,7 @@ func (r *Record) beginStep(at time.Time, cmd BeginStep) error {
 		if err := r.assign(assign); err != nil {
 			return err
 		}
+		r.addReverted(at, assign.Node, assign.Reverts)
 	}
 	if err := errors.Join(r.changeSync(at, change), r.advanceRotation(at, change.SecretsVersion)); err != nil {
 		return err

@@ -20,7 +20,7 @@ func EventsOf(rec *state.Record, obs state.Observed) []state.Event {
 	var events []state.Event
 	reported := latestByTopic(rec.Events)
 	for _, name := range slices.Sorted(maps.Keys(obs.Nodes)) {
-		for _, finding := range findings(name, obs.Nodes[name]) {
+		for _, finding := range append(findings(name, obs.Nodes[name]), keptDriftFindings(name, rec, obs.Nodes[name])...) {
 			last, known := reported[finding.topicOf]
 			if known && isNews(last, finding.event) || !known && finding.isFirstNews(rec) {
 				events = append(events, finding.event)
@@ -157,6 +157,7 @@ const (
 	topicSpecFile topic = "spec file"
 	topicArchive  topic = "archive"
 	topicDrift    topic = "drift"
+	topicKept     topic = "kept drift"
 	topicDisk     topic = "disk"
 	topicCrash    topic = "crash"
 	topicByHand   topic = "promoted by hand"
@@ -207,6 +208,9 @@ func topicOfEvent(e state.Event) topic {
 	case state.EventArchive:
 		return topicArchive
 	case state.EventDrift:
+		if strings.HasSuffix(e.Message, keptDriftSuffix) {
+			return topicKept
+		}
 		return topicDrift
 	case state.EventDisk:
 		return topicDisk
@@ -242,7 +246,7 @@ func isNews(last, now state.Event) bool {
 
 // hasReasons reports whether another reason for the same kind of trouble is news.
 func (t topic) hasReasons() bool {
-	return t == topicProblem || t == topicSettings || t == topicSpecFile || t == topicDrift || t == topicCrash
+	return t == topicProblem || t == topicSettings || t == topicSpecFile || t == topicDrift || t == topicKept || t == topicCrash
 }
 
 // isFirstNews reports whether a finding is worth an event although no event about its topic is left.
@@ -327,4 +331,18 @@ func findings(name string, v state.NodeView) []finding {
 		add(topicDisk, state.EventDisk, severity, "the disks of node "+name+" have room again", "")
 	}
 	return list
+}
+
+const keptDriftSuffix = " drift that is kept"
+
+// keptDriftFindings returns the finding about the drift that the policy reports, if the node has inspected its files.
+func keptDriftFindings(name string, rec *state.Record, v state.NodeView) []finding {
+	e := state.Event{Kind: state.EventDrift, Severity: state.Info, Node: name, Message: "node " + name + " no longer has" + keptDriftSuffix}
+	switch drift := rec.ReportedDrift(v.Report); {
+	case v.Reachable && len(drift) > 0:
+		e.Severity, e.Message, e.Reason = state.Warning, "node "+name+" has"+keptDriftSuffix, state.DescribeDrift(drift)
+	case !v.Running() || v.Report.Serial == 0 || v.Report.AppliedSerial < v.Report.Serial:
+		return nil
+	}
+	return []finding{{topicOf{name, topicKept}, e}}
 }

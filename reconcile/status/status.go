@@ -41,6 +41,8 @@ type Status struct {
 	Blocked []reconcile.Obstacle `json:"blocked,omitempty"`
 	Drift   []reconcile.Change   `json:"drift,omitempty"`
 	Watch   []string             `json:"watch,omitempty"`
+	// ReportedDrift lists the manual changes that the drift policy keeps and reports. They do not affect Converged.
+	ReportedDrift []NodeDrift `json:"reported_drift,omitempty"`
 	// Disks says which disks fill up, and with what.
 	Disks []string `json:"disks,omitempty"`
 	// Certificates says which certificates have to be replaced soon, and why.
@@ -163,6 +165,7 @@ func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftSta
 		s.Nodes = append(s.Nodes, node)
 	}
 	s.Failover = failoverStatus(rec, obs, raft)
+	s.ReportedDrift = reportedDrift(rec, obs)
 	s.Backups = backupStatus(rec, obs)
 	s.SyncStandbys = syncStandbys(rec, obs)
 	if raft.HasQuorum {

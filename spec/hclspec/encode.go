@@ -67,6 +67,9 @@ func Encode(c *spec.Cluster) []byte {
 	for _, window := range c.MaintenanceWindows {
 		encodeWindow(w.block("maintenance_window", window.Name), window, spec.NewMaintenanceWindow(window.Name))
 	}
+	if c.Drift != nil {
+		encodeDrift(w.block("drift"), *c.Drift)
+	}
 	if !slices.Equal(c.Protect, defaults.Protect) {
 		w.body.AppendNewline()
 		w.strings("protect", c.Protect)
@@ -304,6 +307,15 @@ func encodeWindow(w writer, window, defaults spec.MaintenanceWindow) {
 	w.text("schedule", window.Schedule)
 	w.text("duration", window.Duration.String())
 	w.textUnlessDefault("timezone", window.Timezone, defaults.Timezone)
+}
+
+func encodeDrift(w writer, d spec.Drift) {
+	if len(d.Report) > 0 {
+		w.strings("report", d.Report)
+	}
+	if len(d.Ignore) > 0 {
+		w.strings("ignore", d.Ignore)
+	}
 }
 
 func encodeBootstrap(w writer, b *spec.Bootstrap) {

@@ -80,6 +80,7 @@ func (r *reader) readCluster(name string, b *block) *spec.Cluster {
 	b.named("maintenance_window", func(name string, b *block) {
 		c.MaintenanceWindows = append(c.MaintenanceWindows, readWindow(name, b))
 	})
+	b.block("drift", func(b *block) { c.Drift = readDrift(b) })
 	b.strings("protect", &c.Protect, `protect = ["data", "backups"]`, nil)
 	b.text("release_to", &c.ReleaseTo)
 	b.close()
@@ -236,6 +237,13 @@ func readWindow(name string, b *block) spec.MaintenanceWindow {
 	b.require("duration", `duration = "2h"`)
 	b.text("timezone", &w.Timezone)
 	return w
+}
+
+func readDrift(b *block) *spec.Drift {
+	var report, ignore []string
+	b.strings("report", &report, `report = ["postgres.parameters.log_*"]`, nil)
+	b.strings("ignore", &ignore, `ignore = ["postgres.parameters.work_mem"]`, nil)
+	return &spec.Drift{Report: append([]string(nil), report...), Ignore: append([]string(nil), ignore...)} // nil if empty
 }
 
 func readRestore(b *block, restore *spec.Restore) {

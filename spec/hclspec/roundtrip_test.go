@@ -92,6 +92,9 @@ func (d dice) cluster() *spec.Cluster {
 			Name: "nightly", Schedule: "0 2 * * *", Duration: spec.Duration(time.Hour), Timezone: pick(d, "UTC", "Asia/Tokyo"),
 		}}
 	}
+	if d.chance() {
+		c.Drift = &spec.Drift{Report: pick(d, nil, []string{"postgres.*"}), Ignore: pick(d, nil, []string{"postgres.hba"})}
+	}
 	c.Protect = pick(d, []string{}, []string{"data"}, []string{"data", "backups"})
 	c.ReleaseTo = pick(d, "", spec.ReleaseToService)
 	d.backups(c)

@@ -27,6 +27,8 @@ type Backend interface {
 	Apply(ctx context.Context, r ApplyRequest) (ApplyAnswer, error)
 	Observed(ctx context.Context) (ObservedFile, error)
 	Spec(ctx context.Context) (SpecAnswer, error)
+	// Drift returns the manual changes that are in effect or were recently reverted.
+	Drift(ctx context.Context) ([]status.NodeDrift, error)
 	History(ctx context.Context) ([]state.Revision, error)
 	Revision(ctx context.Context, number uint64) (state.Revision, error)
 	// Events returns at most limit events that follow number after, or the latest ones if after

@@ -364,3 +364,8 @@ func (c *Client) Jobs(ctx context.Context) ([]JobAnswer, error) {
 func (c *Client) Job(ctx context.Context, id uint64) (JobAnswer, error) {
 	return get[JobAnswer](ctx, c, fmt.Sprintf("/jobs/%d", id))
 }
+
+// Drift returns the manual changes that are in effect or were recently reverted.
+func (c *Client) Drift(ctx context.Context) ([]status.NodeDrift, error) {
+	return get[[]status.NodeDrift](ctx, c, "/drift")
+}

@@ -81,6 +81,7 @@ var Routes = []Route{
 	{"GET", "/audit", Admin, ThisNode, query(auditLog, "since", "latest", "limit", "node"), "Return what the audit logs of all nodes say."},
 	{"GET", "/credentials", Admin, PreferLeader, read(Backend.Credentials), "Return the name and password of PostgreSQL's superuser."},
 
+	{"GET", "/drift", Viewer, Leader, read(Backend.Drift), "List the manual changes that are in effect or were recently reverted."},
 	{"GET", "/runs", Viewer, Leader, read(Backend.Runs), "List the latest runs of plans."},
 	{"GET", "/runs/{number}", Viewer, Leader, numbered(Backend.Run), "Return one run with its progress."},
 	{"POST", "/restart", Operator, Leader, body(onNodes(state.TriggerRestart)), "Restart PostgreSQL on nodes, one after the other."},

@@ -198,6 +198,12 @@ func statusProblems(out *strings.Builder, s status.Status, style Style) {
 	}
 	list(out, style.Bad("Cannot be done now:"), blocked)
 	list(out, style.Notice("Changed by hand, to be corrected:"), drift)
+	var reported []string
+	for _, d := range s.ReportedDrift {
+		x := d.Change
+		reported = append(reported, fmt.Sprintf("node %s: %s (%s) is %s; in the spec it is %s", d.Node, x.Name, x.Where, driftSide(x.Have), driftSide(x.Want)))
+	}
+	list(out, style.Notice("Reported drift (see ramctrl drift):"), reported)
 	list(out, style.Notice("Watched file:"), s.Watch)
 	list(out, style.Notice("Disks:"), s.Disks)
 	list(out, style.Notice("Certificates to replace:"), s.Certificates)

@@ -141,7 +141,7 @@ func (m *Manager) observeFiles(ctx context.Context, inst *instance.Instance, a s
 	// serial, somebody changed them.
 	if a.Serial > 0 && (observed.WrittenSerial == a.Serial || observed.LoadedSerial == a.Serial) {
 		paths := m.configPaths(inst, a, *observed)
-		observed.Drift = pgconf.FindDrift(a, paths, observed.Files)
+		observed.Drift, observed.KeptDrift = pgconf.FindDrift(a, paths, observed.Files)
 		observed.OlderFormat = pgconf.WrittenByOlderRamd(a, paths, observed.Files)
 	}
 	observed.Rejected = m.startSettings().Rejected.Report(a)
@@ -179,6 +179,7 @@ func (m *Manager) configPaths(inst *instance.Instance, a state.Assignment, obser
 	runsAsPrimary := observed.Server.State == pg.ServerRunning && observed.Refusal == "" && !observed.Server.Recovery
 	wasPromoted := runsAsPrimary || observed.Data.WasPrimary()
 	paths := m.fixedConfigPaths(inst)
+	paths.Found = observed.Files
 	known := m.startSettings()
 	paths.Rejected, paths.UnusableSocketDirs = known.Rejected, known.UnusableSocketDirs
 	if a.FollowsAsBefore() {

@@ -79,6 +79,10 @@ func (m *methods) Events(_ context.Context, _ uint64, _ int, _ time.Duration) (a
 	return noted[api.EventsAnswer](m, "Events")
 }
 
+func (m *methods) Drift(_ context.Context) ([]status.NodeDrift, error) {
+	return noted[[]status.NodeDrift](m, "Drift")
+}
+
 func (m *methods) Runs(_ context.Context) ([]state.Run, error) {
 	return noted[[]state.Run](m, "Runs")
 }

@@ -36,7 +36,7 @@ func TestOpenAPIIsUpToDate(t *testing.T) {
 var topics = []struct{ name, about, paths string }{
 	{"cluster", "The state of the cluster and of its nodes, and what happens there.", "status nodes overview preview events runs observed restart reload reinit clean admit pause resume cluster replication notify"},
 	{"node", "The ramd that receives the request.", "info stop health node log-level"},
-	{"spec", "What the cluster is to be like, and the plans that lead there.", "spec history plan apply"},
+	{"spec", "What the cluster is to be like, and the plans that lead there.", "spec history drift plan apply"},
 	{"failover", "Which node is the primary.", "preflight failover switchover decisions"},
 	{"backup", "Backups and restores.", "backup backups jobs"},
 	{"access", "Tokens, passwords, and who has asked for what.", "tokens audit credentials secrets"},

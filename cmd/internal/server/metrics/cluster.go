@@ -11,6 +11,10 @@ import (
 func AddCluster(set Set, rec *state.Record, s status.Status) {
 	set.Flag("ramd_converged", "1 if every server is as the spec says.", s.Converged)
 	set.Flag("ramd_awaiting_window", "1 if the only remaining steps wait for a maintenance window.", s.Window != nil)
+	reported := map[string]int{}
+	for _, d := range s.ReportedDrift {
+		reported[d.Node]++
+	}
 	healthy := 0
 	for _, n := range s.Nodes {
 		if n.Healthy {
@@ -18,6 +22,7 @@ func AddCluster(set Set, rec *state.Record, s status.Status) {
 		}
 		peer := set.With("peer", n.Name)
 		peer.Flag("ramd_node_healthy", "1 if a node does its job.", n.Healthy)
+		peer.Gauge("ramd_node_reported_drift", "Manual changes on a node that the drift policy keeps and reports.", float64(reported[n.Name]))
 		if n.LagBytes >= 0 {
 			peer.Gauge("ramd_node_lag_bytes", "How much WAL of the primary a node has not received. Missing while that is not known.", float64(n.LagBytes))
 		}

@@ -84,6 +84,11 @@ func (b *Backend) Spec(context.Context) (api.SpecAnswer, error) {
 	}, nil
 }
 
+// Drift implements api.Backend.
+func (b *Backend) Drift(context.Context) ([]status.NodeDrift, error) {
+	return status.DriftOf(b.Store.Record(), b.Leader.Observed()), nil
+}
+
 // History implements api.Backend. The revisions in the answer have no spec.
 func (b *Backend) History(context.Context) ([]state.Revision, error) {
 	list := b.Store.Record().Redacted().History

@@ -1,0 +1,112 @@
+package speccmd
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/aymanbagabas/go-udiff"
+	"github.com/spf13/cobra"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/ctl/cli"
+	"github.com/ramhq/ram/cmd/internal/render"
+	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/spec"
+	"github.com/ramhq/ram/spec/hclspec"
+)
+
+type driftFlags struct {
+	since           time.Duration
+	patch, detailed bool
+}
+
+// driftOutput is drift -o json.
+type driftOutput struct {
+	Format int                `json:"format"`
+	Drift  []status.NodeDrift `json:"drift"`
+	// Patch is a unified diff. It is only set with --patch.
+	Patch string `json:"patch,omitempty"`
+}
+
+func (a app) driftCommand() *cobra.Command {
+	var f driftFlags
+	cmd := &cobra.Command{
+		Use:   "drift",
+		Short: "Show manual changes to the servers",
+		Long: `Show manual changes to the servers, with the value in the spec and the value that was
+found. A change is "reported" if the spec's drift block keeps it, "pending" if it is
+about to be reverted, or "reverted". Changes that the drift block ignores, and those on
+unreachable nodes, are not shown. Sensitive values are masked.
+
+--patch prints the change of the spec that would accept the listed changes, as a diff
+of the spec in canonical form. Make the same change in your files, and apply them.
+
+With --detailed-exitcode, exit code 0 means that no change is reported or pending,
+2 that one is, and 1 an error.`,
+		Example: `  ramctrl drift
+  ramctrl drift --patch --since 10m
+  ramctrl drift --detailed-exitcode -o json`,
+		Args: cobra.NoArgs,
+	}
+	cmd.Flags().DurationVar(&f.since, "since", 24*time.Hour, "include changes that were reverted within this `TIME` (0: none)")
+	cmd.Flags().BoolVar(&f.patch, "patch", false, "print the change of the spec that would accept the changes")
+	cmd.Flags().BoolVar(&f.detailed, "detailed-exitcode", false, "exit with 2 if a change is reported or pending")
+	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error { return a.drift(ctx, f) })
+	return cmd
+}
+
+func (a app) drift(ctx context.Context, f driftFlags) error {
+	client, err := a.Client()
+	if err != nil {
+		return err
+	}
+	drift, err := client.Drift(ctx)
+	if err != nil {
+		return err
+	}
+	out := driftOutput{Format: cli.OutputFormat, Drift: slices.DeleteFunc(drift, func(d status.NodeDrift) bool {
+		return d.State == status.DriftReverted && (f.since == 0 || time.Since(d.RevertedAt) > f.since)
+	})}
+	if f.patch && len(out.Drift) > 0 {
+		if out.Patch, err = a.driftPatch(ctx, client, out.Drift); err != nil {
+			return err
+		}
+	}
+	switch {
+	case a.JSON():
+		err = a.PrintJSON(out)
+	case f.patch:
+		_, err = fmt.Fprint(a.Sys.Stdout, out.Patch)
+	case len(out.Drift) == 0:
+		a.Say("No drift.")
+	default:
+		err = render.Drift(a.Sys.Stdout, out.Drift, a.Style())
+	}
+	inEffect := slices.ContainsFunc(out.Drift, func(d status.NodeDrift) bool { return d.State != status.DriftReverted })
+	if err == nil && f.detailed && inEffect {
+		return cli.ExitChanges
+	}
+	return err
+}
+
+// driftPatch returns the diff of the current spec that accepts drift. It warns of omitted and invalid changes.
+func (a app) driftPatch(ctx context.Context, client *api.Client, drift []status.NodeDrift) (string, error) {
+	current, err := client.Spec(ctx)
+	if err != nil {
+		return "", err
+	}
+	accepted, notes := status.AcceptDrift(current.Spec, drift)
+	known := current.Spec.Validate() // sealed values are not valid
+	for _, p := range accepted.Validate() {
+		if p.Severity == spec.SeverityError && !slices.Contains(known, p) {
+			notes = append(notes, "the patched spec is not valid: "+p.Summary)
+		}
+	}
+	for _, note := range notes {
+		a.Warn("Warning: %s.", note)
+	}
+	name := fmt.Sprintf("revision %d", current.Revision)
+	return udiff.Unified(name, name+" with drift", string(hclspec.Encode(current.Spec)), string(hclspec.Encode(accepted))), nil
+}

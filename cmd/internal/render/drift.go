@@ -1,0 +1,27 @@
+package render
+
+import (
+	"cmp"
+	"io"
+
+	"github.com/ramhq/ram/reconcile/status"
+)
+
+// Drift writes manual changes, one per line.
+func Drift(w io.Writer, drift []status.NodeDrift, style Style) error {
+	type change = status.NodeDrift
+	t := table[change]{style: style, columns: []column[change]{
+		{title: "NODE", cell: func(d change) cell { return plain(d.Node) }},
+		{title: "STATE", cell: func(d change) cell {
+			if d.State == status.DriftReverted {
+				return plain("reverted " + style.stamp(d.RevertedAt))
+			}
+			return cell{text: string(d.State), ink: yellow}
+		}},
+		{title: "ATTRIBUTE", cell: func(d change) cell { return plain(oneLine(cmp.Or(d.Change.Path, d.Change.Name))) }},
+		{title: "CHANGED IN", cell: func(d change) cell { return plain(d.Change.Where) }},
+		{title: "SPEC", cell: func(d change) cell { return plain(driftSide(d.Change.Want)) }},
+		{title: "FOUND", cell: func(d change) cell { return plain(driftSide(d.Change.Have)) }},
+	}}
+	return t.write(w, drift)
+}

@@ -1,0 +1,213 @@
+package pgconf
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// The values of state.Drift.Where for configuration files.
+const (
+	inAuto    = "ALTER SYSTEM"
+	inMain    = "postgresql.conf"
+	inManaged = "ram.conf"
+	inHBA     = "pg_hba.conf"
+	inIdent   = "pg_ident.conf"
+)
+
+// keptLinesMarker ends ramd's part of pg_hba.conf or pg_ident.conf if the drift policy keeps manual changes. Only the
+// lines after it are kept: the first matching line wins, so they cannot lock out ramd or the other nodes.
+const keptLinesMarker = "# Lines that are added below are kept, as the drift block of the spec specifies.\n"
+
+// maxLineDrift limits the lines of one file that are reported.
+const maxLineDrift = 20
+
+// FindDrift compares the files on disk with those of assignment a. It returns the manual changes that the next write
+// reverts, and those that a.DriftPolicy keeps. Values that look like secrets are masked.
+func FindDrift(a state.Assignment, host HostValues, have pg.ConfigFiles) (revert, keep []state.Drift) {
+	host.Found = have
+	want := FilesFor(a, host)
+	if a.DriftPolicy != nil {
+		keep = slices.Concat(
+			confDrift(a, inAuto, autoConf, want.Auto), confDrift(a, inMain, mainConf, want.Main),
+			keptLineDrift(inHBA, spec.HBAPath, want.HBA), keptLineDrift(inIdent, spec.IdentPath, want.Ident))
+	}
+	if have == want || WrittenByOlderRamd(a, host, have) {
+		return nil, keep
+	}
+	var appended []state.Drift
+	if strings.HasPrefix(have.Main, mainConf) {
+		appended = confDrift(a, inMain, want.Main, have.Main)
+	}
+	revert = slices.Concat(
+		orEdited(inManaged, want.Managed, have.Managed, confDrift(a, inManaged, want.Managed, have.Managed)),
+		confDrift(a, inAuto, want.Auto, have.Auto),
+		orEdited(inMain, want.Main, have.Main, appended),
+		orEdited(inHBA, want.HBA, have.HBA, lineDrift(inHBA, spec.HBAPath, want.HBA, have.HBA)),
+		orEdited(inIdent, want.Ident, have.Ident, lineDrift(inIdent, spec.IdentPath, want.Ident, have.Ident)))
+	if have.Standby != want.Standby {
+		revert = append(revert, state.Drift{Where: "file", Name: "standby.signal", Have: presence(have.Standby), Want: presence(want.Standby)})
+	}
+	return revert, keep
+}
+
+// keepDrift returns files with those manual changes in found that a.DriftPolicy keeps. Applying it again to its result
+// changes nothing. ram.conf is always replaced: an edit there cannot be told from an earlier assignment.
+func keepDrift(a state.Assignment, files, found pg.ConfigFiles) pg.ConfigFiles {
+	major := a.Server.Version
+	if a.DriftPolicy == nil {
+		return files
+	}
+	files.Auto += keptSettings(a, strings.TrimPrefix(found.Auto, autoConf))
+	if appended, ok := strings.CutPrefix(found.Main, mainConf); ok {
+		files.Main += keptSettings(a, appended)
+	}
+	if a.DriftPolicy.Keeps(spec.HBAPath, major) {
+		files.HBA = withKeptLines(files.HBA, found.HBA, func(line string) error { return pg.CheckHBA(line, major) })
+	}
+	if a.DriftPolicy.Keeps(spec.IdentPath, major) {
+		files.Ident = withKeptLines(files.Ident, found.Ident, pg.CheckIdent)
+	}
+	return files
+}
+
+// keptSettings returns the lines of a configuration file that set a parameter which the policy keeps, each as it was
+// written. It omits invalid values, with which PostgreSQL would not start. It also omits values that equal the assigned
+// one: the spec has accepted them, and they would override its next change.
+func keptSettings(a state.Assignment, text string) string {
+	var kept strings.Builder
+	for line := range strings.Lines(text) {
+		entries, _ := pg.ParseConf(line) // a line with a syntax error has no entry
+		if len(entries) == 0 {
+			continue
+		}
+		name, value, major := strings.ToLower(entries[0].Name), entries[0].Value, a.Server.Version
+		setting, known := pg.LookupSetting(name, major)
+		valid := known && setting.Check(value) == nil || !known && strings.Contains(name, ".")
+		assigned, isAssigned := a.Settings[name]
+		if valid && a.DriftPolicy.Keeps(spec.ParametersPath+name, major) && !(isAssigned && sameValue(name, assigned, value, major)) {
+			kept.WriteString(line)
+		}
+	}
+	return kept.String()
+}
+
+// withKeptLines returns own, keptLinesMarker, and the valid lines that follow the marker in found. It omits rules that
+// own has too: the spec has accepted them, and they would remain when it drops them.
+func withKeptLines(own, found string, check func(line string) error) string {
+	text, accepted := own+keptLinesMarker, rulesOf(own)
+	_, appended, _ := strings.Cut(found, keptLinesMarker)
+	for line := range strings.Lines(appended) {
+		if r := rule(line); r == "" || check(r) == nil && !accepted[normalRule(r)] {
+			text += line
+		}
+	}
+	return text
+}
+
+// rule returns a line of pg_hba.conf or pg_ident.conf without its comment and the surrounding space.
+func rule(line string) string {
+	return strings.TrimSpace(pg.WithoutComment(strings.TrimRight(line, "\r\n")))
+}
+
+// orEdited returns drift or, if a file differs only in comments or order, an entry for the whole file.
+func orEdited(file, want, have string, drift []state.Drift) []state.Drift {
+	if len(drift) > 0 || want == have {
+		return drift
+	}
+	return []state.Drift{{Where: "file", Name: file, Have: "edited", Want: "as written by ramd"}}
+}
+
+// confDrift returns the parameters that differ between two configuration files, sorted by name.
+func confDrift(a state.Assignment, where, want, have string) []state.Drift {
+	if want == have {
+		return nil
+	}
+	wanted, err := pg.ParseConf(want)
+	if err != nil {
+		panic("reconcile: the files that ramd writes always parse: " + err.Error())
+	}
+	found, err := pg.ParseConf(have)
+	if err != nil {
+		return []state.Drift{{Where: where, Name: "syntax", Have: err.Error(), Want: "as written by ramd"}}
+	}
+	from, to := confValues(found), confValues(wanted)
+	var drift []state.Drift
+	for _, name := range changedKeys(from, to) {
+		lower := strings.ToLower(name)
+		x := state.Drift{Path: spec.ParametersPath + lower, Where: where, Name: name, Have: from[name], Want: to[name]}
+		if _, inFile := to[name]; !inFile {
+			x.Want = a.Settings[lower]
+		}
+		drift = append(drift, masked(x))
+	}
+	return drift
+}
+
+// lineDrift returns the rules that only one of two files has: the added ones, then the removed ones. Each is named
+// after its line number in the file that has it.
+func lineDrift(file, path, want, have string) []state.Drift {
+	var drift []state.Drift
+	add := func(text, other string, with func(d *state.Drift, rule string)) {
+		others, number := rulesOf(other), 0
+		for line := range strings.Lines(text) {
+			number++
+			if r := rule(line); r != "" && !others[normalRule(r)] && len(drift) < maxLineDrift {
+				d := state.Drift{Path: path, Where: file, Name: fmt.Sprintf("line %d", number)}
+				with(&d, r)
+				drift = append(drift, masked(d))
+			}
+		}
+	}
+	if want != have {
+		add(have, want, func(d *state.Drift, rule string) { d.Have = rule })
+		add(want, have, func(d *state.Drift, rule string) { d.Want = rule })
+	}
+	return drift
+}
+
+// keptLineDrift returns the rules after keptLinesMarker.
+func keptLineDrift(file, path, text string) []state.Drift {
+	own, _, _ := strings.Cut(text, keptLinesMarker)
+	return lineDrift(file, path, own, text)
+}
+
+func rulesOf(text string) map[string]bool {
+	rules := map[string]bool{}
+	for line := range strings.Lines(text) {
+		rules[normalRule(rule(line))] = true
+	}
+	return rules
+}
+
+// normalRule returns a rule with single spaces between its fields.
+func normalRule(rule string) string { return strings.Join(strings.Fields(rule), " ") }
+
+func masked(d state.Drift) state.Drift {
+	if spec.LooksSecret(d.Name, d.Have) || spec.LooksSecret(d.Name, d.Want) {
+		d.Have, d.Want = spec.Masked(d.Have), spec.Masked(d.Want)
+	}
+	return d
+}
+
+func presence(there bool) string {
+	if there {
+		return "present"
+	}
+	return "absent"
+}
+
+func changedKeys(from, to map[string]string) []string {
+	all := maps.Clone(from)
+	maps.Copy(all, to)
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(name string) bool {
+		old, had := from[name]
+		value, has := to[name]
+		return had == has && old == value
+	})
+}

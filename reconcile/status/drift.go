@@ -1,0 +1,156 @@
+package status
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// DriftState is what has become of a manual change.
+type DriftState string
+
+const (
+	// DriftReported changes are in effect, and the drift policy keeps them.
+	DriftReported DriftState = "reported"
+	// DriftPending changes are in effect, and are about to be reverted unless the cluster is paused.
+	DriftPending DriftState = "pending"
+	// DriftReverted changes have been reverted.
+	DriftReverted DriftState = "reverted"
+)
+
+// NodeDrift is a manual change on one node.
+type NodeDrift struct {
+	Node  string     `json:"node"`
+	State DriftState `json:"state"`
+	// RevertedAt is set if State is DriftReverted.
+	RevertedAt time.Time   `json:"reverted_at,omitzero"`
+	Change     state.Drift `json:"change"`
+}
+
+// DriftOf returns the manual changes that were recently reverted, oldest first, followed by those in effect on the
+// reachable nodes, by node. Ignored changes are omitted and sensitive values are masked. The result is never nil.
+func DriftOf(rec *state.Record, obs state.Observed) []NodeDrift {
+	current := reportedDrift(rec, obs)
+	for name, v := range obs.Nodes {
+		for _, d := range reconcile.DriftToRevert(rec.Assignments[name], v) {
+			current = append(current, NodeDrift{Node: name, State: DriftPending, Change: d})
+		}
+	}
+	slices.SortStableFunc(current, func(a, b NodeDrift) int { return strings.Compare(a.Node, b.Node) })
+	list := []NodeDrift{}
+	for _, r := range rec.Reverted {
+		if !slices.ContainsFunc(current, func(d NodeDrift) bool { return d.Node == r.Node && d.Change == r.Drift }) {
+			list = append(list, NodeDrift{Node: r.Node, State: DriftReverted, RevertedAt: r.At, Change: r.Drift})
+		}
+	}
+	list = append(list, current...)
+	sensitive := rec.SensitiveValues() // a value may have been marked after it was reverted
+	for i := range list {
+		list[i].Change = sensitive.RedactDrift(list[i].Change)
+	}
+	return list
+}
+
+// reportedDrift returns the manual changes in effect that the policy reports, by node.
+func reportedDrift(rec *state.Record, obs state.Observed) (list []NodeDrift) {
+	for _, name := range slices.Sorted(maps.Keys(obs.Nodes)) {
+		if v := obs.Nodes[name]; v.Reachable {
+			for _, d := range rec.ReportedDrift(v.Report) {
+				list = append(list, NodeDrift{Node: name, State: DriftReported, Change: d})
+			}
+		}
+	}
+	return list
+}
+
+// AcceptDrift returns a copy of c that includes the manual changes, and a note about each change that it cannot
+// include. A later change of an attribute on a node overrides an earlier one. A parameter is set for the whole cluster
+// if every server has the same new value or if it must be equal on all nodes, and for single nodes otherwise.
+// The result is not validated.
+func AcceptDrift(c *spec.Cluster, drift []NodeDrift) (accepted *spec.Cluster, notes []string) {
+	next := *c
+	next.Nodes, next.Slots = slices.Clone(c.Nodes), slices.Clone(c.Slots)
+	parameters := map[string]map[string]string{} // by name and node
+	for _, d := range drift {
+		x := d.Change
+		name, isParameter := strings.CutPrefix(x.Path, spec.ParametersPath)
+		_, managed := c.ManagedParameter(name)
+		why := ""
+		switch {
+		case strings.Contains(x.Have+x.Want, spec.Mask):
+			why = "its value is sensitive"
+		case isParameter && !managed && x.Have != "":
+			parameters[name] = with(parameters[name], d.Node, x.Have)
+		case !acceptOther(&next, x):
+			why = "the spec cannot express it"
+		}
+		if why != "" {
+			notes = append(notes, fmt.Sprintf("%s on node %s is omitted: %s", state.DescribeDrift([]state.Drift{x}), d.Node, why))
+		}
+	}
+	for name, byNode := range parameters {
+		acceptParameter(&next, name, byNode)
+	}
+	return &next, notes
+}
+
+// acceptOther applies a change of a line or a slot, and reports whether that is possible.
+func acceptOther(c *spec.Cluster, x state.Drift) bool {
+	switch {
+	case x.Path == spec.HBAPath:
+		return acceptLine(&c.Postgres.HBA, x)
+	case x.Path == spec.IdentPath:
+		return acceptLine(&c.Postgres.Ident, x)
+	case strings.HasPrefix(x.Path, spec.SlotsPath) && x.Have == state.SlotDropped && !strings.HasPrefix(x.Name, pg.SlotPrefix):
+		c.Slots = slices.DeleteFunc(c.Slots, func(s spec.Slot) bool { return s.Name == x.Name })
+		return true
+	}
+	return false
+}
+
+// acceptLine appends an added line, or removes a deleted one. It fails for a line that is not in the spec.
+func acceptLine(lines *[]string, x state.Drift) bool {
+	i := slices.IndexFunc(*lines, func(line string) bool { return slices.Equal(strings.Fields(line), strings.Fields(x.Have+x.Want)) })
+	switch {
+	case x.Have != "" && i < 0:
+		*lines = append(slices.Clip(*lines), x.Have)
+	case x.Have == "" && i >= 0:
+		*lines = slices.Delete(slices.Clone(*lines), i, i+1)
+	case x.Have == "":
+		return false
+	}
+	return true
+}
+
+func acceptParameter(c *spec.Cluster, name string, byNode map[string]string) {
+	values := slices.Compact(slices.Sorted(maps.Values(byNode)))
+	everywhere := !slices.ContainsFunc(c.Nodes, func(n spec.Node) bool { return !n.Witness && byNode[n.Name] == "" })
+	shared := len(values) == 1 && (everywhere || spec.SameOnAllNodes(name))
+	if shared {
+		c.Postgres.Parameters = with(c.Postgres.Parameters, name, values[0])
+	}
+	for i, n := range c.Nodes {
+		if value := byNode[n.Name]; value != "" && c.Parameter(n, name) != value {
+			c.Nodes[i].Parameters = with(n.Parameters, name, value)
+		}
+	}
+}
+
+// with returns a copy of m in which key has the value. An existing key keeps its spelling.
+func with(m map[string]string, key, value string) map[string]string {
+	next := make(map[string]string, len(m)+1)
+	for k, v := range m {
+		if next[k] = v; strings.EqualFold(k, key) {
+			key = k
+		}
+	}
+	next[key] = value
+	return next
+}

@@ -1,0 +1,77 @@
+package status_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/reconciletest"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/spec"
+)
+
+func TestDriftIsRevertedReportedOrIgnored(t *testing.T) {
+	w := reconciletest.SettledWorld(t, "a b; work_mem=8MB; report=postgres.parameters.work_mem; ignore=postgres.parameters.log_*")
+	for _, line := range []string{"work_mem = '9MB'", "log_statement = 'all'", "jit = 'off'"} {
+		w.AlterSystem("b", line)
+	}
+	if err := w.Converge(200); err != nil {
+		t.Fatal(err)
+	}
+	rec, obs := w.Record, w.Observed()
+	var got []string
+	for _, d := range status.DriftOf(rec, obs) {
+		got = append(got, fmt.Sprintf("%s %s %s %q -> %q", d.Node, d.State, d.Change.Path, d.Change.Want, d.Change.Have))
+	}
+	want := []string{`b reverted postgres.parameters.jit "" -> "off"`, `b reported postgres.parameters.work_mem "8MB" -> "9MB"`}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+	s := status.Of(rec, obs, reconcile.Diff(rec.Spec, rec, obs), status.RaftStatus{HasQuorum: true})
+	if len(s.ReportedDrift) != 1 || !s.Converged || len(s.Problems()) > 0 {
+		t.Errorf("reported %+v, converged %v, problems %q", s.ReportedDrift, s.Converged, s.Problems())
+	}
+	events := status.EventsOf(rec, obs)
+	if text := fmt.Sprint(events); !strings.Contains(text, "node b has drift that is kept work_mem (ALTER SYSTEM)") || strings.Contains(text, "log_statement") {
+		t.Errorf("events: %s", text)
+	}
+	rec = reconciletest.Apply(t, rec, state.Command{Progress: &state.Progress{Events: events}})
+	if again := status.EventsOf(rec, obs); len(again) > 0 {
+		t.Errorf("reported twice: %+v", again)
+	}
+
+	marked := reconciletest.MustSpec(t, "a b; jit=on")
+	marked.Sensitive = []string{"postgres.parameters.jit"}
+	rec = reconciletest.Apply(t, rec, state.Command{AcceptSpec: &state.AcceptSpec{Spec: marked, Base: rec.Revision}})
+	if shown, saved := status.DriftOf(rec, obs)[0].Change.Have, rec.Redacted().Reverted[0].Drift.Have; shown != spec.Mask || saved != spec.Mask {
+		t.Errorf("a parameter that was marked as sensitive later is shown as %q and saved as %q", shown, saved)
+	}
+}
+
+func TestAcceptDrift(t *testing.T) {
+	set := func(node, name, value string) status.NodeDrift {
+		return status.NodeDrift{Node: node, Change: state.Drift{Path: spec.ParametersPath + name, Name: name, Have: value}}
+	}
+	line := func(have, want string) status.NodeDrift {
+		return status.NodeDrift{Node: "a", Change: state.Drift{Path: spec.HBAPath, Have: have, Want: want}}
+	}
+	const before = "a b w(witness); TimeZone=UTC; hba local all all peer"
+	c := reconciletest.MustSpec(t, before)
+	got, notes := status.AcceptDrift(c, []status.NodeDrift{
+		set("a", "timezone", "GMT"), set("a", "timezone", "CET"), set("b", "timezone", "CET"),
+		set("b", "work_mem", "9MB"), set("a", "max_connections", "150"),
+		line("local all all reject", ""), line("", "local all all peer"),
+		set("a", "my.key", spec.Mask), set("a", "port", "1"), line("", "local all all scram-sha-256"),
+	})
+	want := reconciletest.MustSpec(t, "a b(work_mem=9MB) w(witness); TimeZone=CET; max_connections=150; hba local all all reject")
+	if diff := cmp.Diff(want, got); diff != "" || len(notes) != 3 {
+		t.Errorf("notes %q; (-want +got):\n%s", notes, diff)
+	}
+	if diff := cmp.Diff(reconciletest.MustSpec(t, before), c); diff != "" {
+		t.Errorf("the argument was modified:\n%s", diff)
+	}
+}
