@@ -93,6 +93,9 @@ func TestCommandsOnARunningCluster(t *testing.T) {
 		}
 	})
 
+	c.Part("--recursive finds the cluster through its spec and a tokens file", func(t *testing.T) {
+		checkRecursive(t, c, with(`work_mem = "9MB"`))
+	})
 	c.Part("status --watch", statusIsWatched(c))
 	c.Part("it is said what does not survive a switchover or a restart", func(t *testing.T) {
 		checkNotSurviving(t, c, specFile(t, "next.hcl", with(`max_connections = 120`)))

@@ -29,7 +29,7 @@ var levels = [][]string{
 	3:  {"reconcile/pgconf"},
 	4:  {"reconcile/backups", "reconcile/failover", "reconcile/filechange", "reconcile/nodeplan", "reconcile/notify"},
 	5:  {"reconcile"},
-	6:  {"reconcile/status", "reconcile/sim"},
+	6:  {"reconcile/status", "reconcile/preview", "reconcile/sim"},
 	7:  {"spec/hclspec", "raftstore", "pg/guard", "pg/backup", "spec/ramdconf", "spec/hostfile"},
 	8:  {"pg/backup/...", "pg/instance/...", "spec/specfile", "spec/gitrepo"},
 	9:  {"pg/instance", "pg/pgraft"},
@@ -70,7 +70,7 @@ var testOnly = []string{"reconcile/sim", "reconcile/reconciletest", "pg/pgtest",
 // allowed, as the simulation's schedules need it.
 var pure = map[string]bool{
 	"spec": false, "pg": false, "reconcile": false, "reconcile/access": false, "reconcile/state": false, "reconcile/pooling": false, "reconcile/pgconf": false, "reconcile/nodeplan": false,
-	"reconcile/backups": false, "reconcile/failover": false, "reconcile/filechange": false, "reconcile/notify": false, "reconcile/status": false, "reconcile/sim": true,
+	"reconcile/backups": false, "reconcile/failover": false, "reconcile/filechange": false, "reconcile/notify": false, "reconcile/status": false, "reconcile/preview": false, "reconcile/sim": true,
 }
 
 // goPackage is what this test needs of `go list -json`.

@@ -143,7 +143,7 @@ func TestSpecsInPagesAreValid(t *testing.T) {
 				if !strings.Contains(text, "postgres {") {
 					text += "\npostgres {\n  version = 15\n}\n"
 				}
-				if !strings.Contains(text, `node "`) {
+				if !strings.Contains(text, `node "`) && !strings.Contains(text, "node {") {
 					text += `node "a" { host = "10.0.0.11" }
 node "b" { host = "10.0.0.12" }
 node "c" { host = "10.0.0.13" }

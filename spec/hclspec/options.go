@@ -5,6 +5,8 @@ package hclspec
 type Options struct {
 	// Vars are the values of variables by name, from --var name=value. They override those of VarFiles.
 	Vars map[string]string
+	// IgnoreUndeclared ignores the Vars that the spec does not declare, for values that are given to many specs.
+	IgnoreUndeclared bool
 	// VarFiles are files with the values of variables as HCL attributes. Later files override earlier ones.
 	VarFiles []Source
 	// Env looks up an environment variable for the function env(). Nil means that there are none.

@@ -175,7 +175,7 @@ func (r *reader) givenValues(variables map[string]*variable) map[string]*given {
 	}
 	known := slices.Sorted(maps.Keys(variables))
 	for _, name := range slices.Sorted(maps.Keys(r.opts.Vars)) {
-		if _, ok := variables[name]; !ok {
+		if _, ok := variables[name]; !ok && !r.opts.IgnoreUndeclared {
 			r.diags = append(r.diags, Diagnostic{
 				Severity: spec.SeverityError,
 				Summary:  fmt.Sprintf("--var gives a value to %q, which the spec does not declare", name),

@@ -56,9 +56,10 @@ const failurePause = 5 * time.Minute
 // message is what the two processes tell each other, as a line of JSON.
 type message struct {
 	// The request.
-	Sources  []hclspec.Source  `json:"sources,omitempty"`
-	Vars     map[string]string `json:"vars,omitempty"`
-	VarFiles []hclspec.Source  `json:"var_files,omitempty"`
+	Sources          []hclspec.Source  `json:"sources,omitempty"`
+	Vars             map[string]string `json:"vars,omitempty"`
+	IgnoreUndeclared bool              `json:"ignore_undeclared,omitempty"`
+	VarFiles         []hclspec.Source  `json:"var_files,omitempty"`
 
 	// A question, and its answer. The files of a module are in Sources.
 	Module   string `json:"module,omitempty"`
@@ -81,7 +82,9 @@ func (e *Evaluator) Evaluate(ctx context.Context, sources []hclspec.Source, opts
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	request, err := json.Marshal(message{Sources: sources, Vars: opts.Vars, VarFiles: opts.VarFiles})
+	request, err := json.Marshal(message{
+		Sources: sources, Vars: opts.Vars, VarFiles: opts.VarFiles, IgnoreUndeclared: opts.IgnoreUndeclared,
+	})
 	if err != nil {
 		return hclspec.Result{}, err
 	}
@@ -221,7 +224,7 @@ func ServeEvaluation(stdin io.Reader, stdout io.Writer) int {
 		return answer
 	}
 	result, err := Evaluate(context.Background(), request.Sources, hclspec.Options{
-		Vars: request.Vars, VarFiles: request.VarFiles,
+		Vars: request.Vars, VarFiles: request.VarFiles, IgnoreUndeclared: request.IgnoreUndeclared,
 		Env: func(name string) (string, bool) {
 			a := ask(message{Env: name})
 			return string(a.Text), a.Found

@@ -24,6 +24,8 @@ const Stdin = "-"
 type Options struct {
 	// Vars are "name=value", as --var gives them; later ones win.
 	Vars []string
+	// IgnoreUndeclared ignores the Vars that the spec does not declare.
+	IgnoreUndeclared bool
 	// VarFiles are paths of files of HCL attributes; later ones win.
 	VarFiles []string
 	// Root is the directory inside which file() and modules may read, usually the root of a repository: see [WorkTree].
@@ -144,9 +146,10 @@ func load(ctx context.Context, paths []string, opts Options) (Loaded, hclspec.Di
 		}
 	}
 	parse := hclspec.Options{
-		Env:        opts.LookupEnv,
-		ReadFile:   disk.include,
-		ReadModule: disk.module,
+		Env:              opts.LookupEnv,
+		IgnoreUndeclared: opts.IgnoreUndeclared,
+		ReadFile:         disk.include,
+		ReadModule:       disk.module,
 	}
 	if parse.Env == nil {
 		parse.Env = os.LookupEnv

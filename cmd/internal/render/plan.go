@@ -29,12 +29,14 @@ type planText struct {
 	out   *strings.Builder
 	style Style
 	plan  reconcile.Plan
+	// untitled omits the line with the name of the cluster and its revisions.
+	untitled bool
 }
 
 func (r *planText) printf(format string, args ...any) { fmt.Fprintf(r.out, format, args...) }
 
 func (r *planText) whole() {
-	if !r.plan.Empty() {
+	if !r.plan.Empty() && !r.untitled {
 		r.printf("Cluster %s, %s:\n\n", r.style.Bold(r.plan.Cluster), revisions(r.plan))
 	}
 	for _, c := range r.plan.Changes {

@@ -98,8 +98,8 @@ type Action = func(ctx context.Context, cmd *cobra.Command, args []string) error
 func (a *App) Do(act Action) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		a.ran = true
-		if a.output != outputText && a.output != outputJSON {
-			return Usagef("-o %s: write -o text or -o json", a.output)
+		if err := a.checkOutput(cmd); err != nil {
+			return err
 		}
 		return act(cmd.Context(), cmd, args)
 	}

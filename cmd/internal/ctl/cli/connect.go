@@ -59,6 +59,19 @@ func (a *App) warnOfClearText(token string) {
 	}
 }
 
+// ClientAt returns a client for other addresses than those of the flags. Addresses that a spec names are not trusted,
+// because a pull request can change them: unless they are loopback addresses, the token must name the cluster's CA.
+func (a *App) ClientAt(addrs []string, token string) (*api.Client, error) {
+	if _, authority := transport.SplitToken(token); authority == "" {
+		for _, addr := range addrs {
+			if host, _, err := net.SplitHostPort(addr); err != nil || !transport.IsLoopback(host) {
+				return nil, errors.New("the token lacks the part after the dot, so it would be sent in clear text: copy all of it")
+			}
+		}
+	}
+	return a.client(api.ClientConfig{Addrs: addrs, Token: token})
+}
+
 // ClientWith returns a client like Client that has another token.
 func (a *App) ClientWith(token string) (*api.Client, error) {
 	return a.client(api.ClientConfig{Addrs: a.addrs(), Token: token})

@@ -6,12 +6,15 @@ import (
 	"io"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/ramhq/ram/cmd/internal/render"
 )
 
 const (
-	outputText = "text"
-	outputJSON = "json"
+	outputText     = "text"
+	outputJSON     = "json"
+	outputMarkdown = "markdown"
 )
 
 // OutputFormat is the version of the JSON that ramctrl itself composes. Answers of a ramd
@@ -20,6 +23,29 @@ const OutputFormat = 1
 
 // JSON reports whether the output is to be JSON.
 func (a *App) JSON() bool { return a.output == outputJSON }
+
+// Markdown reports whether the output is to be Markdown. Only commands that are given to [AllowMarkdown] accept that.
+func (a *App) Markdown() bool { return a.output == outputMarkdown }
+
+// AllowMarkdown makes a command accept -o markdown.
+func AllowMarkdown(cmd *cobra.Command) {
+	if cmd.Annotations == nil {
+		cmd.Annotations = map[string]string{}
+	}
+	cmd.Annotations[outputMarkdown] = "true"
+}
+
+// checkOutput returns a usage error if a command does not support the output format.
+func (a *App) checkOutput(cmd *cobra.Command) error {
+	markdown := cmd.Annotations[outputMarkdown] != ""
+	switch {
+	case a.output == outputText, a.JSON(), a.Markdown() && markdown:
+		return nil
+	case markdown:
+		return Usagef("-o %s: write -o text, -o json or -o markdown", a.output)
+	}
+	return Usagef("-o %s: write -o text or -o json", a.output)
+}
 
 // PrintJSON writes a value to standard output.
 func (a *App) PrintJSON(v any) error {

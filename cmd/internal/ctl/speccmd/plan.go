@@ -12,6 +12,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
+	"github.com/ramhq/ram/cmd/internal/ctl/fleet"
 	"github.com/ramhq/ram/cmd/internal/render"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/state"
@@ -19,6 +20,8 @@ import (
 
 type planFlags struct {
 	specFlags
+	fleet                       fleet.Flags
+	base                        string
 	out, observed, saveObserved string
 	detailed                    bool
 }
@@ -40,13 +43,25 @@ spec that is in force, which shows drift.
 With --observed, ramctrl plans from a file that --save-observed has written, and asks
 no ramd.
 
+With --base, ramctrl compares the Git work tree with a branch, tag or commit, and
+contacts no cluster. It plans for a healthy cluster that has the spec of that commit,
+so it cannot show drift, sizes, or backups that expire.
+
+With --recursive, ramctrl plans every cluster below a directory in parallel, and prints
+one summary. Without --base, it contacts the hosts of each spec, with a token from
+--tokens-file.
+
+-o markdown prints the result as a comment for a pull request.
+
 With --detailed-exitcode, exit code 0 means no changes, 2 means changes, and 1 an
 error, or changes of which none can be made now.`,
 		Example: `  ramctrl plan cluster.hcl
   ramctrl plan cluster.hcl --out next.plan && ramctrl apply next.plan
   ramctrl plan --detailed-exitcode
   ramctrl plan cluster.hcl --save-observed now.json
-  ramctrl plan other.hcl --observed now.json`,
+  ramctrl plan other.hcl --observed now.json
+  ramctrl plan --base origin/main clusters/orders
+  ramctrl plan --base origin/main --recursive clusters -o markdown`,
 		Args: cobra.MaximumNArgs(1),
 	}
 	f.add(cmd)
@@ -55,7 +70,24 @@ error, or changes of which none can be made now.`,
 	cmd.Flags().StringVar(&f.saveObserved, "save-observed", "", "save the state of the cluster, from which plans are made, to `FILE`")
 	cmd.Flags().BoolVar(&f.detailed, "detailed-exitcode", false, "exit with 2 if there are changes")
 	cmd.MarkFlagsMutuallyExclusive("observed", "save-observed")
-	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
+	cmd.Flags().StringVar(&f.base, "base", "", "plan without a cluster, from the specs in the Git commit `REF`")
+	f.fleet.Add(cmd)
+	for _, single := range []string{"out", "observed", "save-observed"} {
+		cmd.MarkFlagsMutuallyExclusive("base", single)
+		cmd.MarkFlagsMutuallyExclusive("recursive", single)
+	}
+	cmd.MarkFlagsMutuallyExclusive("recursive", "spec")
+	cli.AllowMarkdown(cmd)
+	cmd.RunE = a.Do(func(ctx context.Context, cmd *cobra.Command, args []string) error {
+		if err := f.fleet.Check(cmd, args); err != nil {
+			return err
+		}
+		switch {
+		case f.base != "":
+			return a.planFromBase(ctx, f, args)
+		case f.fleet.Dir != "":
+			return a.planRecursive(ctx, f)
+		}
 		return a.plan(ctx, f, args)
 	})
 	return cmd
@@ -163,6 +195,9 @@ func (a app) saveObserved(ctx context.Context, client *api.Client, path string) 
 func (a app) showPlan(p reconcile.Plan) error {
 	if a.JSON() {
 		return a.PrintJSON(p)
+	}
+	if a.Markdown() {
+		return render.PlansMarkdown(a.Sys.Stdout, render.NewPlanSet("", []render.ClusterPlan{render.NewClusterPlan("", p)}))
 	}
 	return render.Plan(a.Sys.Stdout, p, a.Style())
 }

@@ -2,18 +2,19 @@ package speccmd
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/spf13/cobra"
 
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
+	"github.com/ramhq/ram/cmd/internal/ctl/fleet"
+	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec/hclspec"
-	"github.com/ramhq/ram/spec/specfile"
 )
 
 func (a app) validateCommand() *cobra.Command {
 	var f specFlags
+	var many fleet.Flags
 	cmd := &cobra.Command{
 		Use:   "validate [PATH...]",
 		Short: "Check specs without asking a cluster",
@@ -23,14 +24,23 @@ file, the line and the column, and says what to write instead.
 
 Each PATH is a spec of its own: a file, a directory of *.hcl files, or - for standard
 input. Without PATH, ramctrl checks --spec, RAM_SPEC or ./cluster.hcl, whichever it
-finds first. Exit code 1 means that a spec has errors; warnings alone give 0.`,
+finds first. Exit code 1 means that a spec has errors; warnings alone give 0.
+
+With --recursive, ramctrl checks every spec below a directory in parallel, and prints
+the findings and one summary.`,
 		Example: `  ramctrl validate cluster.hcl
   ramctrl validate examples/*.hcl
+  ramctrl validate --recursive clusters
   ramctrl validate -o json cluster.hcl | jq '.specs[].diagnostics[]'`,
 	}
 	f.add(cmd)
-	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
-		return a.validate(ctx, f, args)
+	many.AddDir(cmd)
+	cmd.MarkFlagsMutuallyExclusive("recursive", "spec")
+	cmd.RunE = a.Do(func(ctx context.Context, cmd *cobra.Command, args []string) error {
+		if err := many.Check(cmd, args); err != nil {
+			return err
+		}
+		return a.validate(ctx, f, many.Dir, args)
 	})
 	return cmd
 }
@@ -55,14 +65,16 @@ type validatedSpec struct {
 	Error string `json:"error,omitempty"`
 }
 
-func (a app) validate(ctx context.Context, f specFlags, args []string) error {
-	paths, err := a.validatedPaths(f, args)
+func (a app) validate(ctx context.Context, f specFlags, dir string, args []string) error {
+	paths, err := a.validatedPaths(f, dir, args)
 	if err != nil {
 		return err
 	}
+	opts := a.specOptions("", f)
+	opts.Root, opts.IgnoreUndeclared = "", dir != "" // each spec has a root of its own
 	result := validation{Format: cli.OutputFormat, Valid: true, Specs: []validatedSpec{}}
-	for _, path := range paths {
-		v, err := a.validateOne(ctx, path, f)
+	for _, loaded := range fleet.Load(ctx, paths, opts) {
+		v := validated(loaded)
 		result.Valid = result.Valid && v.Valid
 		result.Errors += v.Diagnostics.Errors()
 		if v.Error != "" {
@@ -70,14 +82,11 @@ func (a app) validate(ctx context.Context, f specFlags, args []string) error {
 		}
 		result.Warnings += v.Diagnostics.Warnings()
 		result.Specs = append(result.Specs, v)
-		if errors.Is(err, specfile.ErrTooExpensive) || ctx.Err() != nil {
-			break // its computation goes on until this process ends
-		}
 	}
 	if a.JSON() {
 		err = a.PrintJSON(result)
 	} else {
-		err = a.showValidation(result)
+		err = a.showValidation(result, dir != "")
 	}
 	if err == nil && !result.Valid {
 		err = cli.ExitError
@@ -85,7 +94,10 @@ func (a app) validate(ctx context.Context, f specFlags, args []string) error {
 	return err
 }
 
-func (a app) validatedPaths(f specFlags, args []string) ([]string, error) {
+func (a app) validatedPaths(f specFlags, dir string, args []string) ([]string, error) {
+	if dir != "" {
+		return fleet.Find(dir)
+	}
 	if len(args) > 0 && f.spec == "" {
 		return args, nil
 	}
@@ -99,23 +111,21 @@ func (a app) validatedPaths(f specFlags, args []string) ([]string, error) {
 	return []string{path}, nil
 }
 
-func (a app) validateOne(ctx context.Context, path string, f specFlags) (validatedSpec, error) {
-	v := validatedSpec{Path: path, Diagnostics: hclspec.Diagnostics{}}
-	loaded, findings, err := specfile.Load(ctx, []string{path}, a.specOptions(path, f))
-	if err != nil {
-		v.Error = err.Error()
-		return v, err
+func validated(s fleet.Spec) validatedSpec {
+	v := validatedSpec{Path: s.Path, Diagnostics: append(hclspec.Diagnostics{}, s.Diagnostics...)}
+	if s.Err != nil {
+		v.Error = s.Err.Error()
 	}
-	v.Diagnostics = append(v.Diagnostics, findings...)
-	if loaded.Spec != nil {
-		v.Valid, v.Cluster, v.Digest = true, loaded.Spec.Name, loaded.Spec.PublicDigest()
+	if s.Cluster != nil {
+		v.Valid, v.Cluster, v.Digest = true, s.Cluster.Name, s.Cluster.PublicDigest()
 	}
-	return v, nil
+	return v
 }
 
 // showValidation writes findings to standard error, and which specs are valid to standard
-// output.
-func (a app) showValidation(result validation) error {
+// output. A summary replaces the lines for specs without findings.
+func (a app) showValidation(result validation, summary bool) error {
+	invalid := 0
 	for _, v := range result.Specs {
 		if v.Error != "" {
 			a.Warn("%s", v.Error)
@@ -123,14 +133,20 @@ func (a app) showValidation(result validation) error {
 		if err := v.Diagnostics.Render(a.Sys.Stderr, hclspec.RenderOptions{Color: a.Style().Color}); err != nil {
 			return err
 		}
+		if !v.Valid {
+			invalid++
+		}
 		switch {
 		case !v.Valid && v.Error == "":
 			a.Warn("\n%s is not valid: %s.", v.Path, counted(v.Diagnostics))
 		case v.Valid && len(v.Diagnostics) > 0:
 			a.Say("%s is valid, with %s: cluster %s.", v.Path, counted(v.Diagnostics), v.Cluster)
-		case v.Valid:
+		case v.Valid && !summary:
 			a.Say("%s is valid: cluster %s.", v.Path, v.Cluster)
 		}
+	}
+	if summary {
+		a.Say("%s: %d valid, %d not valid.", state.Count(len(result.Specs), "spec"), len(result.Specs)-invalid, invalid)
 	}
 	return nil
 }

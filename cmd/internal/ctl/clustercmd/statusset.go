@@ -1,0 +1,81 @@
+package clustercmd
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/ctl/cli"
+	"github.com/ramhq/ram/cmd/internal/ctl/fleet"
+	"github.com/ramhq/ram/cmd/internal/render"
+	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/spec/specfile"
+)
+
+// statusSet is status --recursive -o json.
+type statusSet struct {
+	Format int `json:"format"`
+	// Converged is set if no cluster has a problem.
+	Converged bool                   `json:"converged"`
+	Clusters  []render.ClusterStatus `json:"clusters"`
+}
+
+// statusRecursive shows the status of every cluster below a directory. It fails if one has a problem.
+func (a app) statusRecursive(ctx context.Context, f fleet.Flags, opts specfile.Options) error {
+	opts.LookupEnv = a.Sys.LookupEnv
+	clusters, err := fleet.Visit(ctx, a.App, f, opts, func(s fleet.Spec, client *api.Client, err error) render.ClusterStatus {
+		c := render.ClusterStatus{Path: s.Path}
+		if s.Cluster != nil {
+			c.Cluster = s.Cluster.Name
+		}
+		var current status.Status
+		if err == nil {
+			current, err = a.currentStatus(ctx, client)
+		}
+		if err != nil {
+			c.Problem, _, _ = strings.Cut(cli.Explained(err).Error(), "\n")
+		} else {
+			c.Status, c.Problem = &current, problemOf(c.Cluster, current)
+		}
+		if s.Diagnostics.HasErrors() {
+			c.Problem = s.Diagnostics.First()
+		}
+		return c
+	})
+	if err != nil {
+		return err
+	}
+	converged := !slices.ContainsFunc(clusters, func(c render.ClusterStatus) bool { return c.Problem != "" })
+	if a.JSON() {
+		err = a.PrintJSON(statusSet{Format: cli.OutputFormat, Converged: converged, Clusters: clusters})
+	} else {
+		err = render.Statuses(a.Sys.Stdout, clusters, a.Style())
+	}
+	if err == nil && !converged {
+		return cli.ExitError
+	}
+	return err
+}
+
+// problemOf returns the most important reason why a cluster needs attention, or "" if there is none.
+func problemOf(name string, s status.Status) string {
+	switch {
+	case s.Cluster != name:
+		return fmt.Sprintf("the hosts belong to cluster %s", s.Cluster)
+	case !s.Raft.HasQuorum:
+		return "no quorum"
+	case s.Primary == "":
+		return "no primary"
+	case s.Paused:
+		return "paused"
+	case !s.Converged && len(s.Blocked) > 0:
+		return "blocked: " + s.Blocked[0].Reason
+	case !s.Converged:
+		return "not converged"
+	case len(s.Watch) > 0:
+		return s.Watch[0]
+	}
+	return ""
+}

@@ -1,0 +1,110 @@
+package fleet
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/ctl/cli"
+	"github.com/ramhq/ram/spec/specfile"
+)
+
+// maxConnections is the number of clusters that are contacted at a time.
+const maxConnections = 32
+
+// Visit calls visit for each spec below f.Dir in parallel, and returns the results in the order of the paths. If the
+// spec is invalid or has no token, visit gets a nil client and that error. Each spec ignores the values in opts.Vars
+// that it does not declare.
+func Visit[Out any](
+	ctx context.Context, a *cli.App, f Flags, opts specfile.Options, visit func(Spec, *api.Client, error) Out,
+) ([]Out, error) {
+	tokens, err := readTokens(cmp.Or(f.TokensFile, a.Sys.Env("RAM_TOKENS_FILE")))
+	if err != nil {
+		return nil, err
+	}
+	paths, err := Find(f.Dir)
+	if err != nil {
+		return nil, err
+	}
+	opts.IgnoreUndeclared = true
+	return Map(Load(ctx, paths, opts), maxConnections, func(s Spec) Out {
+		client, err := tokens.connect(a, s)
+		return visit(s, client, err)
+	}), nil
+}
+
+// tokens is the content of a tokens file.
+type tokens struct {
+	path string
+	// values are tokens or the paths of token files, by the name of a cluster or the path of its spec.
+	values map[string]string
+}
+
+// readTokens reads a file with a key and a value on each line. Errors never quote a line, which may contain a token.
+func readTokens(path string) (tokens, error) {
+	if path == "" {
+		return tokens{}, cli.Usagef(
+			`--recursive needs a token for each cluster: name a file with lines "CLUSTER TOKEN" with --tokens-file or RAM_TOKENS_FILE`)
+	}
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return tokens{}, fmt.Errorf("read the tokens file: %w", err)
+	}
+	t := tokens{path: path, values: map[string]string{}}
+	for i, line := range strings.Split(string(text), "\n") {
+		fields := strings.Fields(line)
+		if len(fields) == 0 || strings.HasPrefix(fields[0], "#") {
+			continue
+		}
+		if len(fields) != 2 {
+			return tokens{}, fmt.Errorf("%s:%d: write the name of a cluster, a space, and its token", path, i+1)
+		}
+		key := filepath.Clean(fields[0])
+		if t.values[key] != "" {
+			return tokens{}, fmt.Errorf("%s:%d: this cluster has a token already; "+
+				"if two clusters have the same name, write the paths of their specs instead", path, i+1)
+		}
+		t.values[key] = fields[1]
+	}
+	return t, nil
+}
+
+// of returns the token of a cluster. An entry for the path of the spec takes precedence over one for its name.
+func (t tokens) of(s Spec) (string, error) {
+	value := cmp.Or(t.values[filepath.Clean(s.Path)], t.values[s.Cluster.Name])
+	if value == "" {
+		return "", fmt.Errorf("%s has no token for this cluster: add the line \"%s TOKEN\"", t.path, s.Cluster.Name)
+	}
+	if !strings.Contains(value, "/") { // a token has no slash
+		return value, nil
+	}
+	if !filepath.IsAbs(value) {
+		value = filepath.Join(filepath.Dir(t.path), value)
+	}
+	text, err := os.ReadFile(value)
+	if err != nil {
+		return "", fmt.Errorf("read the token: %w", err)
+	}
+	return strings.TrimSpace(string(text)), nil
+}
+
+func (t tokens) connect(a *cli.App, s Spec) (*api.Client, error) {
+	if err := s.Problem(); err != nil {
+		return nil, err
+	}
+	token, err := t.of(s)
+	if err != nil {
+		return nil, err
+	}
+	var addrs []string
+	for _, n := range s.Cluster.Nodes {
+		addrs = append(addrs, net.JoinHostPort(n.Host, strconv.Itoa(n.Ports.API)))
+	}
+	return a.ClientAt(addrs, token)
+}

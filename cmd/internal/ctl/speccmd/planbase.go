@@ -1,0 +1,205 @@
+package speccmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+
+	"github.com/ramhq/ram/cmd/internal/ctl/cli"
+	"github.com/ramhq/ram/cmd/internal/ctl/fleet"
+	"github.com/ramhq/ram/cmd/internal/render"
+	"github.com/ramhq/ram/reconcile/preview"
+	"github.com/ramhq/ram/spec/gitrepo"
+	"github.com/ramhq/ram/spec/specfile"
+)
+
+// planFromBase compares the specs in the work tree with those in a commit.
+func (a app) planFromBase(ctx context.Context, f planFlags, args []string) error {
+	target, find := f.fleet.Dir, specfile.Find
+	if target == "" {
+		path, err := a.path(f.specFlags, args)
+		if err != nil {
+			return err
+		}
+		if path == "" || path == specfile.Stdin {
+			return cli.Usagef("--base needs a spec in a Git work tree: name a file or a directory, or use --recursive")
+		}
+		target, find = path, findOne
+	}
+	base, err := exportBase(ctx, target, f.base)
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(base.dir)
+
+	opts := a.specOptions(target, f.specFlags)
+	opts.IgnoreUndeclared = f.fleet.Dir != ""
+	after, err := loadExisting(ctx, target, find, opts)
+	if err != nil {
+		return err
+	}
+	before, err := base.load(ctx, target, find, opts)
+	if err != nil {
+		return err
+	}
+	if len(before)+len(after) == 0 {
+		return fmt.Errorf("there is no spec at %s, either in the work tree or in %s", target, f.base)
+	}
+	plans := fleet.Map(pairSpecs(before, after), runtime.GOMAXPROCS(0), specPair.plan)
+	return a.showPlanSet(render.NewPlanSet(base.name, plans), f.detailed)
+}
+
+// findOne returns path, unless it is a directory that has no spec files, as after git rm.
+func findOne(path string) ([]string, error) {
+	entries, err := os.ReadDir(path)
+	if err == nil && !slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return filepath.Ext(e.Name()) == ".hcl" }) {
+		return nil, nil
+	}
+	return []string{path}, nil
+}
+
+type finder func(path string) ([]string, error)
+
+// loadExisting evaluates the specs at target. There are none if target does not exist.
+func loadExisting(ctx context.Context, target string, find finder, opts specfile.Options) ([]fleet.Spec, error) {
+	if _, err := os.Stat(target); errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	paths, err := find(target)
+	return fleet.Load(ctx, paths, opts), err
+}
+
+// baseTree is a commit that was exported to a temporary directory.
+type baseTree struct {
+	name     string // the revision and its abbreviated commit ID
+	workTree string
+	dir      string
+}
+
+// exportBase exports a commit of the repository that contains target. The caller must remove the directory.
+func exportBase(ctx context.Context, target, revision string) (baseTree, error) {
+	workTree := specfile.WorkTree(target)
+	if workTree == "" {
+		return baseTree{}, fmt.Errorf("--base needs Git, and %s is not in a Git work tree", target)
+	}
+	repo, _, err := gitrepo.OpenLocal(ctx, workTree)
+	if err != nil {
+		return baseTree{}, err
+	}
+	commit, err := repo.Resolve(ctx, revision)
+	if errors.Is(err, gitrepo.ErrNotFound) {
+		return baseTree{}, fmt.Errorf("the repository has no commit %s: fetch it; a shallow clone may lack it", revision)
+	}
+	if err != nil {
+		return baseTree{}, err
+	}
+	base := baseTree{name: commit.ID[:7], workTree: workTree}
+	if !strings.HasPrefix(commit.ID, revision) {
+		base.name = fmt.Sprintf("%s (%s)", revision, base.name)
+	}
+	if base.dir, err = os.MkdirTemp("", "ramctrl-base-"); err != nil {
+		return baseTree{}, err
+	}
+	if err := repo.Export(ctx, commit.ID, base.dir); err != nil {
+		return baseTree{}, errors.Join(fmt.Errorf("read %s: %w", revision, err), os.RemoveAll(base.dir))
+	}
+	return base, nil
+}
+
+// locate returns the path in the export that corresponds to a path in the work tree, or "" for one outside of it.
+func (b baseTree) locate(path string) string {
+	path, _ = filepath.Abs(path)
+	if inside, err := filepath.Rel(b.workTree, path); err == nil && filepath.IsLocal(inside) {
+		return filepath.Join(b.dir, inside)
+	}
+	return ""
+}
+
+// load evaluates the specs that the commit has at target, and gives them their paths in the work tree. A variable file
+// is read from the commit if it is there; others, such as ignored files with secrets, are the same for both sides.
+func (b baseTree) load(ctx context.Context, target string, find finder, opts specfile.Options) ([]fleet.Spec, error) {
+	opts.Root, opts.IgnoreUndeclared, opts.VarFiles = b.dir, true, slices.Clone(opts.VarFiles)
+	for i, path := range opts.VarFiles {
+		if _, err := os.Stat(b.locate(path)); err == nil {
+			opts.VarFiles[i] = b.locate(path)
+		}
+	}
+	exported := b.locate(target)
+	specs, err := loadExisting(ctx, exported, find, opts)
+	for i, s := range specs {
+		specs[i].Path = filepath.Join(target, strings.TrimPrefix(s.Path, exported))
+		if problem := s.Problem(); problem != nil {
+			specs[i].Err = errors.New(strings.ReplaceAll(problem.Error(), b.dir+"/", ""))
+		}
+	}
+	return specs, err
+}
+
+// specPair is the spec of one cluster in the base and in the work tree. One of them may be nil.
+type specPair struct{ before, after *fleet.Spec }
+
+// pairSpecs matches specs by path, and the rest by the name of the cluster, so that moving a spec deletes nothing. The
+// result is in the order of after, followed by the deleted specs.
+func pairSpecs(before, after []fleet.Spec) []specPair {
+	unmatched := map[string]*fleet.Spec{}
+	for i, s := range before {
+		unmatched[s.Path] = &before[i]
+	}
+	var pairs []specPair
+	for i, s := range after {
+		path := filepath.Clean(s.Path)
+		pairs = append(pairs, specPair{before: unmatched[path], after: &after[i]})
+		delete(unmatched, path)
+	}
+	for i, s := range before {
+		if unmatched[s.Path] == nil {
+			continue
+		}
+		moved := slices.IndexFunc(pairs, func(p specPair) bool {
+			return p.before == nil && p.after.Cluster != nil && s.Cluster != nil && p.after.Cluster.Name == s.Cluster.Name
+		})
+		if moved >= 0 {
+			pairs[moved].before = &before[i]
+		} else {
+			pairs = append(pairs, specPair{before: &before[i]})
+		}
+	}
+	return pairs
+}
+
+func (p specPair) plan() render.ClusterPlan {
+	switch {
+	case p.after == nil:
+		return unplanned(*p.before, render.OutcomeDeleted, nil)
+	case p.after.Cluster == nil:
+		return unplanned(*p.after, render.OutcomeFailed, p.after.Problem())
+	case p.before == nil:
+		p.before = &fleet.Spec{}
+	case p.before.Cluster == nil: // not a failure: the pull request may be the one that repairs it
+		return unplanned(*p.after, render.OutcomeUnknown, p.before.Problem())
+	case p.before.Cluster.Digest() == p.after.Cluster.Digest():
+		result := unplanned(*p.after, render.OutcomeUnchanged, nil)
+		result.MovedFrom = p.movedFrom()
+		return result
+	}
+	plan, err := preview.Plan(p.before.Cluster, p.after.Cluster)
+	if err != nil {
+		return unplanned(*p.after, render.OutcomeUnknown, err)
+	}
+	result := render.NewClusterPlan(p.after.Path, plan)
+	result.MovedFrom = p.movedFrom()
+	return result
+}
+
+func (p specPair) movedFrom() string {
+	if p.before.Path == filepath.Clean(p.after.Path) {
+		return ""
+	}
+	return p.before.Path
+}

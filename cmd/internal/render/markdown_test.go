@@ -1,0 +1,71 @@
+package render_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/ramhq/ram/cmd/internal/render"
+	"github.com/ramhq/ram/reconcile"
+)
+
+func markdown(t *testing.T, clusters ...render.ClusterPlan) string {
+	t.Helper()
+	var out strings.Builder
+	if err := render.PlansMarkdown(&out, render.NewPlanSet("main", clusters)); err != nil {
+		t.Fatal(err)
+	}
+	return out.String()
+}
+
+func changedPlan(name string, attributes int, destroys string) render.ClusterPlan {
+	change := reconcile.Change{Action: reconcile.ActionUpdate, Object: "postgres", Destroys: destroys}
+	for i := range attributes {
+		change.Attributes = append(change.Attributes, reconcile.Attribute{Name: fmt.Sprint("p", i), Old: "1", New: "2"})
+	}
+	plan := reconcile.Plan{Cluster: name, Base: reconcile.Base{Revision: 1}, Changes: []reconcile.Change{change}}
+	return render.NewClusterPlan("clusters/"+name, plan)
+}
+
+func TestMarkdownFitsIntoACommentAndKeepsWhatIsDestroyed(t *testing.T) {
+	var many []render.ClusterPlan
+	for i := range 1000 {
+		many = append(many, changedPlan(fmt.Sprint("c", i), 5, ""))
+	}
+	for name, clusters := range map[string][]render.ClusterPlan{
+		"many plans":     append(many, changedPlan("last", 1, "slot x")),
+		"one large plan": {changedPlan("last", 10_000, "slot x")},
+	} {
+		text := markdown(t, clusters...)
+		if len(text) > 60_000 || !strings.Contains(strings.ToLower(text), "omitted") ||
+			!strings.Contains(text, "| `slot x` |") || !strings.Contains(text, "<details open><summary>last") ||
+			strings.Count(text, "```diff\n") != strings.Count(text, "\n```\n") {
+			t.Errorf("%s: %d bytes:\n%s", name, len(text), text[:2000])
+		}
+	}
+}
+
+func TestMarkdownShowsForeignTextOnlyAsCode(t *testing.T) {
+	const foreign = "`|<b>@someone"
+	text := markdown(t,
+		render.ClusterPlan{Path: foreign, Outcome: render.OutcomeFailed, Error: "```\n   ````\n/label x\n" + foreign},
+		changedPlan(foreign, 1, foreign+"\n```"))
+	inBlock := false
+	for line := range strings.Lines(text) {
+		if strings.HasPrefix(strings.TrimSpace(line), "```") {
+			inBlock = !inBlock
+			continue
+		}
+		if strings.HasPrefix(line, "/") || strings.HasPrefix(line, "|") && strings.Count(line, "|") != 6 {
+			t.Errorf("line %q", line)
+		}
+		for i, part := range strings.Split(line, "`") {
+			if !inBlock && i%2 == 0 && (strings.Contains(part, "@someone") || strings.Contains(part, "<b>")) {
+				t.Errorf("not in code: %q", line)
+			}
+		}
+	}
+	if inBlock || strings.Count(text, "@someone") < 4 {
+		t.Error(text)
+	}
+}

@@ -1,0 +1,171 @@
+package render
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/ramhq/ram/reconcile"
+)
+
+// Outcome classifies the result of planning one cluster.
+type Outcome string
+
+// The outcomes.
+const (
+	OutcomeFailed    Outcome = "failed"    // the spec is invalid, or the cluster returned no plan
+	OutcomeRejected  Outcome = "rejected"  // the cluster does not accept the spec
+	OutcomeBlocked   Outcome = "blocked"   // the cluster differs from the spec, and no step is possible
+	OutcomeUnknown   Outcome = "unknown"   // the spec is valid, but the one in the base is unusable
+	OutcomeDeleted   Outcome = "deleted"   // only the base has the spec
+	OutcomeChanged   Outcome = "changed"   // the plan has changes or steps
+	OutcomeNew       Outcome = "new"       // there is no earlier spec
+	OutcomeUnchanged Outcome = "unchanged" // there is nothing to do
+)
+
+// outcomes are ordered by how much attention they need.
+var outcomes = []Outcome{
+	OutcomeFailed, OutcomeRejected, OutcomeBlocked, OutcomeUnknown, OutcomeDeleted, OutcomeChanged, OutcomeNew,
+	OutcomeUnchanged,
+}
+
+// ClusterPlan is the result of planning one of several clusters.
+type ClusterPlan struct {
+	// Path is that of the spec. MovedFrom is its path in the base, if that differs.
+	Path      string `json:"path"`
+	MovedFrom string `json:"moved_from,omitempty"`
+	// Cluster is empty if the spec is invalid.
+	Cluster string  `json:"cluster,omitempty"`
+	Outcome Outcome `json:"outcome"`
+	// Plan is nil if none was made. Error is the reason for OutcomeFailed and OutcomeUnknown, in one or more lines.
+	Plan  *reconcile.Plan `json:"plan,omitempty"`
+	Error string          `json:"error,omitempty"`
+}
+
+// NewClusterPlan returns the result for a cluster that has a plan.
+func NewClusterPlan(path string, p reconcile.Plan) ClusterPlan {
+	c := ClusterPlan{Path: path, Cluster: p.Cluster, Outcome: OutcomeChanged, Plan: &p}
+	switch {
+	case p.Refused():
+		c.Outcome = OutcomeRejected
+	case p.Empty() && len(p.Blocked) > 0:
+		c.Outcome = OutcomeBlocked
+	case p.Empty():
+		c.Outcome = OutcomeUnchanged
+	case p.Base.Revision == 0:
+		c.Outcome = OutcomeNew
+	}
+	return c
+}
+
+// PlanSet is the output of ramctrl plan with --base or --recursive.
+type PlanSet struct {
+	Format int `json:"format"`
+	// Base describes the commit that the specs were compared with. It is empty if the clusters made the plans.
+	Base string `json:"base,omitempty"`
+	// Outcomes counts the clusters by outcome, and has an entry for each.
+	Outcomes map[Outcome]int `json:"outcomes"`
+	// Restarts is the number of restarts in all plans.
+	Restarts int `json:"restarts"`
+	// WritesInterrupted and Destructive count the plans that interrupt writes, and that destroy something, whether or
+	// not it is protected.
+	WritesInterrupted int           `json:"writes_interrupted"`
+	Destructive       int           `json:"destructive"`
+	Clusters          []ClusterPlan `json:"clusters"`
+}
+
+// NewPlanSet returns the plans with their totals.
+func NewPlanSet(base string, clusters []ClusterPlan) PlanSet {
+	s := PlanSet{Format: reconcile.PlanFormat, Base: base, Outcomes: map[Outcome]int{}, Clusters: clusters}
+	for _, outcome := range outcomes {
+		s.Outcomes[outcome] = 0
+	}
+	for _, c := range clusters {
+		s.Outcomes[c.Outcome]++
+		if c.destructive() {
+			s.Destructive++
+		}
+		if c.Plan != nil {
+			s.Restarts += c.Plan.Summary.Restarts
+			if c.Plan.Summary.WritesInterrupted {
+				s.WritesInterrupted++
+			}
+		}
+	}
+	return s
+}
+
+func (c ClusterPlan) destructive() bool { return c.Plan != nil && len(c.Plan.Destroyed()) > 0 }
+
+// notable reports whether there is more to show than that the cluster is unchanged.
+func (c ClusterPlan) notable() bool {
+	return c.Outcome != OutcomeUnchanged || c.MovedFrom != "" || c.Plan != nil && len(c.Plan.Warnings) > 0
+}
+
+func (c ClusterPlan) title() string {
+	if c.Cluster == "" || c.Path == "" {
+		return cmp.Or(c.Cluster, c.Path)
+	}
+	return fmt.Sprintf("%s (%s)", c.Cluster, c.Path)
+}
+
+// details returns the plan, or the reason why there is none, as lines of text.
+func (c ClusterPlan) details(style Style) string {
+	var out strings.Builder
+	if c.MovedFrom != "" {
+		fmt.Fprintf(&out, "The spec has moved from %s.\n", printable(c.MovedFrom))
+	}
+	switch {
+	case c.Plan != nil:
+		(&planText{out: &out, style: style, plan: *c.Plan, untitled: true}).whole()
+	case c.Outcome == OutcomeDeleted:
+		out.WriteString("The spec is deleted. The cluster keeps running with its last spec; no data is destroyed.\n")
+	case c.Outcome == OutcomeUnknown:
+		out.WriteString("The spec is valid, but its effects are unknown, because the base cannot be used:\n\n")
+	}
+	for line := range strings.Lines(c.Error) {
+		out.WriteString(printable(strings.TrimSuffix(line, "\n")) + "\n")
+	}
+	return out.String()
+}
+
+// summary returns the totals as one sentence.
+func (s PlanSet) summary() string {
+	var counts []string
+	for _, outcome := range outcomes {
+		if n := s.Outcomes[outcome]; n > 0 {
+			counts = append(counts, fmt.Sprintf("%d %s", n, outcome))
+		}
+	}
+	line := count(len(s.Clusters), "cluster") + ": " + strings.Join(counts, ", ")
+	if s.Restarts > 0 {
+		line += "; " + count(s.Restarts, "restart")
+	}
+	if s.WritesInterrupted > 0 {
+		line += "; writes are interrupted in " + count(s.WritesInterrupted, "cluster")
+	}
+	if s.Destructive > 0 {
+		line += "; destructive changes in " + count(s.Destructive, "cluster")
+	}
+	return line + "."
+}
+
+// offlineNote completes a sentence that begins "Compared with BASE".
+const offlineNote = ", assuming healthy clusters. No cluster was contacted."
+
+// Plans writes the plan of each cluster that is not unchanged, and a summary in one line.
+func Plans(w io.Writer, s PlanSet, style Style) error {
+	var out strings.Builder
+	for _, c := range s.Clusters {
+		if c.notable() {
+			fmt.Fprintf(&out, "%s: %s\n\n%s\n", style.Bold(printable(c.title())), c.Outcome, c.details(style))
+		}
+	}
+	if s.Base != "" {
+		fmt.Fprintf(&out, "Compared with %s%s\n", s.Base, offlineNote)
+	}
+	out.WriteString(style.Bold(s.summary()) + "\n")
+	_, err := io.WriteString(w, out.String())
+	return err
+}

@@ -1,0 +1,158 @@
+package preview
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// Model is a cluster without failures, whose agents apply each assignment immediately.
+type Model struct {
+	Record   *state.Record
+	Observed state.Observed
+}
+
+// Arbitrary values that every server of a Model reports.
+const (
+	systemID = pg.SystemID(7300000000000000001)
+	lsn      = pg.LSN(0x3000060)
+)
+
+// NewModel returns a cluster whose ramds have formed a Raft group, and which has neither a spec nor data.
+func NewModel(c *spec.Cluster) (*Model, error) {
+	m := &Model{Record: &state.Record{}, Observed: state.Observed{Nodes: map[string]state.NodeView{}}}
+	bootstrap := state.Bootstrap{Cluster: c.Name, ClusterID: "0f1e2d3c"}
+	voters := c.Voters()
+	for _, n := range c.Nodes {
+		bootstrap.Members = append(bootstrap.Members, m.start(n, slices.Contains(voters, n.Name)))
+	}
+	return m, m.apply(state.Command{Bootstrap: &bootstrap})
+}
+
+// Join starts ramd on the nodes of c that are not members yet.
+func (m *Model) Join(c *spec.Cluster) error {
+	voters := c.Voters()
+	for _, n := range c.Nodes {
+		if _, known := m.Record.Members[n.Name]; known {
+			continue
+		}
+		member := m.start(n, slices.Contains(voters, n.Name))
+		if err := m.apply(state.Command{AddMember: &state.AddMember{Member: member}}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// start adds the report of an empty host.
+func (m *Model) start(n spec.Node, voter bool) state.Member {
+	incarnation := n.Name + "-1"
+	m.Observed.Nodes[n.Name] = state.NodeView{
+		Reported: true, Reachable: true, SinceReport: 40 * time.Millisecond,
+		Report: state.Report{
+			Node: n.Name, Incarnation: incarnation, Ramd: "v1.0.0",
+			Data: pg.DataDirectory{State: pg.DirAbsent}, Server: pg.Server{State: pg.ServerStopped},
+		},
+	}
+	m.Observed.Raft = append(m.Observed.Raft, state.RaftMember{Name: n.Name, Incarnation: incarnation, Voter: voter})
+	return state.Member{Name: n.Name, Incarnation: incarnation, Host: n.Host, APIPort: n.Ports.API, RaftPort: n.Ports.Raft}
+}
+
+func (m *Model) apply(cmd state.Command) (err error) {
+	cmd.At, cmd.By = time.Date(2026, 11, 20, 12, 0, 0, 0, time.UTC), "model"
+	m.Record, err = state.Transition(m.Record, cmd)
+	return err
+}
+
+// Converge accepts the spec with which the Model was made, and executes plans until one is empty.
+func (m *Model) Converge(c *spec.Cluster) error {
+	accept := state.AcceptSpec{Spec: c, Base: m.Record.Revision, Trigger: state.TriggerApply}
+	if err := m.apply(state.Command{AcceptSpec: &accept}); err != nil {
+		return err
+	}
+	var plan reconcile.Plan
+	for range 50 + 5*len(c.Nodes) {
+		if plan = reconcile.Diff(c, m.Record, m.Observed); plan.Empty() {
+			break
+		}
+		for _, step := range reconcile.ReadySteps(plan) {
+			if err := m.apply(state.Command{BeginStep: &state.BeginStep{Step: step.ID, Change: *step.Change()}}); err != nil {
+				return err
+			}
+		}
+		for _, a := range m.Record.Assignments {
+			m.obey(a)
+		}
+	}
+	switch {
+	case len(plan.Blocked) > 0:
+		return fmt.Errorf("no cluster can converge to the spec: %s", plan.Blocked[0].Reason)
+	case len(plan.Steps) > 0:
+		step := plan.Steps[0]
+		return fmt.Errorf("cannot model the cluster: step %s does not finish (%s)", step.ID, cmp.Or(step.WaitingFor, step.Reason))
+	}
+	return nil
+}
+
+// obey makes the report of a node show that its assignment is applied.
+func (m *Model) obey(a state.Assignment) {
+	view := m.Observed.Nodes[a.Node]
+	r := &view.Report
+	if r.StartedSerial == 0 || r.StartedSerial < a.Restart {
+		r.StartedSerial = a.Serial
+	}
+	r.Serial, r.AppliedSerial, r.WrittenSerial, r.LoadedSerial = a.Serial, a.Serial, a.Serial, a.Serial
+	r.Data = pg.DataDirectory{
+		State: pg.DirCluster, Version: a.Server.Version, SystemID: systemID,
+		Timeline: 1, Generation: a.Generation, Standby: a.Role == state.RoleStandby,
+	}
+	r.Server = pg.Server{
+		State: pg.ServerRunning, Guarded: true, Recovery: a.Role == state.RoleStandby, Timeline: 1, LSN: lsn,
+		Size: r.Server.Size, Settings: map[string]string{"port": strconv.Itoa(a.Server.Port)},
+	}
+	defaults := pg.DefaultStandbyMinimum(a.Server.Version)
+	for _, name := range pgconf.HotStandbyMinimums {
+		r.Server.Settings[name] = strconv.FormatInt(defaults.Of(name), 10)
+	}
+	for _, name := range pgconf.WatchedSettings() {
+		if v, ok := a.Settings[name]; ok {
+			r.Server.Settings[name] = v
+		}
+	}
+	for _, name := range a.Slots {
+		r.Server.Slots = append(r.Server.Slots, pg.Slot{Name: name, Active: true, WALStatus: "reserved"})
+	}
+	r.Server.AllWALRead = true
+	if a.Role == state.RolePrimary {
+		r.UsedStartPermit, r.SyncEffectiveLSN = a.Serial, lsn
+		r.Server.Senders = m.senders(a.Node)
+	}
+	if a.Upstream != nil {
+		r.Server.Receiver = &pg.WALReceiver{
+			Status: "streaming", Host: a.Upstream.Host, Port: a.Upstream.Port, Slot: a.Upstream.Slot, Timeline: 1,
+		}
+	}
+	m.Observed.Nodes[a.Node] = view
+}
+
+// senders returns a WAL sender for each standby of a node.
+func (m *Model) senders(upstream string) []pg.WALSender {
+	var list []pg.WALSender
+	for _, name := range slices.Sorted(maps.Keys(m.Record.Assignments)) {
+		if up := m.Record.Assignments[name].Upstream; up != nil && up.Node == upstream {
+			list = append(list, pg.WALSender{
+				Application: pg.ApplicationName(name), State: "streaming", SentLSN: lsn, FlushLSN: lsn, ReplayLSN: lsn,
+			})
+		}
+	}
+	return list
+}

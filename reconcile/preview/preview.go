@@ -1,0 +1,63 @@
+// Package preview plans the change from one spec to another without a cluster. It has no rules of its own: it runs
+// [reconcile.Diff] against a [Model] that has converged to the first spec.
+package preview
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/spec"
+)
+
+// Plan returns the plan that a healthy cluster with the spec before would make for the spec after. A nil before is a
+// new cluster on empty hosts. Both specs must be valid, and are not modified.
+//
+// The plan assumes that the primary is the node with the highest priority among those that can remain primary, and
+// that ramd runs on new nodes. It cannot show what depends on the state of a real cluster: drift, sizes, the checks of
+// hosts, and backups that expire. Its revision numbers are those of the model, and it cannot be applied.
+func Plan(before, after *spec.Cluster) (reconcile.Plan, error) {
+	model, err := NewModel(cmp.Or(before, after))
+	if err != nil {
+		return reconcile.Plan{}, err
+	}
+	if before != nil {
+		if err := model.Converge(running(before, after)); err != nil {
+			return reconcile.Plan{}, err
+		}
+		record := *model.Record
+		record.Spec = before
+		model.Record = &record
+		if err := model.Join(after); err != nil {
+			return reconcile.Plan{}, err
+		}
+	}
+	plan := reconcile.Diff(after, model.Record, model.Observed)
+	plan.Spec, plan.Base.Observed = after.PublicDigest(), ""
+	if before == nil {
+		return plan, nil
+	}
+	for _, n := range before.Nodes {
+		if _, stays := after.Node(n.Name); !stays && n.Promotable() && !plan.Refused() {
+			plan.Warnings = append(plan.Warnings, fmt.Sprintf(
+				"the cluster rejects this spec while node %s is the primary; if it is, run ramctrl switchover first", n.Name))
+		}
+	}
+	return plan, nil
+}
+
+// running returns a spec from which the model initializes the servers that before has once it runs. It omits how the
+// cluster began and ended, and prefers a primary that can remain one in after.
+func running(before, after *spec.Cluster) *spec.Cluster {
+	c := *before
+	c.Bootstrap, c.ReleaseTo, c.Nodes = nil, "", slices.Clone(before.Nodes)
+	for i, n := range c.Nodes {
+		if next, stays := after.Node(n.Name); n.Promotable() && stays && next.Promotable() {
+			c.Nodes[i].Priority++
+		} else if n.Promotable() {
+			c.Nodes[i].Priority = 1
+		}
+	}
+	return &c
+}
