@@ -9,6 +9,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/operation/tlsrollout"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -24,7 +25,7 @@ func (d *planner) targetAssignment(n spec.Node) state.Assignment {
 		Server:   state.ServerOf(d.desired, n),
 		Settings: d.settingsFor(n),
 		Ident:    d.desired.Postgres.Ident, DriftPolicy: d.desired.Drift,
-		MovedFrom: current.MovedFrom, TakeOver: d.takenOver(n, current), TLSCAFile: d.tlsCAFile(),
+		MovedFrom: current.MovedFrom, TakeOver: d.takenOver(n, current), TLSCAFile: tlsrollout.CAFile(d.desired),
 	}
 	d.setTLS(&a, d.tls.Next)
 	d.assignSlots(&a, n, current)
@@ -80,7 +81,7 @@ func (d *planner) nextAssignment(n spec.Node, target state.Assignment) state.Ass
 	}
 	d.setTLS(&target, d.tls.Now)
 	if d.tls.KeepsAuthority && current.Role != "" {
-		pgconf.KeepAuthority(&target, current)
+		tlsrollout.KeepAuthority(&target, current)
 	}
 	next := target
 	if n.Name == d.primary.Name {
@@ -123,14 +124,6 @@ func reissue(node string, a state.Assignment) *state.StateChange {
 
 func (d *planner) major() int { return d.desired.Postgres.Version }
 
-// hasApplied reports whether a node's server runs with everything that its current
-// assignment asks for. An agent that has just started holds no assignment yet; then it is
-// enough that the server has loaded the configuration.
-func hasApplied(v state.NodeView, current state.Assignment) bool {
-	r := v.Report
-	return v.Running() && r.LoadedSerial >= current.Serial && (r.AppliedSerial >= current.Serial || r.Serial == 0)
-}
-
 // caughtUp reports whether a standby streams and has all WAL that the primary had at its
 // last report.
 func (d *planner) caughtUp(node string) bool {
@@ -149,7 +142,7 @@ func (d *planner) diverged(node string) bool {
 	}
 	// When the standby is more than one timeline behind, the point where its own timeline
 	// ended is not known here. pg_rewind finds it.
-	unknown := s.Timeline+1 < up.Timeline && hasApplied(view, current) && view.Report.Serial == current.Serial && !d.canCatchUpFromArchive(view)
+	unknown := s.Timeline+1 < up.Timeline && view.HasApplied(current) && view.Report.Serial == current.Serial && !d.canCatchUpFromArchive(view)
 	return s.LSN > up.SwitchPoint || unknown
 }
 
@@ -280,10 +273,10 @@ func (d *planner) planLogicalSlots(n spec.Node, view state.NodeView, target stat
 		names[i] = s.Name
 	}
 	d.addStep(Step{
-		ID: stepID(state.StepSlots, n.Name), Kind: state.StepSlots, Node: n.Name,
+		ID: state.StepSlots.ID(n.Name), Kind: state.StepSlots, Node: n.Name,
 		Summary: fmt.Sprintf("create %s on %s: %s", state.Count(len(names), "logical slot"), n.Name, strings.Join(names, ", ")),
 		Reason:  "the spec declares them, and every primary has them",
-		After:   d.planned(stepID(state.StepConfigure, n.Name), stepID(state.StepRestart, n.Name)),
+		After:   d.planned(state.StepConfigure.ID(n.Name), state.StepRestart.ID(n.Name)),
 	})
 	if problem := view.Report.SlotProblem; problem != "" {
 		d.block(n.Name, "node %s: %s", n.Name, problem)
@@ -293,7 +286,7 @@ func (d *planner) planLogicalSlots(n spec.Node, view state.NodeView, target stat
 // slotsToDrop returns those of an assignment's DropSlots that were not seen to be gone.
 func (d *planner) slotsToDrop(current state.Assignment) []string {
 	view := d.obs.Nodes[current.Node]
-	if !hasApplied(view, current) {
+	if !view.HasApplied(current) {
 		return current.DropSlots
 	}
 	s := view.Report.Server

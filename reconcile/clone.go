@@ -146,13 +146,13 @@ func (d *planner) canCatchUpFromArchive(v state.NodeView) bool {
 // standby can have only later is part of the plan too.
 func (d *planner) planClone(n spec.Node, view state.NodeView, current state.Assignment, reason string) {
 	s := Step{
-		ID: stepID(state.StepClone, n.Name), Kind: state.StepClone, Node: n.Name,
+		ID: state.StepClone.ID(n.Name), Kind: state.StepClone, Node: n.Name,
 		Summary: fmt.Sprintf("clone %s from %s", n.Name, d.primary.Name),
 		Reason:  reason,
 		From:    d.primary.Name,
 		Bytes:   d.obs.Nodes[d.primary.Name].Report.Server.Size,
 	}
-	s.After = d.planned(stepID(state.StepJoin, n.Name), stepID(state.StepInit, d.primary.Name), stepID(state.StepTakeOver, d.primary.Name), stepID(state.StepStart, d.primary.Name))
+	s.After = d.planned(state.StepJoin.ID(n.Name), state.StepInit.ID(d.primary.Name), state.StepTakeOver.ID(d.primary.Name), state.StepStart.ID(d.primary.Name))
 	data := view.Report.Data
 	if !d.isMember(n.Name) && (d.rec.SystemID != 0 || state.ExistingData(d.desired) != nil) {
 		s.Details = []string{fmt.Sprintf("if a standby of this cluster runs on %s, or a copy of its data is there, ram uses that instead when the node has joined", n.Name)}
@@ -199,7 +199,7 @@ func (d *planner) planClone(n spec.Node, view state.NodeView, current state.Assi
 	d.addStep(s)
 	if later := d.settingsNeedingRestart(a.Settings, target.Settings); len(later) > 0 {
 		d.laterRestarts = append(d.laterRestarts, Step{
-			ID: stepID(state.StepRestart, n.Name), Kind: state.StepRestart, Node: n.Name,
+			ID: state.StepRestart.ID(n.Name), Kind: state.StepRestart, Node: n.Name,
 			Summary: fmt.Sprintf("restart PostgreSQL on %s", n.Name),
 			Reason:  strings.Join(later, ", "),
 			After:   []string{s.ID}, elective: true,

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/operation/tlsrollout"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -15,7 +16,7 @@ import (
 // when the assignment changes, when somebody changed a file by hand, or when an operator
 // requested a reload.
 func (d *planner) planConfigure(n spec.Node, view state.NodeView, current, target state.Assignment) {
-	id := stepID(state.StepConfigure, n.Name)
+	id := state.StepConfigure.ID(n.Name)
 	inWindow := d.nextAssignment(n, target)
 	next := d.assignableNow(n, inWindow)
 	s := Step{
@@ -89,32 +90,8 @@ func changesUpstream(from, to state.Assignment) bool {
 // coveredByAnotherStep reports whether the plan has another step that shows what the agent is
 // still doing for its assignment.
 func (d *planner) coveredByAnotherStep(n spec.Node, view state.NodeView, current state.Assignment) bool {
-	return d.ids[stepID(state.StepStart, n.Name)] || d.restartInProgress(n, view, current) ||
+	return d.ids[state.StepStart.ID(n.Name)] || d.restartInProgress(n, view, current) ||
 		n.Name == d.primary.Name && d.rec.Sync.Next != nil
-}
-
-// chooseTLS finds out how far the cluster is on its way to TLS, or back.
-func (d *planner) chooseTLS() {
-	var nodes []pgconf.TLSNode
-	for _, n := range d.nodes {
-		view, current := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name]
-		if !n.Witness {
-			nodes = append(nodes, pgconf.TLSNode{
-				Name: n.Name, Assigned: current.TLS, HasAssignment: current.Role == state.RolePrimary || current.Role == state.RoleStandby,
-				OtherAuthority: current.TLSCAFile != d.tlsCAFile(),
-				Applied:        hasApplied(view, current), Problem: view.Report.TLSProblem, Proves: view.Report.TLSVerified,
-			})
-		}
-	}
-	d.tls = pgconf.ChooseTLS(pgconf.WantedTLS(d.desired), nodes)
-}
-
-// tlsCAFile returns the file with the authorities that the spec asks for.
-func (d *planner) tlsCAFile() string {
-	if !d.desired.ManagesTLS() {
-		return ""
-	}
-	return d.desired.Postgres.TLSCAFile
 }
 
 // setTLS gives an assignment a phase of TLS, with the lines of pg_hba.conf that belong to it.
@@ -129,7 +106,7 @@ func (d *planner) setTLS(a *state.Assignment, phase state.TLSPhase) {
 func (d *planner) differsInTLS(next, target state.Assignment) bool {
 	d.setTLS(&target, d.tls.Now)
 	if d.tls.KeepsAuthority {
-		pgconf.KeepAuthority(&target, next)
+		tlsrollout.KeepAuthority(&target, next)
 	}
 	return next.Equal(target)
 }

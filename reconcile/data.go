@@ -63,10 +63,10 @@ func (d *planner) planInit() {
 		return
 	}
 	s := Step{
-		ID: stepID(state.StepInit, name), Kind: state.StepInit, Node: name,
+		ID: state.StepInit.ID(name), Kind: state.StepInit, Node: name,
 		Summary: fmt.Sprintf("initialise PostgreSQL %d on %s and start it as primary", d.desired.Postgres.Version, name),
 		Reason:  "the cluster has no data yet",
-		After:   d.planned(stepID(state.StepJoin, name)),
+		After:   d.planned(state.StepJoin.ID(name)),
 	}
 	source := state.BootstrapSource(d.desired)
 	if source != nil {
@@ -109,7 +109,7 @@ func (d *planner) continueInit(view state.NodeView, current state.Assignment, so
 	case !current.Equal(a):
 		a.Serial++
 		return &state.StateChange{Assignments: []state.NodeAssignment{{Node: a.Node, Assignment: a}}}
-	case data.State == pg.DirCluster && data.Generation >= current.Generation && hasApplied(view, current):
+	case data.State == pg.DirCluster && data.Generation >= current.Generation && view.HasApplied(current):
 		return &state.StateChange{SystemID: data.SystemID}
 	}
 	return nil
@@ -191,21 +191,21 @@ func (d *planner) blockUnreachable(n spec.Node, view state.NodeView) {
 func (d *planner) planStart(n spec.Node, view state.NodeView, current state.Assignment) {
 	r := view.Report
 	serverState := r.Server.State
-	justStarted := r.Serial > 0 && r.StartedSerial == current.Serial && !hasApplied(view, current)
+	justStarted := r.Serial > 0 && r.StartedSerial == current.Serial && !view.HasApplied(current)
 	promotedByHand := current.Role == state.RoleStandby && serverState == pg.ServerRunning && !r.Server.Recovery
 	if d.restartInProgress(n, view, current) || !view.Reachable || serverState == pg.ServerRunning && !justStarted && !promotedByHand || r.Data.State != pg.DirCluster {
 		return
 	}
 	if promotedByHand || current.Role == state.RoleStandby && current.Upstream != nil && serverState == pg.ServerStopped && state.NeedsRewind(current, r.Data) {
 		d.addStep(Step{
-			ID: stepID(state.StepRewind, n.Name), Kind: state.StepRewind, Node: n.Name, From: d.primary.Name,
+			ID: state.StepRewind.ID(n.Name), Kind: state.StepRewind, Node: n.Name, From: d.primary.Name,
 			Summary: fmt.Sprintf("rewind %s to follow %s", n.Name, d.primary.Name),
 			Reason:  fmt.Sprintf("it has run as a primary and may have writes that %s does not have", d.primary.Name),
 		})
 		return
 	}
 	d.addStep(Step{
-		ID: stepID(state.StepStart, n.Name), Kind: state.StepStart, Node: n.Name,
+		ID: state.StepStart.ID(n.Name), Kind: state.StepStart, Node: n.Name,
 		Summary: fmt.Sprintf("start PostgreSQL on %s", n.Name),
 		Reason:  fmt.Sprintf("it is %s", serverState),
 	})
@@ -217,11 +217,11 @@ func (d *planner) planFollow(n spec.Node, view state.NodeView, current state.Ass
 	if n.Name == d.primary.Name || !view.Running() || view.Follows(current) {
 		return
 	}
-	if !d.obs.Nodes[d.primary.Name].Running() || len(d.planned(stepID(state.StepStart, n.Name), stepID(state.StepRestart, n.Name))) > 0 {
+	if !d.obs.Nodes[d.primary.Name].Running() || len(d.planned(state.StepStart.ID(n.Name), state.StepRestart.ID(n.Name))) > 0 {
 		return // it cannot stream yet
 	}
 	d.addStep(Step{
-		ID: stepID(state.StepFollow, n.Name), Kind: state.StepFollow, Node: n.Name,
+		ID: state.StepFollow.ID(n.Name), Kind: state.StepFollow, Node: n.Name,
 		Summary: fmt.Sprintf("have %s stream from %s", n.Name, d.primary.Name),
 		Reason:  "it receives no WAL",
 	})

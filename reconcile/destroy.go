@@ -20,7 +20,7 @@ func (d *planner) markDestructiveChanges() {
 	if d.rec.Spec == nil {
 		return
 	}
-	stepsDeferred := d.rec.Failover != nil || d.rec.Restoring != nil
+	stepsDeferred := d.rec.Failover != nil || d.rec.PlanningBlocker() != nil
 	for i := range d.plan.Changes {
 		c := &d.plan.Changes[i]
 		kind, name, _ := strings.Cut(c.Object, " ")

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/operation/tlsrollout"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -57,19 +57,20 @@ func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 	return d.plan
 }
 
-// planSteps adds the steps. While a failover or a restore of the whole cluster is in progress,
-// nothing else is planned.
+// planSteps adds the steps. A failover suspends ordinary planning, and so does an operation in a
+// phase that does not permit it.
 func (d *planner) planSteps() {
+	d.operations = d.activeOperations()
 	if d.rec.Failover != nil {
 		d.planFailover()
+		d.planOperations(func(op activeOperation) bool { return op.kind.DuringFailover })
 		return
 	}
 	d.includeRemovedPrimary()
 	d.planMoves()
 	d.primary, _ = d.firstPrimary()
-	d.chooseTLS()
-	if d.rec.Restoring != nil {
-		d.planRestore()
+	d.tls = tlsrollout.Choose(d.desired, d.rec, d.obs)
+	if d.planOperations(func(op activeOperation) bool { return op.exclusive }) {
 		return
 	}
 	d.planMembers()
@@ -78,7 +79,7 @@ func (d *planner) planSteps() {
 	d.explainHeldRestarts()
 	d.planSync()
 	d.planRemovals()
-	d.planSecrets()
+	d.planOperations(func(activeOperation) bool { return true })
 	d.planPrune()
 }
 
@@ -109,6 +110,7 @@ type planner struct {
 	accepted    *spec.Cluster
 	window      *state.WindowWait
 	windowKnown bool
+	operations  []activeOperation
 
 	// primary is the current primary or, before there is one, the node that is to become
 	// the first primary.
@@ -122,7 +124,7 @@ type planner struct {
 	// needed. They are the same on all nodes.
 	hbaFor *spec.Cluster
 	hba    map[state.TLSPhase][]string
-	tls    pgconf.TLS
+	tls    tlsrollout.Rollout
 	// missingSlots has, by node, the slots that were dropped there or that PostgreSQL
 	// has marked as lost.
 	missingSlots map[string][]state.Drift
@@ -198,8 +200,6 @@ func (d *planner) planned(ids ...string) []string {
 	}
 	return found
 }
-
-func stepID(kind state.StepKind, node string) string { return string(kind) + "/" + node }
 
 func (d *planner) isMember(node string) bool {
 	_, ok := d.rec.Members[node]

@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/operation/minorupgrade"
+	"github.com/ramhq/ram/reconcile/operation/secrets"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -57,6 +59,7 @@ type planInputs struct {
 	StreamLost     bool               `json:"Apart"`
 	Diverged       bool               `json:"Ahead"`
 	CaughtUp       bool               // after its data was restored from a backup
+	Outdated       bool               `json:",omitempty"` // during a minor upgrade
 	FinishReplay   bool               `json:",omitempty"`
 	DamagedWAL     bool               `json:",omitempty"`
 	DamagedAgain   bool               `json:",omitempty"`
@@ -137,7 +140,7 @@ func planInputsOf(name string, d *planner, slots []state.Drift) planInputs {
 		in.CaughtUp = current.CatchingUp && d.caughtUp(name)
 	}
 	in.Released, in.NotTakenOver = r.ReleasedTo != "", current.Role != "" && d.notTakenOver(name)
-	in.PromotedByHand, in.LacksSecrets = r.PromotedByHand != nil, lacksSecrets(rec, r)
+	in.PromotedByHand, in.LacksSecrets = r.PromotedByHand != nil, secrets.Lags(rec, r)
 	in.TLSProblem, in.Unproven = r.TLSProblem != "", current.TLS == state.TLSOffered && !r.TLSVerified
 	for _, x := range r.KeptDrift {
 		if slices.Contains(in.Pending, x.Name) {
@@ -162,7 +165,8 @@ func planInputsOf(name string, d *planner, slots []state.Drift) planInputs {
 		in.Copied, in.CopyOfPrimary = r.Data.Copied, r.Data.Copied && r.Data.WasPrimary()
 		in.CopyUnusable, in.OutsideStandby = d.unusableCopy(r.Data) != "", current.Role == "" && d.isOutsideStandby(r)
 	}
-	in.Restored = rec.Restoring != nil && r.Data.Generation >= rec.MinGeneration
+	in.Outdated = rec.ActiveOperation(minorupgrade.Name) != nil && r.Server.Programs.Outdated()
+	in.Restored = rec.PlanningBlocker() != nil && r.Data.Generation >= rec.MinGeneration
 	if name == rec.Primary {
 		in.Expired = d.expiredBackups()
 	}

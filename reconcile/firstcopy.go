@@ -117,10 +117,10 @@ func (d *planner) isTakingOver(view state.NodeView, current state.Assignment) bo
 // planTakeOverOfLatecomer plans to restart a server in place that isOutsideStandby.
 func (d *planner) planTakeOverOfLatecomer(n spec.Node, view state.NodeView, current state.Assignment) {
 	s := Step{
-		ID: stepID(state.StepTakeOver, n.Name), Kind: state.StepTakeOver, Node: n.Name,
+		ID: state.StepTakeOver.ID(n.Name), Kind: state.StepTakeOver, Node: n.Name,
 		Summary: fmt.Sprintf("take over PostgreSQL on %s: restart it in place, as a standby", n.Name),
 		Reason:  "it replicates from this cluster already",
-		After:   d.planned(stepID(state.StepStart, d.primary.Name)),
+		After:   d.planned(state.StepStart.ID(d.primary.Name)),
 	}
 	a := d.nextAssignment(n, d.targetAssignment(n))
 	a.CatchingUp = true // until it runs as assigned
@@ -153,11 +153,11 @@ func (d *planner) planTakeOverOfLatecomer(n spec.Node, view state.NodeView, curr
 func (d *planner) planUseOfCopy(n spec.Node, view state.NodeView, current state.Assignment) {
 	data := view.Report.Data
 	s := Step{
-		ID: stepID(state.StepStart, n.Name), Kind: state.StepStart, Node: n.Name,
+		ID: state.StepStart.ID(n.Name), Kind: state.StepStart, Node: n.Name,
 		Summary: fmt.Sprintf("start PostgreSQL on %s with the copy of the data that is there", n.Name),
 		Reason:  "somebody has put a copy of this cluster's data there",
 		Details: d.describeCopy(data),
-		After:   d.planned(stepID(state.StepStart, d.primary.Name)),
+		After:   d.planned(state.StepStart.ID(d.primary.Name)),
 	}
 	a := d.nextAssignment(n, d.targetAssignment(n))
 	a.Generation, a.CatchingUp, a.Rewind = max(1, data.Generation, current.Generation), true, false

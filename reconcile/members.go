@@ -21,7 +21,7 @@ func (d *planner) planMembers() {
 	for _, n := range d.nodes {
 		if !d.isMember(n.Name) {
 			d.addStep(Step{
-				ID: stepID(state.StepJoin, n.Name), Kind: state.StepJoin, Node: n.Name,
+				ID: state.StepJoin.ID(n.Name), Kind: state.StepJoin, Node: n.Name,
 				Summary:    fmt.Sprintf("node %s joins the cluster", n.Name),
 				Reason:     "it is in the spec and not a member yet",
 				WaitingFor: fmt.Sprintf("ramd on %s to join when this spec is in force (start it there: ramd start --node %s)", n.Host, n.Name) + d.addressConflict(n),
@@ -47,7 +47,7 @@ func (d *planner) planVote(node string, raft map[string]state.RaftMember, vote b
 		return
 	}
 	s := Step{
-		ID: stepID(state.StepVoter, node), Kind: state.StepVoter, Node: node,
+		ID: state.StepVoter.ID(node), Kind: state.StepVoter, Node: node,
 		Summary: fmt.Sprintf("make node %s a voter of the Raft group", node),
 		Reason:  fmt.Sprintf("the %d nodes with the lowest IDs vote", spec.MaxVoters),
 		change:  &state.StateChange{Voter: node},
@@ -114,7 +114,7 @@ func (d *planner) planMoves() {
 			continue
 		}
 		s := Step{
-			ID: stepID(state.StepMove, n.Name), Kind: state.StepMove, Node: n.Name,
+			ID: state.StepMove.ID(n.Name), Kind: state.StepMove, Node: n.Name,
 			Summary: fmt.Sprintf("reach node %s at %s", n.Name, describeAddress(to)),
 			Reason:  "it was at " + describeAddress(m.Address()),
 		}
@@ -122,7 +122,7 @@ func (d *planner) planMoves() {
 			s.change = &state.StateChange{MoveMember: &state.MoveMember{Node: n.Name, To: to}}
 		} else {
 			for _, earlier := range moving {
-				s.After = append(s.After, d.planned(stepID(state.StepMove, earlier.Name))...)
+				s.After = append(s.After, d.planned(state.StepMove.ID(earlier.Name))...)
 			}
 			s.WaitingFor = fmt.Sprintf("ramd on %s to be restarted with this spec, so that it listens there", n.Name)
 		}

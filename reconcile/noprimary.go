@@ -31,40 +31,6 @@ func (d *planner) planFailover() {
 	}
 }
 
-// planRestore is the whole plan while the cluster is being restored from a backup, until the
-// restored primary accepts writes.
-func (d *planner) planRestore() {
-	restore := d.rec.Restoring
-	v, current := d.obs.Nodes[restore.Node], d.rec.Assignments[restore.Node]
-	s := Step{
-		ID: stepID(state.StepRestore, restore.Node), Kind: state.StepRestore, Node: restore.Node, From: "repository " + restore.Source.Repository,
-		Summary:    fmt.Sprintf("restore %s from %s to %s and make it the primary", restore.Node, restore.Source.Backup, restore.Source.Target),
-		Reason:     "requested by " + restore.By,
-		Interrupts: "writes stop until the restored server accepts them",
-	}
-	hasRestoredData := v.Reachable && v.Report.Data.State == pg.DirCluster && v.Report.Data.Generation >= d.rec.MinGeneration
-	switch {
-	case !v.Reachable:
-		s.WaitingFor = fmt.Sprintf("ramd on %s to answer", restore.Node)
-	case hasRestoredData && v.Running() && !v.Report.Server.Recovery && hasApplied(v, current):
-		s.change = &state.StateChange{RestoredAt: max(v.Report.Server.SwitchPoint, 1)}
-	}
-	d.addStep(s)
-	if p := v.Report.Problem; v.Reachable && p != nil {
-		d.block(restore.Node, "node %s: %s; to go back to the data from before the restore, use ramctrl backup restore --abort", restore.Node, p.Text)
-	}
-	for _, n := range d.nodes {
-		if n.Witness || n.Name == restore.Node {
-			continue
-		}
-		d.addStep(Step{
-			ID: stepID(state.StepClone, n.Name), Kind: state.StepClone, Node: n.Name, From: restore.Node,
-			Summary: fmt.Sprintf("clone %s from %s", n.Name, restore.Node), Reason: "the cluster is being restored",
-			After: []string{s.ID},
-		})
-	}
-}
-
 // OtherPrimary returns a node that has a primary of an existing cluster besides the one that is taken over on this node, or an empty
 // string. Somebody may have promoted it because this node was lost. Until they have decided, no other primary may start: there are
 // no leases between them. certain is false if the node may have one, and its ramd does not answer.

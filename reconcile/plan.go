@@ -35,6 +35,9 @@ type Plan struct {
 	// it out, because the primary has to be asked for it.
 	NotSurviving []failover.NotSurviving `json:"does_not_survive,omitempty"`
 	Summary      Summary                 `json:"summary"`
+
+	// operationChanges are the changes by operations that belong to no step. UpdateRun records them.
+	operationChanges []state.StateChange
 }
 
 // Base identifies what a plan was made from. If that has changed when the plan is to be

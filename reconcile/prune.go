@@ -20,7 +20,7 @@ func (d *planner) planPrune() {
 			continue
 		}
 		s := Step{
-			ID: stepID(state.StepPrune, b.Name), Kind: state.StepPrune, Node: d.primary.Name,
+			ID: state.StepPrune.ID(b.Name), Kind: state.StepPrune, Node: d.primary.Name,
 			Summary: fmt.Sprintf("delete %s of %s: %s", state.Count(len(expired), "backup"), b.Name, strings.Join(expired, ", ")),
 			Reason:  describeKeep(b.Keep),
 		}

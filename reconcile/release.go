@@ -174,12 +174,12 @@ func (d *planner) planPermanentReplication(standbys []spec.Node) []string {
 	a.Slots = slices.DeleteFunc(slices.Compact(a.Slots), func(slot string) bool { // it would hold WAL for as long as another standby takes
 		return slices.ContainsFunc(standbys, func(n spec.Node) bool { return slot == pg.SlotName(n.Name) && d.streamsReleased(n.Name) })
 	})
-	if current.Release != nil || current.Equal(a) && hasApplied(view, current) {
+	if current.Release != nil || current.Equal(a) && view.HasApplied(current) {
 		return nil
 	}
 	_, first := pgconf.ReleasedNames(d.desired, standbys[0].Name)
 	s := Step{
-		ID: stepID(state.StepConfigure, name), Kind: state.StepConfigure, Node: name,
+		ID: state.StepConfigure.ID(name), Kind: state.StepConfigure, Node: name,
 		Summary: fmt.Sprintf("prepare %s for standbys that are not ram's", name),
 		Reason:  "they need a role and slots that stay",
 		Details: []string{"adds the role " + state.StandbyRole + ", and a replication slot for each standby: " + first + " and so on"},
@@ -224,7 +224,7 @@ func (d *planner) confirmsNothing(name string) bool {
 func (d *planner) planReleaseOf(n spec.Node, before []string, standbys []spec.Node) string {
 	view, current := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name]
 	s := Step{
-		ID: stepID(state.StepRelease, n.Name), Kind: state.StepRelease, Node: n.Name,
+		ID: state.StepRelease.ID(n.Name), Kind: state.StepRelease, Node: n.Name,
 		Summary: fmt.Sprintf("release PostgreSQL on %s: restart it in place, as a %s without ram", n.Name, current.Role),
 		Reason:  "the spec says that ram does not run it any more",
 		After:   before,

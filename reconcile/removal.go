@@ -2,7 +2,6 @@ package reconcile
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -95,53 +94,11 @@ func (d *planner) planRemovals() {
 	}
 }
 
-// planSecrets plans the rest of the replacement of the secrets that an operator has begun. Every node has to
-// be there for it: one that missed a change could not talk to the others any more.
-func (d *planner) planSecrets() {
-	rotation := d.rec.Rotation
-	if !rotation.InProgress() {
-		return
-	}
-	change, waits := &state.StateChange{SecretsVersion: rotation.Version}, ""
-	for _, name := range slices.Sorted(maps.Keys(d.rec.Members)) {
-		if view := d.obs.Nodes[name]; waits == "" && lacksSecrets(d.rec, view.Report) {
-			change, waits = nil, fmt.Sprintf("node %s to have them", name)
-			stopped := d.rec.AwaitedReplication(name)
-			switch {
-			case view.Reported && !view.Reachable:
-				waits = fmt.Sprintf("ramd on %s to answer, or the node to be removed from the spec", name)
-			case stopped != "" && rotation.Previous != nil: // the new passwords come to a standby by replication
-				waits = stopped
-			}
-		}
-	}
-	const reason = "an operator replaces them"
-	if rotation.Next != nil {
-		d.addStep(Step{
-			ID: useSecrets, Kind: state.StepSecrets, Summary: "use the new tokens and passwords", Reason: reason,
-			WaitingFor: waits, change: change,
-		})
-		change, waits = nil, ""
-	}
-	d.addStep(Step{
-		ID: stepID(state.StepSecrets, "forget"), Kind: state.StepSecrets, Summary: "refuse the old tokens and passwords", Reason: reason,
-		After: d.planned(useSecrets), WaitingFor: waits, change: change,
-	})
-}
-
-// useSecrets is the ID of the step with which the new secrets take the place of the old ones.
-const useSecrets = string(state.StepSecrets) + "/use"
-
-// lacksSecrets reports whether a node has yet to take over the latest change of secrets that are being replaced.
-func lacksSecrets(rec *state.Record, r state.Report) bool {
-	return rec.Rotation.InProgress() && r.SecretsVersion != rec.Rotation.Version
-}
-
 // planRetire plans to stop PostgreSQL on a removed node for good.
 func (d *planner) planRetire(name string) {
 	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
 	s := Step{
-		ID: stepID(state.StepRetire, name), Kind: state.StepRetire, Node: name,
+		ID: state.StepRetire.ID(name), Kind: state.StepRetire, Node: name,
 		Summary: fmt.Sprintf("stop PostgreSQL on %s and rename its data directory", name),
 		Reason:  "it is no longer in the spec",
 		After:   d.syncStepOf(name),
@@ -167,10 +124,10 @@ func (d *planner) planRetire(name string) {
 // planLeave plans to take a removed node out of the cluster's members.
 func (d *planner) planLeave(name string) {
 	s := Step{
-		ID: stepID(state.StepLeave, name), Kind: state.StepLeave, Node: name,
+		ID: state.StepLeave.ID(name), Kind: state.StepLeave, Node: name,
 		Summary: fmt.Sprintf("node %s leaves the cluster", name),
 		Reason:  "it is no longer in the spec",
-		After:   append(d.planned(stepID(state.StepRetire, name)), d.syncStepOf(name)...),
+		After:   append(d.planned(state.StepRetire.ID(name)), d.syncStepOf(name)...),
 		change:  &state.StateChange{RemoveMember: name, Remains: d.remains(name)},
 	}
 	switch {
@@ -214,5 +171,5 @@ func (d *planner) syncStepOf(name string) []string {
 	if !d.inSyncSet(name) {
 		return nil
 	}
-	return d.planned(stepID(state.StepSync, d.primary.Name))
+	return d.planned(state.StepSync.ID(d.primary.Name))
 }

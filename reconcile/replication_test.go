@@ -9,6 +9,7 @@ import (
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/backups"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/operation/secrets"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -131,6 +132,7 @@ func TestWhatNeedsAStoppedReplicationSaysSo(t *testing.T) {
 	t.Run("new passwords", func(t *testing.T) {
 		rec, obs := *stopped, reconciletest.Observe(t, w, "c idle")
 		rec.Rotation = state.Rotation{Version: 5, Previous: &state.Secrets{AdminToken: "x"}}
+		rec.Operations = []state.Operation{{ID: 1, Kind: secrets.Name, Phase: secrets.Kind.Phases[1]}}
 		for name, v := range obs.Nodes {
 			if v.Report.SecretsVersion = 5; name == "c" {
 				v.Report.SecretsVersion = 4

@@ -48,11 +48,11 @@ func (d *planner) restartInProgress(n spec.Node, view state.NodeView, current st
 	if current.Restart == 0 || current.Restart != current.Serial || !view.Reachable {
 		return false
 	}
-	step := d.stateInRun(stepID(state.StepRestart, n.Name))
+	step := d.stateInRun(state.StepRestart.ID(n.Name))
 	if view.Report.Server.State != pg.ServerRunning && step != state.StepRunning && step != state.StepPending {
 		return false // the server has been restarted, and has ended since
 	}
-	back := hasApplied(view, current) && view.Report.StartedSerial >= current.Restart
+	back := view.HasApplied(current) && view.Report.StartedSerial >= current.Restart
 	if n.Name != d.primary.Name && step == state.StepRunning {
 		// Only while the run still shows the restart as running: if the stream is lost later, that
 		// is not part of the restart.
@@ -82,7 +82,7 @@ func (d *planner) planRestart(n spec.Node, view state.NodeView, current, target 
 	}
 	r := view.Report
 	s := Step{
-		ID: stepID(state.StepRestart, n.Name), Kind: state.StepRestart, Node: n.Name,
+		ID: state.StepRestart.ID(n.Name), Kind: state.StepRestart, Node: n.Name,
 		Summary:    fmt.Sprintf("restart PostgreSQL on %s", n.Name),
 		Interrupts: d.interruptionBy(n),
 	}
@@ -97,7 +97,7 @@ func (d *planner) planRestart(n spec.Node, view state.NodeView, current, target 
 		d.planRejected(n, s, *rejected)
 		return
 	}
-	configure := stepID(state.StepConfigure, n.Name)
+	configure := state.StepConfigure.ID(n.Name)
 	held := slices.Contains(d.heldConfigs, configure)
 	if !held && !d.isDeferred(configure) {
 		s.After = d.planned(configure)
@@ -174,7 +174,7 @@ func (d *planner) awaitEarlierConfigs(n spec.Node, s *Step) {
 		view := d.obs.Nodes[other.Name]
 		loading := view.Report.LoadedSerial < d.rec.Assignments[other.Name].Serial || slices.Contains(d.awaitingReplay, other.Name)
 		if view.Running() && view.Report.Problem == nil && loading {
-			s.After = append(s.After, d.planned(stepID(state.StepConfigure, other.Name))...)
+			s.After = append(s.After, d.planned(state.StepConfigure.ID(other.Name))...)
 		}
 	}
 }

@@ -56,7 +56,7 @@ func (d *planner) restartsBefore(n spec.Node, s Step) []string {
 	case len(standbys) > 0:
 		return standbys[len(standbys)-1:]
 	}
-	return relevant(stepID(state.StepRestart, d.primary.Name))
+	return relevant(state.StepRestart.ID(d.primary.Name))
 }
 
 // healthy reports whether a node's server does its job, as of the last report: the primary
@@ -130,7 +130,7 @@ func (d *planner) orderSteps() {
 			copies = append(copies, s.ID)
 		}
 	}
-	restart := stepID(state.StepRestart, d.primary.Name)
+	restart := state.StepRestart.ID(d.primary.Name)
 	for _, s := range d.laterRestarts {
 		s.After = append(s.After, d.planned(restart)...)
 		d.addStep(s)

@@ -15,6 +15,9 @@ func ReadySteps(p Plan) []Step {
 	var steps []Step
 	for _, s := range p.Steps {
 		if s.change != nil && len(s.After) == 0 && s.WaitingFor == "" {
+			if s.change.BeginFailover != nil {
+				return []Step{s} // no other step may begin while clients are held for the switchover
+			}
 			steps = append(steps, s)
 		}
 	}
@@ -43,7 +46,7 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 	if rec.Pause != nil {
 		return state.Progress{}
 	}
-	progress := state.Progress{AwaitApply: newlyAwaitingApply(rec, obs, p)}
+	progress := state.Progress{AwaitApply: newlyAwaitingApply(rec, obs, p), Operations: p.operationChanges}
 	trackWindow(&progress, rec, p)
 	known := []state.RunStep{}
 	switch {
@@ -146,7 +149,7 @@ func outcomeSeen(s state.RunStep, rec *state.Record, obs state.Observed) bool {
 	case state.StepClone:
 		return hasCopy && assigned.Role == state.RoleStandby
 	case state.StepRestore:
-		return hasCopy && view.Running() && assigned.Restore != nil && rec.Restoring == nil
+		return hasCopy && view.Running() && assigned.Restore != nil && rec.PlanningBlocker() == nil
 	case state.StepConfigure:
 		return view.Reachable && isConfigured(view, assigned)
 	case state.StepStart:
@@ -154,7 +157,7 @@ func outcomeSeen(s state.RunStep, rec *state.Record, obs state.Observed) bool {
 	case state.StepRewind:
 		return view.Running() && view.Report.Server.Recovery && !data.Rewinding
 	case state.StepRestart:
-		return hasApplied(view, assigned) && view.Report.StartedSerial >= assigned.Restart
+		return view.HasApplied(assigned) && view.Report.StartedSerial >= assigned.Restart
 	case state.StepFollow:
 		return view.Follows(assigned)
 	case state.StepSlots:
@@ -174,7 +177,7 @@ func outcomeSeen(s state.RunStep, rec *state.Record, obs state.Observed) bool {
 // runs, loaded it.
 func isConfigured(view state.NodeView, current state.Assignment) bool {
 	r := view.Report
-	return r.WrittenSerial >= current.Serial && (r.Server.State != pg.ServerRunning || hasApplied(view, current))
+	return r.WrittenSerial >= current.Serial && (r.Server.State != pg.ServerRunning || view.HasApplied(current))
 }
 
 // unfinished returns the event for a step that a run has begun and whose outcome nobody has seen

@@ -29,7 +29,7 @@ func (d *planner) planSync() {
 	primary := d.primary.Name
 	current := d.rec.Assignments[primary]
 	s := Step{
-		ID: stepID(state.StepSync, primary), Kind: state.StepSync, Node: primary,
+		ID: state.StepSync.ID(primary), Kind: state.StepSync, Node: primary,
 		Summary: "have " + describeSyncSet(full),
 		Reason:  fmt.Sprintf("replication mode %s", d.desired.Replication.Mode),
 	}
@@ -189,7 +189,7 @@ func (d *planner) standbyStepIDs() []string {
 	var ids []string
 	for _, n := range d.nodes {
 		if n.Promotable() && n.Name != d.primary.Name {
-			ids = append(ids, stepID(state.StepJoin, n.Name), stepID(state.StepTakeOver, n.Name), stepID(state.StepClone, n.Name), stepID(state.StepStart, n.Name), stepID(state.StepFollow, n.Name))
+			ids = append(ids, state.StepJoin.ID(n.Name), state.StepTakeOver.ID(n.Name), state.StepClone.ID(n.Name), state.StepStart.ID(n.Name), state.StepFollow.ID(n.Name))
 		}
 	}
 	return ids
@@ -203,7 +203,7 @@ func (d *planner) standbyStepIDs() []string {
 func (d *planner) syncSetInForce(current state.Assignment, set state.SyncSet) bool {
 	view := d.obs.Nodes[d.primary.Name]
 	r, names := view.Report, pgconf.SyncNames(set)
-	runs := hasApplied(view, current) && !r.Server.Recovery && r.SyncEffectiveLSN != 0 &&
+	runs := view.HasApplied(current) && !r.Server.Recovery && r.SyncEffectiveLSN != 0 &&
 		current.Settings[pgconf.SyncNamesSetting] == names && r.Server.Settings[pgconf.SyncNamesSetting] == names
 	flushed := 0
 	for _, member := range set.Members {
@@ -226,7 +226,7 @@ func describeSyncSet(s state.SyncSet) string {
 // WhyReplicationGoesOn returns why an operator may not stop the replication to a node, or an empty string. Commits must not wait
 // for ever, unless the spec lets them wait for fewer standbys.
 func WhyReplicationGoesOn(rec *state.Record, obs state.Observed, node string) string {
-	if rec.Failover != nil || rec.Restoring != nil || rec.Primary == "" {
+	if rec.Failover != nil || rec.PlanningBlocker() != nil || rec.Primary == "" {
 		return "the cluster has no primary at present: try again when ramctrl status shows one"
 	}
 	if node == rec.Primary {

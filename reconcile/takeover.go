@@ -123,7 +123,7 @@ func notExisting(n spec.Node, data pg.DataDirectory, existing state.TakeOver) st
 // belongsToRam reports whether a server that is taken over runs as assigned. Its agent has noted then that it never gets its former
 // configuration back; one that has just been started may not have.
 func belongsToRam(view state.NodeView, current state.Assignment) bool {
-	return view.Report.Server.Guarded && hasApplied(view, current) && view.Report.AppliedSerial >= current.Serial
+	return view.Report.Server.Guarded && view.HasApplied(current) && view.Report.AppliedSerial >= current.Serial
 }
 
 // followsTakenOver reports whether a standby was taken over and replicates again. If its primary was lost meanwhile, it has to wait
@@ -139,10 +139,10 @@ func (d *planner) followsTakenOver(n spec.Node) bool {
 func (d *planner) planTakeOverOfStandby(n spec.Node, existing state.TakeOver, before []string) string {
 	view, current := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name]
 	s := Step{
-		ID: stepID(state.StepTakeOver, n.Name), Kind: state.StepTakeOver, Node: n.Name,
+		ID: state.StepTakeOver.ID(n.Name), Kind: state.StepTakeOver, Node: n.Name,
 		Summary: fmt.Sprintf("take over PostgreSQL on %s: restart it in place, as a standby", n.Name),
 		Reason:  "the spec says that it exists",
-		After:   append(d.planned(stepID(state.StepJoin, n.Name)), before...),
+		After:   append(d.planned(state.StepJoin.ID(n.Name)), before...),
 	}
 	if names := d.obs.Nodes[d.primary.Name].Report.Server.Settings[pgconf.SyncNamesSetting]; names != "" {
 		s.Interrupts = "commits that wait for this standby, for less than a second"
@@ -204,11 +204,11 @@ func (d *planner) planTakeOverOfPrimary(existing state.TakeOver, before []string
 	name := d.primary.Name
 	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
 	s := Step{
-		ID: stepID(state.StepTakeOver, name), Kind: state.StepTakeOver, Node: name,
+		ID: state.StepTakeOver.ID(name), Kind: state.StepTakeOver, Node: name,
 		Summary:    fmt.Sprintf("take over PostgreSQL on %s: restart it in place, as the primary", name),
 		Reason:     "the spec says that it exists",
 		Interrupts: "writes, for as long as PostgreSQL takes to stop and start: about a second",
-		After:      append(d.planned(stepID(state.StepJoin, name)), before...),
+		After:      append(d.planned(state.StepJoin.ID(name)), before...),
 	}
 	if existing.SwitchoverTo = d.successor(); existing.SwitchoverTo != "" {
 		s.Summary = fmt.Sprintf("take over PostgreSQL on %s: stop it, and make %s the primary", name, existing.SwitchoverTo)

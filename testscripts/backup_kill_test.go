@@ -144,8 +144,8 @@ func TestBackupsAreStruck(t *testing.T) {
 		before := c.AwaitConverged()
 		logs := c.MarkLogs()
 		c.CtlOK("backup", "restore", "--to-time", target, "--auto-approve", "--detach")
-		c.CtlFails([]string{"a restore is already in progress", "--abort"}, "backup", "restore", "--auto-approve")
-		c.CtlFails([]string{"the cluster is being restored"}, "backup", "create")
+		c.CtlFails([]string{"(restore) is in progress", "operation cancel"}, "backup", "restore", "--auto-approve")
+		c.CtlFails([]string{"(restore) is in progress"}, "backup", "create")
 		for _, s := range []strike{strikes[0], strikes[2]} {
 			node, _ := c.Logged(logs, ofAgent("restore"))
 			sleepRandomly(t, time.Second/2)

@@ -28,27 +28,29 @@ var levels = [][]string{
 	2:  {"reconcile/state", "reconcile/pooling"},
 	3:  {"reconcile/pgconf"},
 	4:  {"reconcile/backups", "reconcile/failover", "reconcile/filechange", "reconcile/nodeplan", "reconcile/notify"},
-	5:  {"reconcile"},
-	6:  {"reconcile/status", "reconcile/preview", "reconcile/sim"},
-	7:  {"spec/hclspec", "raftstore", "pg/guard", "pg/backup", "spec/ramdconf", "spec/hostfile"},
-	8:  {"pg/backup/...", "pg/instance/...", "spec/specfile", "spec/gitrepo"},
-	9:  {"pg/instance", "pg/pgraft"},
-	10: {"reconcile/agent", "reconcile/leader"},
-	11: {"cmd/internal/base/..."},
-	12: {"cmd/internal/api"},
-	13: {"cmd/internal/render", "cmd/internal/cluster/...", "cmd/internal/node/..."},
-	14: {"cmd/internal/server/..."},
-	15: {"cmd/internal/ramd/...", "cmd/internal/ctl/..."},
-	16: {"cmd/internal/ramd", "cmd/internal/ctl"},
-	17: {"cmd/ramctrl", "cmd/ramd", "cmd/packages"},
+	5:  {"reconcile/operation"},
+	6:  {"reconcile/operation/..."},
+	7:  {"reconcile"},
+	8:  {"reconcile/status", "reconcile/preview", "reconcile/sim"},
+	9:  {"spec/hclspec", "raftstore", "pg/guard", "pg/backup", "spec/ramdconf", "spec/hostfile"},
+	10: {"pg/backup/...", "pg/instance/...", "spec/specfile", "spec/gitrepo"},
+	11: {"pg/instance", "pg/pgraft"},
+	12: {"reconcile/agent", "reconcile/leader"},
+	13: {"cmd/internal/base/..."},
+	14: {"cmd/internal/api"},
+	15: {"cmd/internal/render", "cmd/internal/cluster/...", "cmd/internal/node/..."},
+	16: {"cmd/internal/server/..."},
+	17: {"cmd/internal/ramd/...", "cmd/internal/ctl/..."},
+	18: {"cmd/internal/ramd", "cmd/internal/ctl"},
+	19: {"cmd/ramctrl", "cmd/ramd", "cmd/packages"},
 }
 
 // Packages of the levels from firstIO to lastIO touch files, processes and the network. The loops on the level
 // above them declare the methods that they need instead of importing them.
 const (
-	firstIO = 7
-	lastIO  = 9
-	loops   = 10
+	firstIO = 9
+	lastIO  = 11
+	loops   = 12
 )
 
 // sameLevel lists the imports within one level that are meant.
@@ -71,6 +73,8 @@ var testOnly = []string{"reconcile/sim", "reconcile/reconciletest", "pg/pgtest",
 var pure = map[string]bool{
 	"spec": false, "pg": false, "reconcile": false, "reconcile/access": false, "reconcile/state": false, "reconcile/pooling": false, "reconcile/pgconf": false, "reconcile/nodeplan": false,
 	"reconcile/backups": false, "reconcile/failover": false, "reconcile/filechange": false, "reconcile/notify": false, "reconcile/status": false, "reconcile/preview": false, "reconcile/sim": true,
+	"reconcile/operation": false, "reconcile/operation/minorupgrade": false, "reconcile/operation/restore": false,
+	"reconcile/operation/secrets": false, "reconcile/operation/tlsrollout": false,
 }
 
 // goPackage is what this test needs of `go list -json`.

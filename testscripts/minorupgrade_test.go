@@ -1,7 +1,6 @@
 package testscripts
 
 import (
-	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -63,16 +62,14 @@ func TestAMinorUpgrade(t *testing.T) {
 		shop, readers := openShop(t, c, 2, abc...), openReaders(t, c, abc...)
 		before := c.AwaitConverged()
 		var result struct {
-			Outcome  string
-			Restarts []struct{ Steps []state.RunStep }
+			Outcome string
+			Steps   []state.RunStep
 		}
 		c.CtlJSON(&result, "upgrade", "--minor", "--auto-approve", "-o", "json")
 		restarted := []string{}
-		for _, r := range result.Restarts {
-			for _, step := range r.Steps {
-				if step.Kind == state.StepRestart {
-					restarted = append(restarted, step.Node)
-				}
+		for _, step := range result.Steps {
+			if step.Kind == state.StepRestart {
+				restarted = append(restarted, step.Node)
 			}
 		}
 		standbys := others(abc, before.Primary)
@@ -92,29 +89,24 @@ func TestAMinorUpgrade(t *testing.T) {
 		readers.close(t)
 		says(t, c.CtlOK("upgrade", "--minor", "--auto-approve"), "Nothing to do")
 	})
-	c.Part("one that was killed goes on when it is called again", func(t *testing.T) {
+	c.Part("it continues without its client", func(t *testing.T) {
 		upgradePackages(t)
 		shop := openShop(t, c, 2, abc...)
-		term := c.AwaitConverged().Term
-		for _, part := range []struct {
-			claim string
-			begun func(status.Status) bool
-		}{
-			{"a standby restarts", func(s status.Status) bool { return s.Run != 0 || s.Failover != nil || s.Term > term }},
-			{"there is a switchover", func(s status.Status) bool { return s.Failover != nil || s.Term > term }},
-		} {
-			kill := c.BeginCtl("upgrade", "--minor", "--auto-approve")
-			c.Await(part.claim, func(s status.Status) error {
-				if !part.begun(s) {
-					return errors.New("not yet")
-				}
-				return nil
-			})
-			kill()
-		}
-		c.CtlOK("upgrade", "--minor", "--auto-approve")
+		c.CtlOK("upgrade", "--minor", "--auto-approve", "--detach")
 		c.Await("every server runs the new version", runs(installed.Version))
+		says(t, c.CtlOK("operation", "follow"), "every server runs the installed release")
+		says(t, c.CtlOK("operation", "show"), "minor-upgrade", "restarting the standbys", "upgrading the primary")
+		says(t, c.CtlOK("operation", "list"), "minor-upgrade  done")
 		shop.close(t, c)
+	})
+	c.Part("it continues under a new leader", func(t *testing.T) {
+		upgradePackages(t)
+		leader := c.AwaitConverged().Raft.Leader
+		c.CtlOK("upgrade", "--minor", "--auto-approve", "--detach")
+		c.Kill9(leader)
+		c.Start(leader)
+		c.CtlOK("operation", "follow")
+		c.Await("every server runs the new version", runs(installed.Version))
 		c.CheckHealthy()
 	})
 }

@@ -36,7 +36,7 @@ func NextJob(rec *state.Record, obs state.Observed) (*state.BeginJob, *state.End
 	if rec.Job != nil {
 		return nil, jobEnd(rec, obs)
 	}
-	if rec.Pause != nil || rec.Failover != nil || rec.Restoring != nil || rec.SystemID == 0 || rec.Releasing() {
+	if rec.Pause != nil || rec.Failover != nil || rec.PlanningBlocker() != nil || rec.SystemID == 0 || rec.Releasing() {
 		return nil, nil
 	}
 	for _, b := range rec.Spec.Backups {

@@ -35,6 +35,12 @@ func begin(rec *state.Record, f state.Failover) *state.BeginFailover {
 	return &state.BeginFailover{Term: rec.Term, Failover: f, Assignments: detachAssignments(rec, rec.Term+1, f)}
 }
 
+// DetachAll returns the assignments that make every data node a standby without an upstream in the next term, in which
+// the cluster abandons its current data.
+func DetachAll(rec *state.Record) []state.NodeAssignment {
+	return detachAssignments(rec, rec.Term+1, state.Failover{})
+}
+
 // detachAssignments returns the assignments for a term without a primary: every data node becomes a
 // standby without an upstream. While the old primary shuts down cleanly, the standbys keep their
 // upstream, so that they receive everything that it wrote.

@@ -126,8 +126,8 @@ func (p *previewer) checkCluster() {
 	switch {
 	case p.rec.Spec == nil || p.rec.SystemID == 0 || p.Primary == "":
 		p.refuse("the cluster has no primary yet: ramctrl plan shows what it waits for")
-	case p.rec.Restoring != nil:
-		p.refuse("the cluster is being restored on %s: wait until that is done (ramctrl status), or abort it with ramctrl backup restore --abort", p.rec.Restoring.Node)
+	case p.rec.FailoverBlocker() != nil:
+		p.refuse("%s", p.rec.FailoverBlocker().Conflict())
 	case p.rec.Releasing():
 		p.refuse("%s", promoteByHand(p.rec, p.obs))
 	case p.rec.Pause != nil:

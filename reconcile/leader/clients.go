@@ -158,5 +158,5 @@ func (l *leadership) resumeClients(ctx context.Context) {
 
 // stopsPrimary reports whether a step ends the connections of the primary.
 func stopsPrimary(rec *state.Record, step reconcile.Step) bool {
-	return step.Kind == state.StepRestart && step.Node == rec.Primary
+	return step.Change().BeginFailover != nil || step.Kind == state.StepRestart && step.Node == rec.Primary
 }

@@ -189,7 +189,10 @@ func (l *leadership) beginStep(ctx context.Context, step reconcile.Step) error {
 	if err != nil {
 		return err
 	}
-	l.push(change.Assignments)
+	if change.BeginFailover != nil {
+		l.lastDecision = time.Now()
+	}
+	l.push(change.AllAssignments())
 	return nil
 }
 

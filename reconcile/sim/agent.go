@@ -60,6 +60,8 @@ func (h *host) report() state.Report {
 	if h.diskFull {
 		r.FileSystems = []state.FileSystem{fileSystemWith(pg.GB)}
 	}
+	h.secretsVersion = max(h.secretsVersion, h.appliedRecord().Rotation.Version)
+	r.SecretsVersion = h.secretsVersion
 	r.TLSVerified = h.server != nil && h.server.settings["ssl"] == "on"
 	switch {
 	case h.ramd.running != nil:

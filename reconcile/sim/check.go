@@ -36,6 +36,9 @@ func (h *host) has(a ack) bool {
 // acknowledge tells a client that its write, the WAL record at the given position, is committed.
 func (w *World) acknowledge(h *host, at int) {
 	rec := w.Record
+	if h.disk.generation < rec.MinGeneration {
+		return // a restore has abandoned the history of this server
+	}
 	a := ack{id: h.disk.wal[at-1].id, at: at, guaranteed: allSynchronous(rec.Sync.All())}
 	p := w.byName[rec.Primary]
 	if p != nil && p != h {
@@ -53,6 +56,7 @@ func (w *World) acknowledge(h *host, at int) {
 
 // checkCommand checks what a command has changed in the record.
 func (w *World) checkCommand(before, after *state.Record, cmd state.Command) {
+	w.checkOperations(before, after, cmd)
 	if cmd.BeginStep != nil {
 		w.checkStep(before, after, *cmd.BeginStep)
 	}

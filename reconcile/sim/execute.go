@@ -12,7 +12,7 @@ import (
 // copiesData reports whether an action takes a while and replaces the data directory in the end.
 func copiesData(action nodeplan.Action) bool {
 	switch action.Kind {
-	case nodeplan.ActInit, nodeplan.ActClone, nodeplan.ActRewind:
+	case nodeplan.ActInit, nodeplan.ActClone, nodeplan.ActRewind, nodeplan.ActRestore:
 		return true
 	}
 	return false
@@ -107,13 +107,17 @@ func (h *host) execute(a state.Assignment, action nodeplan.Action) {
 	}
 }
 
-// copyData ends initdb, pg_rewind or a clone. It returns a text if that has failed.
+// copyData ends initdb, pg_rewind, a restore or a clone. It returns a text if that has failed.
 func (h *host) copyData(a state.Assignment, action nodeplan.Action) (problem string) {
 	w, d := h.w, &h.disk
 	if action.Kind == nodeplan.ActInit {
 		w.initdbs++
 		*d = disk{state: pg.DirCluster, systemID: pg.SystemID(7000 + w.initdbs), generation: a.Generation, history: []timelineStart{{1, 0}}, controlState: "shut down"}
 		w.append(h)
+		return ""
+	}
+	if action.Kind == nodeplan.ActRestore {
+		h.restoreBackup(a)
 		return ""
 	}
 	up, problem := w.copySource(h, a)

@@ -14,6 +14,7 @@ type Fault string
 const (
 	RamdDies      Fault = "ramd dies"
 	RamdEnds      Fault = "ramd ends in an orderly way"
+	RamdStarts    Fault = "ramd starts"
 	RamdWiped     Fault = "ramd is wiped"
 	ServerDies    Fault = "server dies"
 	BackendDies   Fault = "backend dies"
@@ -50,7 +51,7 @@ func faults() []faultKind {
 		{"host continues", 2, (*World).resumeHost},
 		{RamdDies, 2, (*World).killRamd},
 		{RamdEnds, 1, (*World).endRamd},
-		{"ramd starts", 3, (*World).startRamd},
+		{RamdStarts, 3, (*World).startRamd},
 		{"ramd stops", 1, (*World).stopRamd},
 		{"ramd continues", 2, (*World).resumeRamd},
 		{ServerDies, 2, (*World).killServer},

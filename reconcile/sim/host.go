@@ -39,6 +39,7 @@ type host struct {
 	disk            disk
 	hasReplacedCopy bool // the data directory that the latest copy has replaced is still there
 	usedStartPermit uint64
+	secretsVersion  uint64
 	lastAssignment  state.Assignment
 
 	// planned is the first assignment of a term that a plan has made, and not a failover, which leaves the

@@ -110,7 +110,7 @@ func (w *World) checkStep(before, after *state.Record, step state.BeginStep) {
 	if change.RemoveMember != "" {
 		w.checkRemoval(change.RemoveMember)
 	}
-	if after.Primary != before.Primary && before.Primary != "" {
+	if after.Primary != before.Primary && before.Primary != "" && change.BeginFailover == nil {
 		w.violation("a step changed the primary from %s to %s", before.Primary, after.Primary)
 	}
 	for _, a := range change.Assignments {

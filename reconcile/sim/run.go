@@ -253,6 +253,8 @@ func (w *World) PendingWork() string {
 	}
 	switch {
 	case text != "" || rec.Failover != nil:
+	case len(rec.ActiveOperations()) > 0 && !plan.AwaitsWindow():
+		return fmt.Sprintf("operations have not ended: %s", encode(rec.ActiveOperations()))
 	case rec.Run != nil && (rec.Run.Window == nil || !plan.AwaitsWindow()):
 		return fmt.Sprintf("run %d has not ended", rec.Run.ID)
 	default:

@@ -15,6 +15,7 @@ import (
 // server is a postmaster and its processes, or the processes that a dead postmaster has left.
 type server struct {
 	postmaster   bool   // it is alive
+	release      int    // the minor release that it runs
 	hung         bool   // it accepts connections and answers no query, while its backends may continue
 	follows      uint64 // the term of the primary whose settings it was started to match; zero for none
 	startedAt    time.Duration
@@ -73,7 +74,7 @@ func configured(f pg.ConfigFiles) map[string]string {
 // assignment are on the command line.
 func (h *host) startServer(a state.Assignment) {
 	d := &h.disk
-	s := &server{postmaster: true, recovery: d.files.Standby, settings: configured(d.files)}
+	s := &server{postmaster: true, release: h.w.release, recovery: d.files.Standby, settings: configured(d.files)}
 	if a.Upstream != nil && h.planned.term == a.Term && h.planned.serial <= a.Serial {
 		s.follows = a.Term
 	}
@@ -307,6 +308,7 @@ func (h *host) probeServer() pg.Server {
 		AllWALRead: s.recovery && s.walComplete, OldestWAL: lsn(d.oldest), Slots: d.reportedSlots(),
 		PendingRestart: slices.Clone(s.pendingRestart), Settings: map[string]string{}, Size: 1 << 20, Crashes: s.crashes,
 	}
+	out.Programs = h.programs()
 	if s.recovery {
 		h.probeReplay(&out)
 	}

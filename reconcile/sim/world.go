@@ -48,6 +48,8 @@ type World struct {
 	events      []string
 	violations  []string
 	failovers   int
+	release     int // the installed minor release of PostgreSQL
+	backup      disk
 	initdbs     int // how often initdb has run
 	plans       int // that leaders have made
 	restarting  map[string]state.StepKind

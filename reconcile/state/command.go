@@ -1,6 +1,7 @@
 package state
 
 import (
+	"slices"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -28,16 +29,18 @@ type Command struct {
 	BeginFailover    *BeginFailover    `json:"begin_failover,omitempty"`
 	CompleteFailover *CompleteFailover `json:"complete_failover,omitempty"`
 
-	BeginJob       *BeginJob       `json:"begin_job,omitempty"`
-	EndJob         *EndJob         `json:"end_job,omitempty"`
-	CancelJob      *CancelJob      `json:"cancel_job,omitempty"`
-	RestoreCluster *RestoreCluster `json:"restore_cluster,omitempty"`
+	BeginJob  *BeginJob  `json:"begin_job,omitempty"`
+	EndJob    *EndJob    `json:"end_job,omitempty"`
+	CancelJob *CancelJob `json:"cancel_job,omitempty"`
+
+	// Operate starts or cancels an operation on request. Unlike BeginStep, it does not depend on a revision, and is
+	// accepted while the cluster is paused.
+	Operate *StateChange `json:"operate,omitempty"`
 
 	SetReplication *SetReplication `json:"set_replication,omitempty"`
 
-	RotateSecrets *RotateSecrets `json:"rotate_secrets,omitempty"`
-	ChangeTokens  *access.Change `json:"change_tokens,omitempty"`
-	Notified      *SetNotified   `json:"notified,omitempty"`
+	ChangeTokens *access.Change `json:"change_tokens,omitempty"`
+	Notified     *SetNotified   `json:"notified,omitempty"`
 }
 
 // Bootstrap creates the record of a new cluster.
@@ -103,13 +106,34 @@ type StateChange struct {
 	MoveMember *MoveMember `json:"move_member,omitempty"`
 	// Remains says what a removed member leaves on its host, and how to remove that.
 	Remains string `json:"remains,omitempty"`
-	// BeginJob begins a backup job. RestoredAt ends the restore of the cluster; it is where the new
-	// timeline began.
-	BeginJob   *BeginJob `json:"begin_job,omitempty"`
-	RestoredAt pg.LSN    `json:"restored_at,omitempty"`
+	// BeginJob begins a backup job.
+	BeginJob *BeginJob `json:"begin_job,omitempty"`
+
+	// Operation starts, advances or finishes an operation together with the other changes.
+	Operation *OperationUpdate `json:"operation,omitempty"`
+	// BeginRun begins a run, unless one is in progress.
+	BeginRun Trigger `json:"begin_run,omitempty"`
+	// RequestRestart adds restarts of nodes to Record.Requests, and WithdrawRestart removes them.
+	RequestRestart  []string `json:"request_restart,omitempty"`
+	WithdrawRestart []string `json:"withdraw_restart,omitempty"`
+	// BeginFailover begins a switchover or a failover.
+	BeginFailover *BeginFailover `json:"begin_failover,omitempty"`
+	// Reset begins a term with other data, and Restored records the history that a restore has abandoned.
+	Reset    *ResetCluster `json:"reset,omitempty"`
+	Restored *Restored     `json:"restored,omitempty"`
+	// NextSecrets begins a rotation of the secrets.
+	NextSecrets *Secrets `json:"next_secrets,omitempty"`
 	// SecretsVersion is the version that all nodes have of secrets that are being replaced. The next
 	// change of the secrets follows.
 	SecretsVersion uint64 `json:"secrets_version,omitempty"`
+}
+
+// AllAssignments returns every assignment that the change issues.
+func (c StateChange) AllAssignments() []NodeAssignment {
+	if c.BeginFailover == nil {
+		return c.Assignments
+	}
+	return slices.Concat(c.BeginFailover.Assignments, c.Assignments)
 }
 
 // NodeAssignment replaces one node's assignment.
@@ -143,6 +167,8 @@ type Progress struct {
 	Dropped  []string  `json:"dropped,omitempty"`
 	Finish   bool      `json:"finish,omitempty"`
 	Events   []Event   `json:"events,omitempty"`
+	// Operations are changes by operations that belong to no step.
+	Operations []StateChange `json:"operations,omitempty"`
 	// AwaitApply are nodes to add to Record.AwaitingApply.
 	AwaitApply []string `json:"await_apply,omitempty"`
 	// Window sets Run.Window, and Resumed clears it.
@@ -178,5 +204,5 @@ type RequestAction struct {
 func (p Progress) Empty() bool {
 	return p.BeginRun == "" && len(p.AddSteps) == 0 && len(p.Started) == 0 && len(p.Done) == 0 &&
 		len(p.Dropped) == 0 && !p.Finish && len(p.Events) == 0 && len(p.AwaitApply) == 0 &&
-		p.Window == nil && !p.Resumed && p.RolledOut == 0
+		p.Window == nil && !p.Resumed && p.RolledOut == 0 && len(p.Operations) == 0
 }

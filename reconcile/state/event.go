@@ -30,6 +30,7 @@ const (
 	EventArchive   EventKind = "archive"
 	EventDisk      EventKind = "disk"
 	EventSecrets   EventKind = "secrets"
+	EventOperation EventKind = "operation"
 	EventLeader    EventKind = "leader"
 )
 

@@ -368,3 +368,11 @@ func DescribePromotedByHand(node, primary string, written pg.DivergedWAL) string
 		"To go on with these writes, and without those that %[2]s has taken since: ramctrl failover --to %[1]s --accept-data-loss. "+
 		"To go on with %[2]s, and keep the data directory of %[1]s aside: ramctrl reinit %[1]s", node, primary, written)
 }
+
+// HasApplied reports whether a node's server runs with everything that its current
+// assignment asks for. An agent that has just started holds no assignment yet; then it is
+// enough that the server has loaded the configuration.
+func (v NodeView) HasApplied(current Assignment) bool {
+	r := v.Report
+	return v.Running() && r.LoadedSerial >= current.Serial && (r.AppliedSerial >= current.Serial || r.Serial == 0)
+}

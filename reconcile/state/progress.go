@@ -55,6 +55,11 @@ func (r *Record) recordProgress(at time.Time, p Progress) error {
 		}
 		r.updateRun(at, p)
 	}
+	for _, change := range p.Operations {
+		if err := r.applyChange(at, "ramd", change); err != nil {
+			return err
+		}
+	}
 	for _, e := range p.Events {
 		r.addEvent(at, e)
 	}

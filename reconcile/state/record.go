@@ -66,10 +66,12 @@ type Record struct {
 	// found something else in the place of their data directories. Names are sorted.
 	AwaitingApply []string `json:"awaiting_apply,omitempty"`
 
-	// Restoring is the restore of the whole cluster that is in progress; nil for none. A data
-	// directory with a generation below MinGeneration is from before the last restore.
-	Restoring     *ClusterRestore `json:"restoring,omitempty"`
-	MinGeneration uint64          `json:"min_generation,omitempty"`
+	// Operations are the operations in progress and the latest finished ones, oldest first.
+	Operations    []Operation `json:"operations,omitempty"`
+	LastOperation uint64      `json:"last_operation,omitempty"`
+
+	// A data directory with a generation below MinGeneration is from before the last restore of the cluster.
+	MinGeneration uint64 `json:"min_generation,omitempty"`
 
 	// Job is the backup job that is in progress, nil for none. Jobs are finished ones, oldest first.
 	Job     *Job   `json:"job,omitempty"`

@@ -53,71 +53,36 @@ func (t RecoveryTarget) String() string {
 	return "the end of the archive"
 }
 
-// ClusterRestore is a restore of the whole cluster that is in progress. One node is restored and
-// becomes the primary; then the others copy it.
-type ClusterRestore struct {
-	Source RestoreSource `json:"source"`
-	Node   string        `json:"node"`
-	By     string        `json:"by"`
-	At     time.Time     `json:"at"`
-	// PreviousPrimary was the primary before the restore, and PreviousGenerations are the copies that
-	// the nodes had. The cluster goes back to them if the restore is aborted.
-	PreviousPrimary     string            `json:"previous_primary,omitempty"`
-	PreviousGenerations map[string]uint64 `json:"previous_generations,omitempty"`
-	// Timeline is the timeline that the cluster was on.
-	Timeline pg.Timeline `json:"timeline,omitempty"`
-	// MinGeneration is Record.MinGeneration from before the restore.
-	MinGeneration uint64 `json:"min_generation,omitempty"`
-}
-
-// RestoreCluster begins a restore of the whole cluster, or aborts the one in progress.
-type RestoreCluster struct {
+// ResetCluster begins a term in which the cluster continues with other data. It ends a failover in progress.
+type ResetCluster struct {
 	// Term is the record's term when this was decided.
-	Term   uint64           `json:"term"`
-	Abort  bool             `json:"abort,omitempty"`
-	Begin  ClusterRestore   `json:"begin,omitzero"`
-	Assign []NodeAssignment `json:"assign,omitempty"`
-	// Generation is the lowest generation of data directories from after the restore.
-	Generation uint64      `json:"generation,omitempty"`
-	Timeline   pg.Timeline `json:"timeline,omitempty"`
+	Term    uint64 `json:"term"`
+	Primary string `json:"primary"`
+	// MinGeneration replaces Record.MinGeneration.
+	MinGeneration uint64 `json:"min_generation,omitempty"`
+	// Timeline is the timeline that the primary begins; zero if it continues its own.
+	Timeline pg.Timeline `json:"timeline,omitempty"`
 }
 
-func (r *Record) restoreCluster(at time.Time, by string, cmd RestoreCluster) error {
-	if cmd.Term != r.Term {
-		return fmt.Errorf("%w: the restore was decided in term %d, and the cluster is in term %d", ErrStale, cmd.Term, r.Term)
-	}
-	if (r.Restoring != nil) != cmd.Abort {
-		return fmt.Errorf("%w: another restore has begun, or this one has ended", ErrStale)
-	}
-	for _, a := range cmd.Assign {
-		if err := r.assign(a); err != nil {
-			return err
-		}
-	}
-	r.Term++
-	r.Failover = nil
-	if cmd.Abort {
-		r.Primary = r.Restoring.PreviousPrimary
-		r.addEvent(at, Event{
-			Kind: EventRestore, Severity: Warning, Node: r.Primary,
-			Message: "the restore was aborted: the cluster continues with the data from before it", Reason: "requested by " + by,
-		})
-		r.MinGeneration, r.Restoring = r.Restoring.MinGeneration, nil
+func (r *Record) reset(cmd *ResetCluster) error {
+	if cmd == nil {
 		return nil
 	}
-	restore := cmd.Begin
-	restore.By, restore.At, restore.MinGeneration = by, at, r.MinGeneration
-	r.Restoring, r.Primary = &restore, restore.Node
-	r.MinGeneration, r.Timeline = cmd.Generation, max(r.Timeline, cmd.Timeline)
-	// The restore abandons the writes that earlier sync sets acknowledged, so those sets no longer
-	// count.
-	r.Sync = SyncState{}
-	r.addEvent(at, Event{
-		Kind: EventRestore, Severity: Warning, Node: restore.Node,
-		Message: fmt.Sprintf("restoring the cluster on %s from %s to %s", restore.Node, restore.Source.Backup, restore.Source.Target),
-		Reason:  "requested by " + by,
-	})
+	if cmd.Term != r.Term {
+		return fmt.Errorf("%w: this was decided in term %d, and the cluster is in term %d", ErrStale, cmd.Term, r.Term)
+	}
+	r.Term, r.Primary, r.Failover = r.Term+1, cmd.Primary, nil
+	r.MinGeneration, r.Timeline = cmd.MinGeneration, max(r.Timeline, cmd.Timeline)
+	r.Sync = SyncState{} // the writes that these sets acknowledged are abandoned
 	return nil
+}
+
+// Restored describes a restore whose primary accepts writes.
+type Restored struct {
+	Source RestoreSource `json:"source"`
+	// SwitchPoint is where the cluster has left the timeline Abandoned; zero if the node did not report it.
+	SwitchPoint pg.LSN      `json:"switch_point,omitempty"`
+	Abandoned   pg.Timeline `json:"abandoned,omitempty"`
 }
 
 // PastRestore is a completed restore of the cluster. Until Restored, the cluster was on Timeline,
@@ -148,36 +113,27 @@ func (r *Record) PredatesRestore(d pg.DataDirectory) bool {
 // DataPredateRestore is why a node with such a data directory cannot be used.
 const DataPredateRestore = "its data is from before the last restore of the cluster"
 
-// endRestore ends the restore of the cluster. It removes the restore points on the abandoned
-// timeline, which no recovery reaches any more.
-func (r *Record) endRestore(at time.Time, switchPoint pg.LSN) {
-	if r.Restoring == nil {
-		return
-	}
-	node, target := r.Restoring.Node, r.Restoring.Source.Target.Time
-	r.PastRestores = appendBounded(r.PastRestores, maxRestorePoints, PastRestore{LSN: switchPoint, Timeline: r.Restoring.Timeline, Restored: at})
+// recordRestore adds a restore to PastRestores, and removes the restore points that no recovery reaches any more.
+func (r *Record) recordRestore(at time.Time, done Restored) {
+	target := done.Source.Target.Time
+	past := PastRestore{LSN: done.SwitchPoint, Timeline: done.Abandoned, Restored: at}
+	r.PastRestores = appendBounded(r.PastRestores, maxRestorePoints, past)
 	r.RestorePoints = slices.DeleteFunc(slices.Clone(r.RestorePoints), func(p RestorePoint) bool {
-		return p.LSN > switchPoint || !target.IsZero() && p.At.After(target)
+		return p.LSN > done.SwitchPoint || !target.IsZero() && p.At.After(target)
 	})
-	r.markAbandonedBackups(switchPoint)
-	r.Restoring = nil
-	r.addEvent(at, Event{
-		Kind: EventRestore, Severity: Info, Node: node,
-		Message: fmt.Sprintf("node %s has been restored and accepts writes; the other nodes are copied from it", node),
-		Reason:  "the previous data directory is kept beside the new one",
-	})
+	r.markAbandonedBackups(done.Source.Backup, done.SwitchPoint)
 }
 
 // markAbandonedBackups updates the catalogs at the end of a restore, because no job may read the repository for days:
 // backups that end after the switch point are abandoned, and the restored one is not.
-func (r *Record) markAbandonedBackups(switchPoint pg.LSN) {
-	if switchPoint <= 1 {
+func (r *Record) markAbandonedBackups(backup string, switchPoint pg.LSN) {
+	if switchPoint == 0 {
 		return // the restored node did not report it
 	}
 	for name, c := range r.Catalogs {
 		c.Backups = slices.Clone(c.Backups)
 		for i, b := range c.Backups {
-			restored := b.ID == r.Restoring.Source.Backup
+			restored := b.ID == backup
 			c.Backups[i].OnAbandonedTimeline = !restored && (b.OnAbandonedTimeline || b.StopLSN > switchPoint)
 		}
 		r.Catalogs = withEntry(r.Catalogs, name, c)

@@ -8,27 +8,31 @@ import (
 type StepKind string
 
 const (
-	StepJoin      StepKind = "join"      // a ramd enters the Raft group
-	StepVoter     StepKind = "voter"     // a member gains or loses its vote
-	StepMove      StepKind = "move"      // a member's address changes
-	StepInit      StepKind = "init"      // initdb on the first primary
-	StepTakeOver  StepKind = "take-over" // a server that runs outside of ram is restarted in place
-	StepRelease   StepKind = "release"   // a server is restarted in place, and is not ram's any more
-	StepClone     StepKind = "clone"     // a data directory is copied from the upstream
-	StepConfigure StepKind = "configure" // files are written and loaded
-	StepStart     StepKind = "start"     // PostgreSQL is started
-	StepRestart   StepKind = "restart"   // PostgreSQL is restarted
-	StepFollow    StepKind = "follow"    // a standby streams again
-	StepSlots     StepKind = "slots"     // the primary gets the logical slots of the spec
-	StepSync      StepKind = "sync"      // synchronous_standby_names changes
-	StepRetire    StepKind = "retire"    // PostgreSQL is stopped, its data put aside
-	StepLeave     StepKind = "leave"     // a member leaves the Raft group
-	StepFailover  StepKind = "failover"  // another node becomes the primary
-	StepRewind    StepKind = "rewind"    // a former primary's data are made fit to follow
-	StepRestore   StepKind = "restore"   // a data directory comes from a backup
-	StepPrune     StepKind = "prune"     // backups that have expired are deleted
-	StepSecrets   StepKind = "secrets"   // new tokens and passwords take the place of the old ones
+	StepJoin       StepKind = "join"       // a ramd enters the Raft group
+	StepVoter      StepKind = "voter"      // a member gains or loses its vote
+	StepMove       StepKind = "move"       // a member's address changes
+	StepInit       StepKind = "init"       // initdb on the first primary
+	StepTakeOver   StepKind = "take-over"  // a server that runs outside of ram is restarted in place
+	StepRelease    StepKind = "release"    // a server is restarted in place, and is not ram's any more
+	StepClone      StepKind = "clone"      // a data directory is copied from the upstream
+	StepConfigure  StepKind = "configure"  // files are written and loaded
+	StepStart      StepKind = "start"      // PostgreSQL is started
+	StepRestart    StepKind = "restart"    // PostgreSQL is restarted
+	StepFollow     StepKind = "follow"     // a standby streams again
+	StepSlots      StepKind = "slots"      // the primary gets the logical slots of the spec
+	StepSync       StepKind = "sync"       // synchronous_standby_names changes
+	StepRetire     StepKind = "retire"     // PostgreSQL is stopped, its data put aside
+	StepLeave      StepKind = "leave"      // a member leaves the Raft group
+	StepFailover   StepKind = "failover"   // another node becomes the primary
+	StepSwitchover StepKind = "switchover" // an operation begins a switchover
+	StepRewind     StepKind = "rewind"     // a former primary's data are made fit to follow
+	StepRestore    StepKind = "restore"    // a data directory comes from a backup
+	StepPrune      StepKind = "prune"      // backups that have expired are deleted
+	StepSecrets    StepKind = "secrets"    // new tokens and passwords take the place of the old ones
 )
+
+// ID returns the ID of the step of this kind for a node or another subject, such as "clone/b".
+func (k StepKind) ID(subject string) string { return string(k) + "/" + subject }
 
 // RunState is how far a run has come.
 type RunState string
@@ -51,6 +55,7 @@ const (
 	TriggerReinit    Trigger = "reinit"
 	TriggerReconcile Trigger = "reconcile"
 	TriggerRotate    Trigger = "secrets rotate"
+	TriggerUpgrade   Trigger = "upgrade"
 	TriggerRelease   Trigger = "release"
 )
 

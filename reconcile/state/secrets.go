@@ -91,27 +91,22 @@ func (r *Record) AcceptedSecrets() []Secrets {
 	return accepted
 }
 
-// RotateSecrets begins to replace all secrets of the cluster.
-type RotateSecrets struct {
-	Next Secrets `json:"next"`
-}
-
-func (r *Record) rotateSecrets(at time.Time, by string, cmd RotateSecrets) error {
-	next := cmd.Next
+func (r *Record) beginRotation(next *Secrets) error {
 	switch {
+	case next == nil:
+		return nil
 	case r.Rotation.InProgress():
 		return fmt.Errorf("%w: the tokens and passwords are being replaced already", ErrStale)
 	case next.AdminToken == "" || next.PeerToken == "" || next.Superuser == "" || next.Replication == "":
 		return errors.New("the command lacks new tokens or passwords")
 	}
 	r.Rotation.Version++
-	r.Rotation.Next = &next
-	r.beginRun(at, by, TriggerRotate, nil)
+	r.Rotation.Next = next
 	return nil
 }
 
 // advanceRotation makes the next change of a rotation that has come to a version; zero changes nothing.
-func (r *Record) advanceRotation(at time.Time, from uint64) error {
+func (r *Record) advanceRotation(from uint64) error {
 	old := r.Secrets
 	switch {
 	case from == 0:
@@ -127,7 +122,6 @@ func (r *Record) advanceRotation(at time.Time, from uint64) error {
 			Version: from + 1, Replaced: appendBounded(r.Rotation.Replaced, maxReplaced, ReplacedMark(previous.PeerToken)),
 			Retired: appendBounded(r.Rotation.Retired, maxReplaced, Secrets{Superuser: previous.Superuser}),
 		}
-		r.addEvent(at, Event{Kind: EventSecrets, Severity: Info, Message: "the cluster has new tokens and passwords, and refuses the old ones"})
 	}
 	return nil
 }

@@ -32,11 +32,11 @@ func TestNoMemberMeetsASecretThatItRefuses(t *testing.T) {
 	advance := func(version uint64) Command {
 		return Command{BeginStep: &BeginStep{Change: StateChange{Revision: 1, SecretsVersion: version}}}
 	}
-	rec = next(Command{By: "ann", RotateSecrets: &RotateSecrets{Next: generation("2")}})
+	rec = next(Command{By: "ann", Operate: &StateChange{NextSecrets: new(generation("2")), BeginRun: TriggerRotate}})
 	if rec.Secrets != generation("1") || rec.Run == nil {
 		t.Errorf("the new secrets are in use at once, or there is no run: %+v", rec.Run)
 	}
-	for _, stale := range []Command{advance(7), {RotateSecrets: &RotateSecrets{Next: generation("3")}}} {
+	for _, stale := range []Command{advance(7), {Operate: &StateChange{NextSecrets: new(generation("3")), BeginRun: TriggerRotate}}} {
 		if _, err := Transition(rec, stale); !errors.Is(err, ErrStale) {
 			t.Errorf("%+v: %v", stale, err)
 		}

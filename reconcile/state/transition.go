@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -64,10 +65,8 @@ func Transition(rec *Record, cmd Command) (*Record, error) {
 		err = next.endJob(cmd.At, *cmd.EndJob)
 	case cmd.CancelJob != nil:
 		err = next.cancelJob(cmd.By, *cmd.CancelJob)
-	case cmd.RestoreCluster != nil:
-		err = next.restoreCluster(cmd.At, cmd.By, *cmd.RestoreCluster)
-	case cmd.RotateSecrets != nil:
-		err = next.rotateSecrets(cmd.At, cmd.By, *cmd.RotateSecrets)
+	case cmd.Operate != nil:
+		err = next.applyChange(cmd.At, cmd.By, *cmd.Operate)
 	case cmd.ChangeTokens != nil:
 		err = next.changeTokens(cmd.At, cmd.By, *cmd.ChangeTokens)
 	case cmd.Notified != nil:
@@ -191,6 +190,39 @@ func (r *Record) beginStep(at time.Time, cmd BeginStep) error {
 	if r.Run != nil {
 		r.updateRun(at, Progress{Started: []string{cmd.Step}})
 	}
+	return r.applyChange(at, "ramd", change)
+}
+
+// applyOperationChange applies the parts of a change that only operations make.
+func (r *Record) applyOperationChange(at time.Time, by string, change StateChange) error {
+	if change.Operation != nil {
+		if err := r.updateOperation(at, by, *change.Operation); err != nil {
+			return err
+		}
+	}
+	if change.BeginRun != "" && r.Run == nil {
+		r.beginRun(at, by, change.BeginRun, nil)
+	}
+	for _, node := range slices.Concat(change.RequestRestart, change.WithdrawRestart) {
+		request := r.Requests[node]
+		request.Restart = slices.Contains(change.RequestRestart, node)
+		r.setRequest(node, request)
+	}
+	if change.BeginFailover != nil {
+		if err := r.beginFailover(at, cmp.Or(change.BeginFailover.Failover.By, by), *change.BeginFailover); err != nil {
+			return err
+		}
+	}
+	if change.Restored != nil {
+		r.recordRestore(at, *change.Restored)
+	}
+	return errors.Join(r.reset(change.Reset), r.beginRotation(change.NextSecrets), r.advanceRotation(change.SecretsVersion))
+}
+
+func (r *Record) applyChange(at time.Time, by string, change StateChange) error {
+	if err := r.applyOperationChange(at, by, change); err != nil {
+		return err
+	}
 	if err := r.grantPrimary(at, change.GrantPrimary); err != nil {
 		return err
 	}
@@ -206,7 +238,7 @@ func (r *Record) beginStep(at time.Time, cmd BeginStep) error {
 		}
 		r.addReverted(at, assign.Node, assign.Reverts)
 	}
-	if err := errors.Join(r.changeSync(at, change), r.advanceRotation(at, change.SecretsVersion)); err != nil {
+	if err := r.changeSync(at, change); err != nil {
 		return err
 	}
 	if change.RemoveMember != "" {
@@ -214,9 +246,6 @@ func (r *Record) beginStep(at time.Time, cmd BeginStep) error {
 	}
 	if change.MoveMember != nil {
 		r.moveMember(at, *change.MoveMember)
-	}
-	if change.RestoredAt != 0 {
-		r.endRestore(at, change.RestoredAt)
 	}
 	if change.BeginJob != nil {
 		return r.beginJob(at, *change.BeginJob)

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -150,8 +151,8 @@ func backupWarnings(rec *state.Record, obs state.Observed) []string {
 				"An earlier version of ram has made them, or somebody without the key, or the key file has another key; ramctrl backup list shows them", r.Name, strange))
 		}
 	}
-	if rec.Restoring != nil {
-		list = append(list, fmt.Sprintf("THE CLUSTER IS BEING RESTORED to %s on %s, and accepts no writes until that is done", rec.Restoring.Source.Target, rec.Restoring.Node))
+	if p, restoring := restore.InProgress(rec); restoring {
+		list = append(list, fmt.Sprintf("THE CLUSTER IS BEING RESTORED to %s on %s, and accepts no writes until that is done", p.Source.Target, p.Node))
 	}
 	return list
 }

@@ -29,6 +29,8 @@ type Status struct {
 	Scheduled *state.ScheduledSwitchover `json:"scheduled_switchover,omitempty"`
 	// Failover is the failover or switchover in progress; nil for none.
 	Failover *FailoverStatus `json:"failover,omitempty"`
+	// Operations are the operations in progress.
+	Operations []state.Operation `json:"operations,omitempty"`
 	// Backups is nil if the spec has no repository.
 	Backups *BackupStatus `json:"backups,omitempty"`
 	// Run is the ID of the run in progress; zero for none.
@@ -164,7 +166,7 @@ func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftSta
 		}
 		s.Nodes = append(s.Nodes, node)
 	}
-	s.Failover = failoverStatus(rec, obs, raft)
+	s.Failover, s.Operations = failoverStatus(rec, obs, raft), rec.ActiveOperations()
 	s.ReportedDrift = reportedDrift(rec, obs)
 	s.Backups = backupStatus(rec, obs)
 	s.SyncStandbys = syncStandbys(rec, obs)

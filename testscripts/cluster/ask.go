@@ -12,7 +12,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/ramhq/ram/pg/clock"
@@ -71,19 +70,6 @@ func (c *Cluster) CtlAt(nodes []string, args ...string) Result {
 func (c *Cluster) CtlAs(token string, args ...string) Result {
 	c.t.Helper()
 	return c.ctl(c.Running(), token, args)
-}
-
-// BeginCtl starts ramctrl, and returns what kills it.
-func (c *Cluster) BeginCtl(args ...string) (kill func()) {
-	c.t.Helper()
-	cmd := c.ctlCommand(c.Running(), c.Token(), args)
-	c.must(c.network.StartClient(cmd))
-	kill = sync.OnceFunc(func() {
-		_ = cmd.Process.Kill()
-		_ = cmd.Wait()
-	})
-	c.t.Cleanup(kill)
-	return kill
 }
 
 // CtlFor is Ctl for a command that is killed after a timeout.

@@ -146,10 +146,10 @@ type RotateSecretsRequest struct {
 	By string `json:"by,omitempty"`
 }
 
-// RotationStarted is the run that replaces the tokens and passwords. The old admin token is refused when the
-// run has ended, so the client needs the new one to follow it.
+// RotationStarted identifies the operation that replaces the tokens and passwords. The old admin token is rejected once
+// it has ended, so the client needs the new one to follow it.
 type RotationStarted struct {
-	Run        uint64 `json:"run"`
+	Operation  uint64 `json:"operation"`
 	AdminToken string `json:"admin_token"`
 }
 

@@ -34,6 +34,10 @@ type Backend interface {
 	// Events returns at most limit events that follow number after, or the latest ones if after
 	// is zero. If there are none, it waits up to wait for one.
 	Events(ctx context.Context, after uint64, limit int, wait time.Duration) (EventsAnswer, error)
+	Operations(ctx context.Context) ([]state.Operation, error)
+	Operation(ctx context.Context, id uint64) (OperationResponse, error)
+	CancelOperation(ctx context.Context, r CancelOperationRequest) (state.Operation, error)
+	UpgradeMinor(ctx context.Context, r MinorUpgradeRequest) (MinorUpgradeResponse, error)
 	Runs(ctx context.Context) ([]state.Run, error)
 	Run(ctx context.Context, id uint64) (RunAnswer, error)
 	// Ask restarts, reloads or reinitialises nodes.

@@ -158,8 +158,6 @@ type RestoreRequest struct {
 	// BackupName is another word for Backup, and TargetNode for Node.
 	BackupName string  `json:"backup_name,omitempty"`
 	TargetNode NodeRef `json:"target_node,omitempty"`
-	// Abort ends a restore in progress instead.
-	Abort bool `json:"abort,omitempty"`
 	// DryRun only returns what would happen.
 	DryRun bool   `json:"dry_run,omitempty"`
 	By     string `json:"by,omitempty"`
@@ -167,10 +165,12 @@ type RestoreRequest struct {
 
 // RestoreAnswer is what a restore does, or would do.
 type RestoreAnswer struct {
-	Backup BackupInfo           `json:"backup"`
-	Target state.RecoveryTarget `json:"target,omitzero"`
-	Range  *RecoveryRange       `json:"range,omitempty"`
-	Node   string               `json:"node"`
+	// Operation is the ID of the restore. It is zero in a dry run.
+	Operation uint64               `json:"operation,omitempty"`
+	Backup    BackupInfo           `json:"backup"`
+	Target    state.RecoveryTarget `json:"target,omitzero"`
+	Range     *RecoveryRange       `json:"range,omitempty"`
+	Node      string               `json:"node"`
 	// Steps says in order what happens.
 	Steps []string `json:"steps"`
 	// DataLoss says what is lost.

@@ -82,6 +82,11 @@ var Routes = []Route{
 	{"GET", "/credentials", Admin, PreferLeader, read(Backend.Credentials), "Return the name and password of PostgreSQL's superuser."},
 
 	{"GET", "/drift", Viewer, Leader, read(Backend.Drift), "List the manual changes that are in effect or were recently reverted."},
+	{"GET", "/operations", Viewer, Leader, read(Backend.Operations), "List the operations in progress and the latest finished ones."},
+	{"GET", "/operations/{number}", Viewer, Leader, numbered(Backend.Operation), "Return one operation with its progress."},
+	{"POST", "/operations/cancel", Operator, Leader, body(Backend.CancelOperation), "Cancel an operation; a restore requires the role admin."},
+	{"POST", "/upgrade/minor", Operator, Leader, body(Backend.UpgradeMinor), "Start the operation that makes every server run the installed minor release."},
+
 	{"GET", "/runs", Viewer, Leader, read(Backend.Runs), "List the latest runs of plans."},
 	{"GET", "/runs/{number}", Viewer, Leader, numbered(Backend.Run), "Return one run with its progress."},
 	{"POST", "/restart", Operator, Leader, body(onNodes(state.TriggerRestart)), "Restart PostgreSQL on nodes, one after the other."},
@@ -108,7 +113,7 @@ var Routes = []Route{
 	{"POST", "/backup/delete", Admin, Leader, body(Backend.DeleteBackups), "Delete backups."},
 	{"POST", "/backup/point", Operator, Leader, body(Backend.RestorePoint), "Create a named restore point."},
 	{"POST", "/backup/cancel", Operator, Leader, body(Backend.CancelJob), "Cancel a job."},
-	{"POST", "/backup/restore", Admin, Leader, body(Backend.Restore), "Restore the whole cluster to a point in time, or abort that."},
+	{"POST", "/backup/restore", Admin, Leader, body(Backend.Restore), "Restore the whole cluster to a point in time."},
 	{"POST", "/backup/takeover", Admin, Leader, body(Backend.TakeOver), "Make a repository belong to this cluster."},
 	{"GET", "/jobs", Viewer, Leader, read(Backend.Jobs), "List the latest jobs."},
 	{"GET", "/jobs/{number}", Viewer, Leader, numbered(Backend.Job), "Return one job with its progress."},

@@ -10,6 +10,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/clustercmd"
 	"github.com/ramhq/ram/cmd/internal/ctl/failovercmd"
 	"github.com/ramhq/ram/cmd/internal/ctl/nodecmd"
+	"github.com/ramhq/ram/cmd/internal/ctl/operationcmd"
 	"github.com/ramhq/ram/cmd/internal/ctl/speccmd"
 )
 
@@ -38,7 +39,7 @@ Exit codes: 0 done, 1 error, 2 wrong usage.`,
 	addGroup(root, "spec", "Spec:", speccmd.Commands(a))
 	addGroup(root, "cluster", "Cluster:", append(clustercmd.Commands(a), failovercmd.Explain(a)))
 	addGroup(root, "actions", "Actions:", slices.Concat(
-		nodecmd.Commands(a), failovercmd.Commands(a), clustercmd.PauseCommands(a), []*cobra.Command{backupcmd.Command(a)}, clustercmd.SecretsCommands(a),
+		nodecmd.Commands(a), failovercmd.Commands(a), clustercmd.PauseCommands(a), []*cobra.Command{backupcmd.Command(a), operationcmd.Command(a)}, clustercmd.SecretsCommands(a),
 	))
 	addGroup(root, "other", "Other:", []*cobra.Command{devCommand(a), versionCommand(a), completionCommand(a)})
 	root.SetHelpCommandGroupID("other")

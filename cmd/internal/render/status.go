@@ -59,6 +59,7 @@ func statusHeading(out *strings.Builder, s status.Status, style Style) {
 	}
 	fmt.Fprintf(out, "  primary %s   raft leader %s, %s, %s   revision %d%s\n\n",
 		primary, leader, count(len(s.Raft.Voters), "voter"), quorum, s.Revision, runningReleases(s))
+	statusOperations(out, s)
 	statusFailover(out, s, style)
 }
 
@@ -242,6 +243,7 @@ func Overview(s status.Status, p reconcile.Plan, style Style) (api.Overview, err
 		}
 	}
 	var notes, plan strings.Builder
+	statusOperations(&notes, s)
 	statusFailover(&notes, s, style)
 	err := statusPoolers(&notes, s, style)
 	if err != nil {

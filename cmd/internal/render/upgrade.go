@@ -8,6 +8,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/operation/minorupgrade"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -28,7 +29,7 @@ func runningReleases(s status.Status) string {
 }
 
 // MinorUpgrade writes what a minor upgrade would do. The preview is that of its switchover; nil if it has none.
-func MinorUpgrade(w io.Writer, s status.Status, u status.MinorUpgrade, p *failover.Preview, style Style) error {
+func MinorUpgrade(w io.Writer, s status.Status, u minorupgrade.Plan, p *failover.Preview, style Style) error {
 	var out strings.Builder
 	fmt.Fprintf(&out, "%s of cluster %s:\n\n", style.Bold("Minor upgrade"), s.Cluster)
 	if err := programsTable(&out, s, style); err != nil {
@@ -40,16 +41,14 @@ func MinorUpgrade(w io.Writer, s status.Status, u status.MinorUpgrade, p *failov
 	for i, step := range upgradeSteps(s, u, p) {
 		fmt.Fprintf(&out, "  %d. %s\n", i+1, step)
 	}
-	refusals := u.Refusals
 	if p != nil {
 		if p.Clients != "" {
 			fmt.Fprintf(&out, "\nClients during the switchover: %s.\n", oneLine(p.Clients))
 		}
 		list(&out, style.Notice("Does not survive:"), notSurviving(p.NotSurviving))
 		list(&out, style.Notice("Warnings:"), p.Warnings)
-		refusals = slices.Concat(refusals, p.Refusals)
 	}
-	list(&out, style.Bad("Refused:"), refusals)
+	list(&out, style.Bad("Refused:"), u.Refusals)
 	_, err := io.WriteString(w, out.String())
 	return err
 }
@@ -75,7 +74,7 @@ func programsTable(out *strings.Builder, s status.Status, style Style) error {
 	return t.write(out, servers)
 }
 
-func upgradeSteps(s status.Status, u status.MinorUpgrade, p *failover.Preview) (steps []string) {
+func upgradeSteps(s status.Status, u minorupgrade.Plan, p *failover.Preview) (steps []string) {
 	for _, standby := range u.Standbys {
 		steps = append(steps, "restart PostgreSQL on "+standby)
 	}

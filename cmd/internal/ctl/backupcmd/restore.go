@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -12,6 +13,8 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/follow"
 	"github.com/ramhq/ram/cmd/internal/ctl/names"
 	"github.com/ramhq/ram/cmd/internal/render"
+	"github.com/ramhq/ram/reconcile/operation/restore"
+	"github.com/ramhq/ram/reconcile/state"
 )
 
 type restoreFlags struct {
@@ -115,96 +118,22 @@ func (a app) restore(ctx context.Context, f restoreFlags, r api.RestoreRequest) 
 	if err != nil {
 		return err
 	}
-	result := restoreResult{Plan: &plan, Primary: plan.Node}
-	if f.Detach {
-		a.Say("The restore has started. Follow it with: %s", follow.StatusCommand)
-		result.Outcome = follow.Detached
-		return result.print(a)
-	}
-	a.Say("Restoring:")
-	return a.followRestore(ctx, client, result, before, f)
+	return follow.Operation{Flags: f.Flags, ID: plan.Operation, Plan: plan}.Run(ctx, a.App, client)
 }
 
-// abortRestore aborts a restore, and follows the cluster until it has the old data again.
+// abortRestore cancels the restore in progress.
 func (a app) abortRestore(ctx context.Context, f restoreFlags) error {
 	client, err := a.Client()
 	if err != nil {
 		return err
 	}
-	before, err := client.Status(ctx)
+	operations, err := client.Operations(ctx)
 	if err != nil {
 		return err
 	}
-	// Find out whether it can still be aborted before asking for confirmation.
-	if _, err := client.Restore(ctx, api.RestoreRequest{Abort: true, DryRun: true, By: a.Sys.User}); err != nil {
-		return err
+	i := slices.IndexFunc(operations, func(op state.Operation) bool { return op.Kind == restore.Name && op.InProgress() })
+	if i < 0 {
+		return errors.New("no restore is in progress")
 	}
-	question := fmt.Sprintf("Abort the restore of cluster %s, and continue with the data from before?", before.Cluster)
-	if err := a.Confirm(ctx, question, f.AutoApprove); err != nil {
-		return err
-	}
-	if _, err := client.Restore(ctx, api.RestoreRequest{Abort: true, By: a.Sys.User}); err != nil {
-		return err
-	}
-	result := restoreResult{Aborted: true}
-	if f.Detach {
-		a.Say("The restore is being aborted. Follow the cluster with: %s", follow.StatusCommand)
-		result.Outcome = follow.Detached
-		return result.print(a)
-	}
-	a.Say("Aborting the restore:")
-	return a.followRestore(ctx, client, result, before, f)
-}
-
-// restoreResult is backup restore -o json.
-type restoreResult struct {
-	Format  int    `json:"format"`
-	Outcome string `json:"outcome"`
-	Aborted bool   `json:"aborted,omitempty"`
-	// Primary is the node that is restored, or the primary again after --abort.
-	Primary   string             `json:"primary"`
-	Timeline  uint64             `json:"timeline,omitempty"`
-	Reason    string             `json:"reason,omitempty"`
-	ElapsedMS int64              `json:"elapsed_ms,omitempty"`
-	Plan      *api.RestoreAnswer `json:"plan,omitempty"`
-}
-
-func (r restoreResult) print(a app) error {
-	r.Format = cli.OutputFormat
-	return a.PrintResult(r)
-}
-
-// tellRestore ends the command with a sentence, or with an error that says what to do.
-func (a app) tellRestore(r restoreResult, w *restoreWatcher, end follow.End) error {
-	what := "the restore"
-	if r.Aborted {
-		what = "the return to the data from before"
-	}
-	again := "Follow it with: " + follow.StatusCommand
-	abort := ". Abort it with: ramctrl backup restore --abort"
-	if r.Aborted || w.restored {
-		abort = ""
-	}
-	switch end.Outcome {
-	case follow.Done:
-		if w.incomplete != "" {
-			a.Warn("Not all nodes are back yet: %s. The cluster keeps trying. %s", w.incomplete, again)
-		}
-		if r.Aborted {
-			a.Say("Done: node %s is the primary again, after %s.", r.Primary, render.Elapsed(w.elapsed()))
-			return nil
-		}
-		a.Say("Done: the cluster is restored to %s, and node %s is its primary on timeline %d, after %s.",
-			a.Style().Target(r.Plan.Target), r.Primary, r.Timeline, render.Elapsed(w.elapsed()))
-		return nil
-	case follow.Detached:
-		return fmt.Errorf("stopped following; %s continues. %s%s", what, again, abort)
-	case follow.TimedOut:
-		return fmt.Errorf("%s did not end before --timeout, and continues. %s%s", what, again, abort)
-	case follow.Blocked:
-		return fmt.Errorf("%s is stuck: %s\nThe cluster keeps trying. %s%s", what, r.Reason, again, abort)
-	case follow.Superseded:
-		return errors.New("another restore has begun since, or this one was aborted: see ramctrl events")
-	}
-	return end.Err
+	return follow.Operation{Flags: f.Flags, ID: operations[i].ID}.Cancel(ctx, a.App, client)
 }

@@ -66,23 +66,16 @@ Programs elsewhere that have a copy of the admin token need the new one, from ad
 	if err != nil {
 		return err
 	}
-	result := follow.RunResult{Run: started.Run}
-	if f.Detach {
-		a.Say("Run %d has started. Follow it with: ramctrl apply --follow %d", started.Run, started.Run)
-		result.Outcome = follow.Detached
-		return result.Print(a.App)
-	}
-	a.Say("Run %d:", started.Run)
 	if client, err = a.ClientWith(started.AdminToken); err != nil {
 		return err
 	}
 	// The leader knows the new token, and the other nodes hear of it now.
-	for deadline := time.Now().Add(a.Timing.Election); time.Now().Before(deadline); {
-		_, err := client.Run(ctx, started.Run)
+	for deadline := time.Now().Add(a.Timing.Election); !f.Detach && time.Now().Before(deadline); {
+		_, err := client.Operation(ctx, started.Operation)
 		unknown := errors.Is(err, api.ErrUnauthorized) || errors.Is(err, api.ErrUnreachable)
 		if !unknown || !clock.Sleep(ctx, a.Timing.Poll) {
 			break
 		}
 	}
-	return follow.Run(ctx, a.App, client, result, f.Timeout)
+	return follow.Operation{Flags: f, ID: started.Operation}.Run(ctx, a.App, client)
 }

@@ -17,12 +17,12 @@ func TestARotationIsFollowedWithTheNewToken(t *testing.T) {
 			f := ctltest.NewCluster(t, SecretsCommands)
 			f.OtherToken = "new"
 			f.Always("GET /status", ctltest.Status())
-			f.Always("POST /secrets/rotate", api.RotationStarted{Run: 7, AdminToken: "new"})
-			f.On("GET /runs/7", func(before int, r *http.Request) (any, error) {
+			f.Always("POST /secrets/rotate", api.RotationStarted{Operation: 7, AdminToken: "new"})
+			f.On("GET /operations/7", func(before int, r *http.Request) (any, error) {
 				if before < 3 || !api.HasToken(r, "new") {
 					return nil, ctltest.Refusal{Status: http.StatusUnauthorized, Message: "old token"}
 				}
-				return ctltest.Run7(state.RunDone, state.StepDone), nil
+				return ctltest.Operation7(state.OutcomeDone), nil
 			})
 			got := ctltest.Typing(f, typed).Run(t.Context(), "secrets", "rotate")
 			if got.Code != code || f.Made("POST /secrets/rotate") != 1-code || strings.Contains(got.Stdout, "new\n") {

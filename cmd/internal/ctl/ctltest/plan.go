@@ -46,3 +46,16 @@ func Status() status.Status {
 		},
 	}
 }
+
+// Operation7 is an operation with one phase and one step. An empty outcome means that it is in progress.
+func Operation7(outcome state.Outcome) api.OperationResponse {
+	phase := state.Phase{Name: "work", Summary: "working", Planning: true, Cancel: true}
+	r := api.OperationResponse{Elapsed: 1500 * time.Millisecond, Progress: Run7("", state.StepRunning), Operation: state.Operation{
+		ID: 7, Kind: "restore", Summary: "do the work", By: "ann", Phase: phase, Outcome: outcome,
+		History: []state.PhaseEntry{{Name: phase.Name, Summary: phase.Summary}},
+	}}
+	if outcome != "" {
+		r.Progress, r.Operation.Message = Run7("", state.StepDone), "the work has ended"
+	}
+	return r
+}

@@ -270,7 +270,7 @@ func TestANodeLearnsThatItWasRemovedAlthoughItsTokenIsRefused(t *testing.T) {
 	b.remove = cancel
 	next := state.Secrets{AdminToken: "x", PeerToken: peer.NewSecret(), Superuser: "x", Replication: "x"}
 	for _, cmd := range []state.Command{
-		{RotateSecrets: &state.RotateSecrets{Next: next}},
+		{Operate: &state.StateChange{NextSecrets: &next}},
 		{BeginStep: &state.BeginStep{Change: state.StateChange{SecretsVersion: 1}}},
 		{BeginStep: &state.BeginStep{Change: state.StateChange{SecretsVersion: 2}}},
 	} {

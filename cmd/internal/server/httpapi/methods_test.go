@@ -83,6 +83,22 @@ func (m *methods) Drift(_ context.Context) ([]status.NodeDrift, error) {
 	return noted[[]status.NodeDrift](m, "Drift")
 }
 
+func (m *methods) Operations(_ context.Context) ([]state.Operation, error) {
+	return noted[[]state.Operation](m, "Operations")
+}
+
+func (m *methods) Operation(_ context.Context, _ uint64) (api.OperationResponse, error) {
+	return noted[api.OperationResponse](m, "Operation")
+}
+
+func (m *methods) CancelOperation(_ context.Context, _ api.CancelOperationRequest) (state.Operation, error) {
+	return noted[state.Operation](m, "CancelOperation")
+}
+
+func (m *methods) UpgradeMinor(_ context.Context, _ api.MinorUpgradeRequest) (api.MinorUpgradeResponse, error) {
+	return noted[api.MinorUpgradeResponse](m, "UpgradeMinor")
+}
+
 func (m *methods) Runs(_ context.Context) ([]state.Run, error) {
 	return noted[[]state.Run](m, "Runs")
 }

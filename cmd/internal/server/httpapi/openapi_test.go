@@ -38,6 +38,7 @@ var topics = []struct{ name, about, paths string }{
 	{"node", "The ramd that receives the request.", "info stop health node log-level"},
 	{"spec", "What the cluster is to be like, and the plans that lead there.", "spec history drift plan apply"},
 	{"failover", "Which node is the primary.", "preflight failover switchover decisions"},
+	{"operation", "Multi-step operations, such as restores and upgrades.", "operations upgrade"},
 	{"backup", "Backups and restores.", "backup backups jobs"},
 	{"access", "Tokens, passwords, and who has asked for what.", "tokens audit credentials secrets"},
 	{"health checks", "For load balancers and monitoring. They need no token.", ""},
@@ -46,7 +47,7 @@ var topics = []struct{ name, about, paths string }{
 
 // parameters are those of URLs and paths.
 var parameters = map[string]object{
-	"number":              {{"description", "The number of the revision, run or job."}, {"schema", object{{"type", "integer"}, {"minimum", 0}}}, {"example", 7}},
+	"number":              {{"description", "The number of the revision, run, operation or job."}, {"schema", object{{"type", "integer"}, {"minimum", 0}}}, {"example", 7}},
 	"event":               {{"description", "The number of an event, or latest."}, {"schema", object{{"type", "string"}}}, {"example", "latest"}},
 	"id":                  {{"description", "The ID of a backup, or latest."}, {"schema", object{{"type", "string"}}}, {"example", "latest"}},
 	"action":              {{"description", "What to preview."}, {"schema", object{{"type", "string"}, {"enum", []string{"switchover", "restart", "pause", "resume", "backup"}}}}, {"example", "restart"}},

@@ -36,7 +36,7 @@ func (b *Backend) awaitReconnect(ctx context.Context, kind state.FailoverKind, r
 
 func (b *Backend) preview(rec *state.Record, kind state.FailoverKind, r api.FailoverRequest) (failover.Preview, error) {
 	if !b.Leader.ReadyToDecide() { // also if it leads no more; with this status, ramctrl sends the request again
-		return failover.Preview{}, api.Errorf(http.StatusMisdirectedRequest, "the leader was elected just now and has not heard from every node yet: try again in a few seconds")
+		return failover.Preview{}, errNewLeader
 	}
 	if err := refuseUnknownNode(rec, r.To); err != nil {
 		return failover.Preview{}, err

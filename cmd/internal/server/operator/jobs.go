@@ -194,8 +194,8 @@ func refuseJob(rec *state.Record) error {
 	switch {
 	case rec.Job != nil:
 		return api.Errorf(http.StatusConflict, "job %d (%s) is under way: wait for its end, or ramctrl backup cancel", rec.Job.ID, rec.Job.Title())
-	case rec.Restoring != nil:
-		return api.Errorf(http.StatusConflict, "the cluster is being restored: repeat the command when ramctrl status says that this has ended")
+	case rec.PlanningBlocker() != nil:
+		return conflict(rec.PlanningBlocker().Conflict())
 	case rec.SystemID == 0:
 		return api.Errorf(http.StatusConflict, "the cluster has no data yet: see ramctrl status")
 	}

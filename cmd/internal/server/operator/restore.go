@@ -14,7 +14,7 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/pg/clock"
-	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -33,68 +33,52 @@ func (b *Backend) Restore(ctx context.Context, r api.RestoreRequest) (api.Restor
 		return api.RestoreAnswer{}, err
 	}
 	r.Backup, r.Node, r.By = cmp.Or(r.Backup, r.BackupName), cmp.Or(r.Node, named), requestedBy(ctx, r.By)
-	prepare := b.prepareRestore
-	if r.Abort {
-		prepare = b.prepareAbort
-	}
-	cmd, answer, err := prepare(ctx, rec, r)
+	change, answer, err := b.prepareRestore(ctx, rec, r)
 	if err != nil || r.DryRun {
 		return answer, err
 	}
-	if err := b.Store.Propose(ctx, state.Command{At: time.Now().UTC(), By: r.By, RestoreCluster: cmd}); err != nil {
-		return answer, err
+	if rec, err = b.operate(ctx, r.By, change); err == nil {
+		answer.Operation = rec.LastOperation
 	}
-	for _, a := range cmd.Assign {
-		b.Push(a.Node, a.Assignment)
-	}
-	return answer, nil
+	return answer, err
 }
 
-// prepareAbort returns the command that aborts the restore under way, and what it will do.
-func (b *Backend) prepareAbort(_ context.Context, rec *state.Record, _ api.RestoreRequest) (*state.RestoreCluster, api.RestoreAnswer, error) {
-	cmd, err := failover.AbortRestore(rec, b.Leader.Observed())
-	if err != nil {
-		return nil, api.RestoreAnswer{}, api.Errorf(http.StatusConflict, "%s", err)
-	}
-	step := fmt.Sprintf("start %s again with the data that it had before the restore", rec.Restoring.PreviousPrimary)
-	return cmd, api.RestoreAnswer{Node: rec.Restoring.PreviousPrimary, Steps: []string{step}}, nil
-}
-
-// prepareRestore returns the command that restores the cluster, and what it will do.
-func (b *Backend) prepareRestore(ctx context.Context, rec *state.Record, r api.RestoreRequest) (cmd *state.RestoreCluster, answer api.RestoreAnswer, err error) {
+// prepareRestore returns the change that restores the cluster, and what it will do.
+func (b *Backend) prepareRestore(ctx context.Context, rec *state.Record, r api.RestoreRequest) (change state.StateChange, answer api.RestoreAnswer, err error) {
 	repository, err := b.openRepository(ctx, r.Repository)
 	if err != nil {
-		return nil, answer, err
+		return change, answer, err
 	}
 	defer repository.Close()
 	chosen, err := b.chooseBackup(ctx, rec, repository, r)
 	if err != nil {
-		return nil, answer, err
+		return change, answer, err
 	}
 	rec = b.Store.Record() // reading the WAL may have taken a while
 	entry := chosen.entry
 	found, err := b.Repositories.Find(r.Repository)
 	if err != nil {
-		return nil, answer, err
+		return change, answer, err
 	}
 	source := state.RestoreSource{Repository: found.Name, Backup: entry.ID, Target: r.Target, Timeline: rec.TimelineAt(r.Target.Time)}
 	obs := b.Leader.Observed()
 	if v, a := obs.Nodes[rec.Primary], rec.Spec.Archive; v.Running() && source.Timeline == 0 && a != nil && a.Repository == found.Name {
 		source.ArchivedUpTo = v.Report.Server.LSN
 	}
-	cmd, err = failover.BeginRestore(rec, obs, source, r.Node)
+	change, err = restore.Start(rec, obs, source, r.Node, r.By)
 	if err != nil {
-		return nil, answer, api.Errorf(http.StatusConflict, "%s", err)
+		return change, answer, conflict(err)
 	}
-	for _, a := range cmd.Assign {
+	for _, a := range change.Assignments {
 		if err := b.checkRestore(ctx, a.Assignment); err != nil {
-			return nil, answer, err
+			return change, answer, err
 		}
 	}
-	return cmd, api.RestoreAnswer{
-		Backup: backupInfo(found.Name, entry, wal.ClusterHistory{}), Target: r.Target, Range: chosen.window, Node: cmd.Begin.Node,
+	return change, api.RestoreAnswer{
+		Backup: backupInfo(found.Name, entry, wal.ClusterHistory{}), Target: r.Target, Range: chosen.window, Node: change.Reset.Primary,
 		Warnings: chosen.warnings,
-		Steps:    restoreSteps(rec, cmd.Begin), DataLoss: fmt.Sprintf("everything that was written after %s", r.Target),
+		Steps:    restoreSteps(rec, restore.Params{Source: source, Node: change.Reset.Primary}),
+		DataLoss: fmt.Sprintf("everything that was written after %s", r.Target),
 	}, nil
 }
 
@@ -209,7 +193,7 @@ func (b *Backend) archiveOf(rec *state.Record, repository string) (report *state
 	found, err := b.Repositories.Find(repository)
 	primary := b.Leader.Observed().Nodes[rec.Primary]
 	if err != nil || rec.Spec == nil || rec.Spec.Archive == nil || rec.Spec.Archive.Repository != found.Name ||
-		rec.Restoring != nil || !primary.Running() {
+		rec.PlanningBlocker() != nil || !primary.Running() {
 		return nil, false
 	}
 	return primary.Report.Archive, true
@@ -282,7 +266,7 @@ func unreachable(t state.RecoveryTarget, window *api.RecoveryRange, now time.Tim
 }
 
 // restoreSteps describes in order what a restore of the cluster does.
-func restoreSteps(rec *state.Record, r state.ClusterRestore) []string {
+func restoreSteps(rec *state.Record, r restore.Params) []string {
 	steps := []string{
 		fmt.Sprintf("stop PostgreSQL on %s: nobody can write from here on", rec.Primary),
 		fmt.Sprintf("restore backup %s on %s and recover it to %s", r.Source.Backup, r.Node, r.Source.Target),

@@ -29,7 +29,7 @@ func (b *Backend) Runs(context.Context) ([]state.Run, error) {
 func (b *Backend) Run(_ context.Context, id uint64) (api.RunAnswer, error) {
 	rec := b.Store.Record()
 	if rec.Run != nil && rec.Run.ID == id {
-		return b.currentRun(rec, time.Now()), nil
+		return b.progressOf(rec, *rec.Run, time.Now()), nil
 	}
 	for _, r := range rec.Runs {
 		if r.ID == id {
@@ -54,9 +54,9 @@ func remainsOf(rec *state.Record, run uint64) (remains []string) {
 	return remains
 }
 
-// currentRun returns the run under way, with what the nodes are doing and waiting for.
-func (b *Backend) currentRun(rec *state.Record, now time.Time) api.RunAnswer {
-	run, obs := *rec.Run, b.Leader.Observed()
+// progressOf returns a run in progress, with what the nodes are doing and waiting for.
+func (b *Backend) progressOf(rec *state.Record, run state.Run, now time.Time) api.RunAnswer {
+	obs := b.Leader.Observed()
 	plan := reconcile.Diff(rec.Spec, rec, obs)
 	if !b.Leader.ReadyToDecide() {
 		plan.Blocked = nil // a new leader does not know yet what the nodes are doing

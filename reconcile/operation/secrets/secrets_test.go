@@ -1,10 +1,11 @@
-package reconcile_test
+package secrets_test
 
 import (
 	"strings"
 	"testing"
 
 	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/operation/secrets"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/sim"
 	"github.com/ramhq/ram/reconcile/state"
@@ -51,7 +52,10 @@ func TestSecretsAreReplacedWhenAllNodesAreReady(t *testing.T) {
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			rec, obs := *w.Record, reconciletest.Observe(t, w, c.seen)
-			rec.Rotation = c.rotation
+			if rec.Rotation = c.rotation; c.rotation.InProgress() {
+				phase := secrets.Kind.Phases[c.rotation.Version-accepting.Version]
+				rec.Operations = []state.Operation{{ID: 1, Kind: secrets.Name, Phase: phase}}
+			}
 			for name, version := range c.versions {
 				v := obs.Nodes[name]
 				v.Report.SecretsVersion = version

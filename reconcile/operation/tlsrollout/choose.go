@@ -1,4 +1,4 @@
-package pgconf
+package tlsrollout
 
 import (
 	"fmt"
@@ -9,8 +9,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// TLS is the phase that a cluster has reached on its way to the one that its spec asks for.
-type TLS struct {
+// Rollout is the phase that a cluster has reached on its way to the one that its spec asks for.
+type Rollout struct {
 	// Now is the phase that nodes may have already, and Next the one that all get next. They differ while something has to
 	// happen before, which WaitingFor says.
 	Now, Next  state.TLSPhase
@@ -19,8 +19,8 @@ type TLS struct {
 	KeepsAuthority bool
 }
 
-// TLSNode is what the choice of the next phase depends on, for a node that holds data.
-type TLSNode struct {
+// node is what the choice of the next phase depends on, for a node that holds data.
+type node struct {
 	Name string
 	// Assigned is the phase in the node's assignment. HasAssignment is false for a node that has yet to get one.
 	Assigned      state.TLSPhase
@@ -46,49 +46,49 @@ func KeepAuthority(a *state.Assignment, current state.Assignment) {
 	}
 }
 
-// WantedTLS returns the phase that a spec asks for.
-func WantedTLS(c *spec.Cluster) state.TLSPhase {
+// wantedPhase returns the phase that a spec asks for.
+func wantedPhase(c *spec.Cluster) state.TLSPhase {
 	if c.ManagesTLS() {
 		return state.TLSRequired
 	}
 	return state.TLSOff
 }
 
-// ChooseTLS returns the phase of a cluster. All nodes are always in the same phase or in two that follow each other. When
+// choose returns the phase of a cluster. All nodes are always in the same phase or in two that follow each other. When
 // the servers get certificates of another authority, standbys do not check them meanwhile.
-func ChooseTLS(wanted state.TLSPhase, nodes []TLSNode) TLS {
-	assigned := slices.DeleteFunc(slices.Clone(nodes), func(n TLSNode) bool { return !n.HasAssignment })
+func choose(wanted state.TLSPhase, nodes []node) Rollout {
+	assigned := slices.DeleteFunc(slices.Clone(nodes), func(n node) bool { return !n.HasAssignment })
 	low, high := state.TLSRequired, state.TLSOff
 	for _, n := range assigned {
 		low, high = min(low, n.Assigned), max(high, n.Assigned)
 	}
-	if high == state.TLSOff && slices.ContainsFunc(nodes, func(n TLSNode) bool { return n.Problem != "" }) {
+	if high == state.TLSOff && slices.ContainsFunc(nodes, func(n node) bool { return n.Problem != "" }) {
 		wanted = state.TLSOff // the cluster goes on without TLS until that is solved
 	}
-	otherAuthority := slices.ContainsFunc(assigned, func(n TLSNode) bool { return n.OtherAuthority })
+	otherAuthority := slices.ContainsFunc(assigned, func(n node) bool { return n.OtherAuthority })
 	if otherAuthority {
 		wanted = min(wanted, state.TLSOffered)
 	}
 	switch {
 	case len(assigned) == 0:
-		return TLS{Now: wanted, Next: wanted}
+		return Rollout{Now: wanted, Next: wanted}
 	case low != high && wanted > low:
-		return TLS{Now: high, Next: high, KeepsAuthority: otherAuthority && high > state.TLSOffered}
+		return Rollout{Now: high, Next: high, KeepsAuthority: otherAuthority && high > state.TLSOffered}
 	case low != high:
-		return TLS{Now: low, Next: low, KeepsAuthority: otherAuthority && high > state.TLSOffered}
+		return Rollout{Now: low, Next: low, KeepsAuthority: otherAuthority && high > state.TLSOffered}
 	}
 	next := low.Towards(wanted)
 	for _, n := range assigned {
 		if waits := n.holdsUp(low, next, otherAuthority); waits != "" {
-			return TLS{Now: low, Next: next, WaitingFor: waits, KeepsAuthority: otherAuthority && high >= state.TLSOffered}
+			return Rollout{Now: low, Next: next, WaitingFor: waits, KeepsAuthority: otherAuthority && high >= state.TLSOffered}
 		}
 	}
-	return TLS{Now: next, Next: next, KeepsAuthority: otherAuthority && high > state.TLSOffered}
+	return Rollout{Now: next, Next: next, KeepsAuthority: otherAuthority && high > state.TLSOffered}
 }
 
 // holdsUp says what has to happen on a node before the cluster goes on to the next phase, or to another authority. It is
 // empty if nothing has.
-func (n TLSNode) holdsUp(now, next state.TLSPhase, otherAuthority bool) string {
+func (n node) holdsUp(now, next state.TLSPhase, otherAuthority bool) string {
 	switch {
 	case now == next && !otherAuthority:
 		return ""

@@ -1,4 +1,4 @@
-package failover_test
+package restore_test
 
 import (
 	"maps"
@@ -10,7 +10,9 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/reconciletest"
+	"github.com/ramhq/ram/reconcile/sim"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -19,11 +21,13 @@ func restoring(t *testing.T, node string) (before, after *state.Record, obs stat
 	t.Helper()
 	w := reconciletest.SettledWorld(t, "a b c")
 	before, obs = w.Record, w.Observed()
-	cmd, err := failover.BeginRestore(before, obs, state.RestoreSource{Repository: "main", Backup: "x"}, node)
+	source := state.RestoreSource{Repository: "main", Backup: "x"}
+	source.Target.Time = reconciletest.ParseTime(t, "2026-11-22 12:00:00")
+	cmd, err := restore.Start(before, obs, source, node, "anna")
 	if err != nil {
 		t.Fatal(err)
 	}
-	after, err = state.Transition(before, state.Command{By: "anna", RestoreCluster: cmd})
+	after, err = state.Transition(before, state.Command{By: "anna", Operate: &cmd})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -62,7 +66,7 @@ func TestNoFailoverBeginsDuringARestore(t *testing.T) {
 		if p := failover.PreviewOf(after, obs, cause, "", failover.Consent{}); !p.Refused() {
 			t.Errorf("%s is not refused", cause)
 		}
-		reconciletest.WantRefused(t, after, state.Command{BeginFailover: failover.BeginRequested(after, cause, "", false)}, "being restored")
+		reconciletest.WantRefused(t, after, state.Command{BeginFailover: failover.BeginRequested(after, cause, "", false)}, "(restore) is in progress")
 	}
 }
 
@@ -78,7 +82,6 @@ func TestTheOtherNodesAreCopiedAfterARestore(t *testing.T) {
 	_, after, obs := restoring(t, "a")
 	v := obs.Nodes["a"]
 	v.Report.Data.Generation, v.Report.Server.SwitchPoint = after.MinGeneration, 0x300
-	after.Restoring.Source.Target.Time = reconciletest.ParseTime(t, "2026-11-22 12:00:00")
 	after.RestorePoints = []state.RestorePoint{{Name: "early", LSN: 0x200}, {Name: "late", LSN: 0x400}}
 	after.Catalogs = map[string]state.Catalog{"main": {Backups: []state.CatalogBackup{
 		{ID: "early", StopLSN: 0x200}, {ID: "late", StopLSN: 0x400},
@@ -88,7 +91,7 @@ func TestTheOtherNodesAreCopiedAfterARestore(t *testing.T) {
 	obs.Nodes["a"] = v
 	plan := reconcile.Diff(after.Spec, after, obs)
 	steps := reconcile.ReadySteps(plan)
-	if len(steps) != 1 || steps[0].Kind != state.StepRestore || steps[0].Change().RestoredAt == 0 {
+	if len(steps) != 1 || steps[0].Kind != state.StepRestore || steps[0].Change().Restored == nil {
 		t.Fatalf("runnable: %+v", steps)
 	}
 	done, err := state.Transition(after, state.Command{At: reconciletest.ParseTime(t, "2026-11-22 15:00:00"), BeginStep: &state.BeginStep{Step: steps[0].ID, Change: *steps[0].Change()}})
@@ -122,15 +125,15 @@ func TestTheOtherNodesAreCopiedAfterARestore(t *testing.T) {
 
 func TestAnAbortedRestoreGoesBackToTheOldData(t *testing.T) {
 	before, after, obs := restoring(t, "b")
-	cmd, err := failover.AbortRestore(after, obs)
+	cmd, err := sim.Cancel(restore.Name)(after, obs)
 	if err != nil {
 		t.Fatal(err)
 	}
-	back, err := state.Transition(after, state.Command{By: "anna", RestoreCluster: cmd})
+	back, err := state.Transition(after, state.Command{By: "anna", Operate: &cmd})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if back.Primary != "a" || back.Term != after.Term+1 || back.Restoring != nil || back.MinGeneration != before.MinGeneration {
+	if back.Primary != "a" || back.Term != after.Term+1 || back.PlanningBlocker() != nil || back.MinGeneration != before.MinGeneration {
 		t.Errorf("primary %s, term %d, lowest generation %d", back.Primary, back.Term, back.MinGeneration)
 	}
 	for name, a := range back.Assignments {
@@ -148,14 +151,14 @@ func TestARestoreCannotBeAbortedWhenItsDataIsInPlace(t *testing.T) {
 	v := obs.Nodes["b"]
 	v.Report.Data.Generation = after.MinGeneration
 	obs.Nodes["b"] = v
-	if _, err := failover.AbortRestore(after, obs); err == nil {
+	if _, err := sim.Cancel(restore.Name)(after, obs); err == nil {
 		t.Error("it was")
 	}
 }
 
 func TestASecondRestoreIsRefused(t *testing.T) {
 	_, after, obs := restoring(t, "b")
-	if _, err := failover.BeginRestore(after, obs, state.RestoreSource{}, "b"); err == nil {
+	if _, err := restore.Start(after, obs, state.RestoreSource{}, "b", "anna"); err == nil {
 		t.Error("it was not")
 	}
 }

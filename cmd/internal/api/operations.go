@@ -1,0 +1,67 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/operation/minorupgrade"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// OperationResponse is an operation with its progress.
+type OperationResponse struct {
+	Operation state.Operation `json:"operation"`
+	// Elapsed is the duration of the operation so far, by the leader's clock.
+	Elapsed time.Duration `json:"elapsed_ns"`
+	// Progress has the steps that the cluster has taken during the operation, and those that remain. They may belong to
+	// several runs, so only the steps of Progress.Run are set.
+	Progress RunAnswer `json:"progress"`
+}
+
+// CancelOperationRequest cancels an operation.
+type CancelOperationRequest struct {
+	ID uint64 `json:"id"`
+	// DryRun only checks that the operation can be cancelled.
+	DryRun bool   `json:"dry_run,omitempty"`
+	By     string `json:"by,omitempty"`
+}
+
+// MinorUpgradeRequest starts a minor upgrade.
+type MinorUpgradeRequest struct {
+	// DryRun only returns the plan.
+	DryRun bool `json:"dry_run,omitempty"`
+	// Confirmed is the plan that the operator has seen. If it is set, the request fails unless that is still the plan.
+	Confirmed *minorupgrade.Plan `json:"confirmed,omitempty"`
+	By        string             `json:"by,omitempty"`
+}
+
+// MinorUpgradeResponse is the plan of a minor upgrade.
+type MinorUpgradeResponse struct {
+	Plan minorupgrade.Plan `json:"plan"`
+	// Preflight is the preview of the switchover, if the plan has one.
+	Preflight *failover.Preview `json:"preflight,omitempty"`
+	// Operation is the ID of the upgrade that was started or, in a dry run, is in progress. It is zero for none.
+	Operation uint64 `json:"operation,omitempty"`
+}
+
+// Operations returns the operations in progress and the latest finished ones, oldest first.
+func (c *Client) Operations(ctx context.Context) ([]state.Operation, error) {
+	return get[[]state.Operation](ctx, c, "/operations")
+}
+
+// Operation returns one operation with its progress.
+func (c *Client) Operation(ctx context.Context, id uint64) (OperationResponse, error) {
+	return get[OperationResponse](ctx, c, fmt.Sprintf("/operations/%d", id))
+}
+
+// CancelOperation cancels an operation and returns it. It may first have to roll back, and is still in progress then.
+func (c *Client) CancelOperation(ctx context.Context, r CancelOperationRequest) (state.Operation, error) {
+	return post[state.Operation](ctx, c, "/operations/cancel", r)
+}
+
+// UpgradeMinor starts a minor upgrade, unless every server runs the installed release.
+func (c *Client) UpgradeMinor(ctx context.Context, r MinorUpgradeRequest) (MinorUpgradeResponse, error) {
+	return post[MinorUpgradeResponse](ctx, c, "/upgrade/minor", r)
+}

@@ -1,0 +1,138 @@
+package follow
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/ctl/cli"
+	"github.com/ramhq/ram/cmd/internal/render"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// OperationResult is the -o json of every command that starts, follows or cancels an operation.
+type OperationResult struct {
+	Format int `json:"format"`
+	// Outcome is that of the operation, or one of this package if the command ended before it.
+	Outcome string `json:"outcome"`
+	// Reason describes the outcome.
+	Reason    string           `json:"reason,omitempty"`
+	ElapsedMS int64            `json:"elapsed_ms,omitempty"`
+	Operation *state.Operation `json:"operation,omitempty"`
+	Steps     []state.RunStep  `json:"steps,omitempty"`
+	// Plan is the preview that the command has shown. Its form depends on the command.
+	Plan any `json:"plan,omitempty"`
+}
+
+// Print writes the result if JSON was requested, and then returns outcome.
+func (r OperationResult) Print(a *cli.App, outcome error) error {
+	r.Format = cli.OutputFormat
+	return cmp.Or(a.PrintResult(r), outcome)
+}
+
+// Operation describes how to follow one operation.
+type Operation struct {
+	Flags
+	ID uint64
+	// Plan is copied to the result.
+	Plan any
+	// Want is the outcome that counts as success. The default is state.OutcomeDone.
+	Want state.Outcome
+}
+
+// Run shows the progress of the operation until it ends or is stuck, and reports the outcome. It returns an error
+// unless the operation has the wanted outcome, or Detach is set.
+func (o Operation) Run(ctx context.Context, a *cli.App, client *api.Client) error {
+	if o.Detach {
+		a.Say("Operation %d is in progress. Follow it with: ramctrl operation follow %[1]d", o.ID)
+		return OperationResult{Outcome: Detached, Operation: &state.Operation{ID: o.ID}, Plan: o.Plan}.Print(a, nil)
+	}
+	a.Say("Operation %d:", o.ID)
+	w := operationWatcher{timing: a.Timing, view: NewProgress(a), last: api.OperationResponse{Operation: state.Operation{ID: o.ID}}}
+	poller := Poller[api.OperationResponse]{
+		View: w.view, Every: a.Timing.Poll, Timeout: o.Timeout, UnknownFor: a.Timing.Election,
+		Ask:      func(ctx context.Context) (api.OperationResponse, error) { return client.Operation(ctx, o.ID) },
+		Read:     w.read,
+		NoAnswer: func() { w.stuck = Obstacle{} },
+	}
+	end := poller.Run(ctx)
+	w.view.End()
+	op := w.last.Operation
+	if op.Warning != "" {
+		a.Warn("Warning: %s.", op.Warning)
+	}
+	if final := op.Phase.Outcome; final != "" && (end.Outcome == Blocked || end.Outcome == TimedOut) {
+		a.Warn("Not all nodes are back yet: %s. The cluster keeps trying.", end.Reason)
+		end = End{Outcome: string(final), Reason: op.Message}
+	}
+	result := OperationResult{
+		Outcome: end.Outcome, Reason: end.Reason, ElapsedMS: w.last.Elapsed.Milliseconds(),
+		Operation: &op, Steps: w.last.Progress.Run.Steps, Plan: o.Plan,
+	}
+	if end.Outcome != string(cmp.Or(o.Want, state.OutcomeDone)) {
+		return result.Print(a, operationError(op, end))
+	}
+	a.Say("%s after %s: %s.", render.Capital(end.Outcome), render.Elapsed(w.last.Elapsed), end.Reason)
+	return result.Print(a, nil)
+}
+
+// Cancel asks for confirmation, cancels the operation, and follows it until it has rolled back.
+func (o Operation) Cancel(ctx context.Context, a *cli.App, client *api.Client) error {
+	request := api.CancelOperationRequest{ID: o.ID, DryRun: true, By: a.Sys.User}
+	op, err := client.CancelOperation(ctx, request)
+	if err != nil {
+		return err
+	}
+	if err := a.Confirm(ctx, fmt.Sprintf("Cancel operation %d (%s)?", op.ID, op.Summary), o.AutoApprove); err != nil {
+		return err
+	}
+	request.DryRun = false
+	if op, err = client.CancelOperation(ctx, request); err != nil {
+		return err
+	}
+	o.Want, o.Detach = state.OutcomeCancelled, o.Detach && op.InProgress()
+	return o.Run(ctx, a, client)
+}
+
+// operationError describes why an operation was not followed to the wanted outcome, with the next action.
+func operationError(op state.Operation, end End) error {
+	next := fmt.Sprintf("Follow it with: ramctrl operation follow %d", op.ID)
+	if op.Phase.Cancel {
+		next += fmt.Sprintf(". Cancel it with: ramctrl operation cancel %d", op.ID)
+	}
+	switch end.Outcome {
+	case Unknown:
+		return end.Err
+	case Detached:
+		return fmt.Errorf("stopped following; operation %d continues. %s", op.ID, next)
+	case TimedOut:
+		return fmt.Errorf("operation %d did not end before --timeout, and continues. %s", op.ID, next)
+	case Blocked:
+		return fmt.Errorf("%s is stuck: %s\nThe cluster keeps trying. %s", op.Title(), end.Reason, next)
+	}
+	return fmt.Errorf("%s %s: %s", op.Title(), end.Outcome, end.Reason)
+}
+
+type operationWatcher struct {
+	timing cli.Timing
+	view   *render.Progress
+
+	last  api.OperationResponse
+	stuck Obstacle
+}
+
+func (w *operationWatcher) read(now time.Time, r api.OperationResponse) End {
+	w.last = r
+	w.view.Update(now, render.OperationWork(r))
+	switch op := r.Operation; {
+	case !op.InProgress():
+		return End{Outcome: string(op.Outcome), Reason: op.Message}
+	case !isStuck(r.Progress):
+		w.stuck = Obstacle{}
+	case w.stuck.Lasts(now, op.Phase.Name, w.timing.Stuck):
+		return blocked(r.Progress)
+	}
+	return End{}
+}

@@ -1,0 +1,114 @@
+package operationcmd
+
+import (
+	"context"
+	"net/http"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/spf13/cobra"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/ctl/cli"
+	"github.com/ramhq/ram/cmd/internal/ctl/ctltest"
+	"github.com/ramhq/ram/cmd/internal/ctl/follow"
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// showing returns a cluster that responds with one scene after the other, and repeats the last.
+func showing(t *testing.T, scenes ...api.OperationResponse) ctltest.Operator {
+	f := ctltest.NewCluster(t, func(a *cli.App) []*cobra.Command { return []*cobra.Command{Command(a)} })
+	f.Always("GET /operations", []state.Operation{scenes[0].Operation, {ID: 8, Kind: "tls", Outcome: state.OutcomeDone}})
+	f.On("GET /operations/7", func(before int, _ *http.Request) (any, error) { return scenes[min(before, len(scenes)-1)], nil })
+	f.Always("POST /operations/cancel", scenes[0].Operation)
+	return ctltest.Operator{Cluster: f}
+}
+
+func TestFollowShowsPhasesAndSteps(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		got := showing(t, ctltest.Operation7(""), ctltest.Operation7(state.OutcomeDone)).Run(t.Context(), "operation", "follow")
+		want := `Operation 7:
+  start phase: working
+  start node b: loading its configuration
+  done  node b: configured [1.2s]
+  done  phase: working [1.5s]
+Done after 1.5s: the work has ended.
+`
+		if diff := cmp.Diff(ctltest.Outcome{Stdout: want}, got); diff != "" {
+			t.Error(diff)
+		}
+	})
+}
+
+func TestFollowOutcomes(t *testing.T) {
+	running, done, stuck := ctltest.Operation7(""), ctltest.Operation7(state.OutcomeDone), ctltest.Operation7("")
+	stuck.Progress = api.RunAnswer{Blocked: []reconcile.Obstacle{{Node: "c", Reason: "node c is down"}}}
+	effective := stuck
+	effective.Operation.Phase.Outcome = state.OutcomeDone
+	const next = "Follow it with: ramctrl operation follow 7. Cancel it with: ramctrl operation cancel 7"
+	type scenes = []api.OperationResponse
+	for _, c := range []struct {
+		rule            string
+		scenes          scenes
+		code            int
+		outcome, stderr string
+	}{
+		{"a lasting problem", scenes{stuck}, 1, follow.Blocked, "is stuck: node c is down\nThe cluster keeps trying. " + next},
+		{"a transient problem", scenes{stuck, running, done}, 0, follow.Done, ""},
+		{"a lost standby in the final phase", scenes{effective}, 0, follow.Done, "Not all nodes are back yet: node c is down."},
+		{"a timeout", scenes{running}, 1, follow.TimedOut, "operation 7 did not end before --timeout, and continues. " + next},
+		{"a failure", scenes{ctltest.Operation7(state.OutcomeFailed)}, 1, follow.Failed, "operation 7 (restore) failed: the work has ended"},
+		{"a cancellation", scenes{ctltest.Operation7(state.OutcomeCancelled)}, 1, follow.Cancelled, "(restore) cancelled"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			got := showing(t, c.scenes...).Run(t.Context(), "operation", "follow", "7", "--timeout", "1m", "-o", "json")
+			var result follow.OperationResult
+			ctltest.DecodeOnly(t, got.Stdout, &result)
+			if got.Code != c.code || result.Outcome != c.outcome || !strings.Contains(got.Stderr, c.stderr) {
+				t.Errorf("%s: %+v", c.rule, got)
+			}
+		})
+	}
+}
+
+func TestInterruptLeavesAnOperationRunning(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		o := showing(t, ctltest.Operation7(""))
+		got := o.Run(ctx, "operation", "follow")
+		if got.Code != 1 || !strings.Contains(got.Stderr, "operation 7 continues") || o.Cluster.Made("POST /operations/cancel") > 0 {
+			t.Errorf("%+v", got)
+		}
+	})
+}
+
+func TestCancelNeedsConfirmation(t *testing.T) {
+	for typed, code := range map[string]int{"yes\n": 0, "no\n": 1} {
+		f := showing(t, ctltest.Operation7(state.OutcomeCancelled)).Cluster
+		got := ctltest.Typing(f, typed).Run(t.Context(), "operation", "cancel", "7")
+		var sent api.CancelOperationRequest
+		f.Sent("POST /operations/cancel", &sent)
+		if got.Code != code || sent.ID != 7 || sent.DryRun != (code == 1) {
+			t.Errorf("%q: %+v after %+v", typed, got, sent)
+		}
+	}
+}
+
+func TestListAndShow(t *testing.T) {
+	for command, parts := range map[string][]string{
+		"list": {"7  restore  work", "8  tls      done"},
+		"show": {"Operation 7 (restore): do the work", "permits   ordinary planning, cancel", "running   phase: working"},
+	} {
+		got := showing(t, ctltest.Operation7("")).Run(t.Context(), "operation", command)
+		for _, part := range parts {
+			if !strings.Contains(got.Stdout, part) {
+				t.Errorf("%s lacks %q: %+v", command, part, got)
+			}
+		}
+	}
+}

@@ -1,0 +1,113 @@
+package render
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/status"
+)
+
+// Operations writes one line per operation.
+func Operations(w io.Writer, operations []state.Operation, style Style) error {
+	type op = state.Operation
+	t := table[op]{style: style, columns: []column[op]{
+		{title: "ID", right: true, cell: func(o op) cell { return plain(strconv.FormatUint(o.ID, 10)) }},
+		{title: "KIND", cell: func(o op) cell { return plain(string(o.Kind)) }},
+		{title: "STATE", cell: operationState},
+		{title: "STARTED", cell: func(o op) cell { return plain(style.stamp(o.Started)) }},
+		{title: "BY", cell: func(o op) cell { return plain(dash(oneLine(o.By))) }},
+		{title: "SUMMARY", cell: func(o op) cell { return plain(oneLine(o.Summary)) }},
+	}}
+	return t.write(w, operations)
+}
+
+// operationState is the outcome, or the phase of an operation in progress.
+func operationState(o state.Operation) cell {
+	switch o.Outcome {
+	case "":
+		return cell{text: o.Phase.Name, ink: yellow}
+	case state.OutcomeDone:
+		return cell{text: string(o.Outcome), ink: green}
+	case state.OutcomeFailed:
+		return cell{text: string(o.Outcome), ink: red}
+	}
+	return plain(string(o.Outcome))
+}
+
+// Operation writes an operation with its phases, steps and problems.
+func Operation(w io.Writer, r api.OperationResponse, style Style) error {
+	var out strings.Builder
+	o, work := r.Operation, OperationWork(r)
+	fmt.Fprintf(&out, "%s: %s\n", style.Bold(Capital(o.Title())), oneLine(o.Summary))
+	line := func(name, text string) {
+		if text != "" {
+			fmt.Fprintf(&out, "  %-8s  %s\n", name, oneLine(text))
+		}
+	}
+	line("started", style.dated(o.Started)+" by "+o.By)
+	line("state", operationState(o).text+took(r.Elapsed))
+	if o.InProgress() {
+		line("permits", permits(o.Phase))
+		line("disrupts", string(o.Phase.Disruption))
+	}
+	line("result", o.Message)
+	line("warning", o.Warning)
+	out.WriteString("\n")
+	for _, t := range work.Tasks {
+		line(string(t.State), cmp.Or(t.Waiting, t.Text))
+	}
+	for _, p := range work.Problems {
+		line("problem", p.Text)
+	}
+	_, err := io.WriteString(w, out.String())
+	return err
+}
+
+func permits(p state.Phase) string {
+	var names []string
+	for i, permitted := range []bool{p.Failover, p.Planning, p.Cancel} {
+		if permitted {
+			names = append(names, []string{"failover", "ordinary planning", "cancel"}[i])
+		}
+	}
+	return cmp.Or(strings.Join(names, ", "), "nothing else")
+}
+
+// OperationWork is an operation as a Progress shows it: the steps, and the phases that it has entered.
+func OperationWork(r api.OperationResponse) Work {
+	o, work := r.Operation, Run(r.Progress)
+	work.Title, work.Counted = o.Title(), false
+	// The order is that of a log: completed steps, phases, remaining steps.
+	isDone := func(t Task) bool { return t.State == state.StepDone }
+	open := slices.DeleteFunc(slices.Clone(work.Tasks), isDone)
+	work.Tasks = slices.DeleteFunc(work.Tasks, func(t Task) bool { return !isDone(t) })
+	for i, phase := range o.History {
+		t := Task{ID: fmt.Sprint("phase ", i), State: state.StepDone, Text: "phase: " + phase.Summary}
+		end := o.Started.Add(r.Elapsed)
+		switch {
+		case i+1 < len(o.History):
+			end = o.History[i+1].At
+		case o.InProgress():
+			t.State = state.StepRunning
+		case o.Outcome != state.OutcomeDone && o.Outcome != o.Phase.Outcome:
+			t.State, t.Unfinished = state.StepDropped, true
+		}
+		t.Elapsed = end.Sub(phase.At)
+		work.Tasks = append(work.Tasks, t)
+	}
+	work.Tasks = append(work.Tasks, open...)
+	return work
+}
+
+// statusOperations writes one line per operation in progress.
+func statusOperations(out *strings.Builder, s status.Status) {
+	for _, o := range s.Operations {
+		fmt.Fprintf(out, "  %s: %s\n\n", o.Title(), o.Phase.Summary)
+	}
+}

@@ -1,0 +1,153 @@
+// Package minorupgrade restarts every server that runs other files than those installed on its host.
+//
+// Standbys come first, because an older release may be unable to read the WAL of a newer one. A switchover then
+// replaces the primary. See https://www.postgresql.org/docs/current/warm-standby.html#STANDBY-PLANNING.
+package minorupgrade
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/operation"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// Name is the kind of a minor upgrade.
+const Name state.OperationKind = "minor-upgrade"
+
+var (
+	restartStandbys = state.Phase{
+		Name: "restart-standbys", Summary: "restarting the standbys",
+		Failover: true, Planning: true, Cancel: true, Disruption: state.DisruptsStandby,
+	}
+	replacePrimary = state.Phase{
+		Name: "replace-primary", Summary: "upgrading the primary",
+		Failover: true, Planning: true, Cancel: true, Disruption: state.DisruptsWrites,
+	}
+)
+
+// Kind defines the minor upgrade.
+var Kind = operation.Kind{Name: Name, Phases: []state.Phase{restartStandbys, replacePrimary}, Next: next, Cancel: cancel}
+
+// params lists the servers that the upgrade has stopped or requested to restart. None is stopped twice in one role.
+type params struct {
+	Standbys  []string `json:"standbys,omitempty"`
+	Primaries []string `json:"primaries,omitempty"`
+}
+
+// Start returns the change that starts a minor upgrade, or the reason why it cannot start. Confirmed is the plan
+// that the operator has seen, or nil.
+func Start(rec *state.Record, plan Plan, confirmed *Plan) (state.StateChange, error) {
+	if err := operation.CheckStart(rec); err != nil {
+		return state.StateChange{}, err
+	}
+	phase := restartStandbys
+	switch active := rec.ActiveOperation(Name); {
+	case active != nil:
+		return state.StateChange{}, active.Conflict()
+	case len(plan.Refusals) > 0:
+		return state.StateChange{}, errors.New(strings.Join(plan.Refusals, "; "))
+	case confirmed != nil && !confirmed.Equal(plan):
+		return state.StateChange{}, errors.New("the cluster has changed since the steps were shown, so nothing was restarted: " +
+			"run ramctrl upgrade --minor again")
+	case len(plan.Standbys) == 0:
+		phase = replacePrimary
+	}
+	return state.StateChange{
+		Operation: operation.Start(Name, phase, "run the installed minor release of PostgreSQL on every node", nil),
+		BeginRun:  state.TriggerUpgrade,
+	}, nil
+}
+
+// next requests restarts, which ordinary planning carries out one at a time. The remaining work always follows from
+// the reports, so a failover between two steps needs no special case.
+func next(in operation.Input) (r operation.Result) {
+	p, plan := operation.Params[params](in.Operation), PlanOf(in.Record, in.Observed)
+	for _, refusal := range plan.Refusals {
+		r.Block("", "%s", refusal)
+	}
+	ready := len(plan.Refusals) == 0 && settled(in, slices.Concat(p.Standbys, p.Primaries))
+	unchanged := slices.DeleteFunc(slices.Clone(plan.Standbys), func(n string) bool { return !slices.Contains(p.Standbys, n) })
+	if slices.Contains(p.Primaries, plan.Primary) {
+		unchanged = append(unchanged, plan.Primary)
+	}
+	switch {
+	case !ready:
+	case plan.Empty():
+		r.Update(in.Finish(state.OutcomeDone, "every server runs the installed release"))
+	case len(unchanged) > 0:
+		r.Update(in.Finish(state.OutcomeFailed, fmt.Sprintf(
+			"PostgreSQL on %s still uses replaced files after a restart: see ramctrl status", strings.Join(unchanged, ", "))))
+	case len(plan.Standbys) > 0:
+		p.Standbys = append(p.Standbys, plan.Standbys...)
+		r.Change = &state.StateChange{Operation: enter(in, restartStandbys, p), RequestRestart: plan.Standbys}
+	case !in.In(replacePrimary):
+		r.Update(in.Enter(replacePrimary))
+	case plan.InPlace:
+		p.Primaries = append(p.Primaries, plan.Primary)
+		r.Change = &state.StateChange{Operation: enter(in, replacePrimary, p), RequestRestart: []string{plan.Primary}}
+	}
+	if plan.Primary != "" && !plan.InPlace && !slices.Contains(p.Primaries, plan.Primary) {
+		planSwitchover(in, p, ready && r.Change == nil, &r)
+	}
+	return r
+}
+
+// planSwitchover adds the step that replaces the primary.
+func planSwitchover(in operation.Input, p params, ready bool, r *operation.Result) {
+	rec := in.Record
+	s := operation.Step{
+		ID: string(state.StepSwitchover), Kind: state.StepSwitchover, Node: rec.Primary,
+		Summary: "begin a switchover from " + rec.Primary, Reason: "it runs an old release of PostgreSQL",
+		Interrupts: "writes stop until there is a new primary",
+	}
+	defer func() { r.Add(s) }()
+	if !ready {
+		s.WaitingFor = "the standbys to run the installed release"
+		return
+	}
+	preview := failover.PreviewOf(rec, in.Observed, state.KindSwitchover, "", failover.Consent{})
+	switch postponed := in.Observed.Postponed; {
+	case preview.Refused():
+		s.WaitingFor = "a standby that can be promoted"
+		r.Block(rec.Primary, "the switchover cannot begin: %s", strings.Join(preview.Refusals, "; "))
+	case postponed.Waits(in.Observed.Now):
+		s.WaitingFor = "the next attempt, at " + postponed.Until.UTC().Format(time.RFC3339)
+		r.Block(rec.Primary, "the switchover was postponed: %s", postponed.Reason)
+	default:
+		begin := failover.BeginRequested(rec, state.KindSwitchover, "", false)
+		begin.Failover.Reason, begin.Failover.By = "a minor upgrade replaces the primary", in.Operation.By
+		p.Primaries = append(p.Primaries, rec.Primary)
+		s.Change = &state.StateChange{Operation: enter(in, replacePrimary, p), BeginFailover: begin}
+	}
+}
+
+// settled reports whether the primary accepts writes, the given nodes are back from their restarts, and ordinary
+// planning has caught up with that.
+func settled(in operation.Input, restarted []string) bool {
+	rec := in.Record
+	return !in.Busy && !slices.ContainsFunc(append(restarted, rec.Primary), func(node string) bool {
+		_, inSpec := rec.Spec.Node(node)
+		pending := rec.Requests[node].Restart || in.Observed.Nodes[node].Report.StartedSerial < rec.Assignments[node].Restart
+		return inSpec && (pending || !in.Serves(node))
+	})
+}
+
+func enter(in operation.Input, phase state.Phase, p params) *state.OperationUpdate {
+	u := in.Enter(phase)
+	u.Params = operation.Encode(p)
+	return u
+}
+
+// cancel withdraws the restarts that have not begun. A restart or a switchover that has begun runs to its end.
+func cancel(in operation.Input, by string) (state.StateChange, error) {
+	p := operation.Params[params](in.Operation)
+	return state.StateChange{
+		Operation:       in.Finish(state.OutcomeCancelled, "cancelled by "+by+"; no further server is restarted"),
+		WithdrawRestart: slices.Concat(p.Standbys, p.Primaries),
+	}, nil
+}

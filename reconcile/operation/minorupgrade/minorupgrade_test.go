@@ -1,0 +1,151 @@
+package minorupgrade_test
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/operation/minorupgrade"
+	"github.com/ramhq/ram/reconcile/reconciletest"
+	"github.com/ramhq/ram/reconcile/sim"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// servers returns a converged cluster with nodes such as "a:15.17/15.18": the running release and the installed one. An
+// underscore is a space. The first node is the primary, and a node without a colon is unreachable.
+func servers(t *testing.T, text string) (*state.Record, state.Observed) {
+	var names []string
+	for _, part := range strings.Fields(text) {
+		names = append(names, part[:1])
+	}
+	w := reconciletest.SettledWorld(t, strings.Join(names, " "))
+	obs := w.Observed()
+	for _, part := range strings.Fields(text) {
+		name, releases, reachable := strings.Cut(part, ":")
+		v := obs.Nodes[name]
+		v.Reachable = reachable
+		if running, installed, known := strings.Cut(strings.ReplaceAll(releases, "_", " "), "/"); known {
+			v.Report.Server.Programs = &pg.Programs{Running: running, Installed: installed}
+			if running != installed {
+				v.Report.Server.Programs.Replaced = []string{"postgres"}
+			}
+		}
+		obs.Nodes[name] = v
+	}
+	return w.Record, obs
+}
+
+func TestPlan(t *testing.T) {
+	for _, c := range []struct{ rule, servers, want string }{
+		{"nothing is left", "a:15.18/15.18 b:15.18/15.18", "standbys []"},
+		{"standbys come first", "a:15.17/15.18 b:15.17/15.18 c:15.17/15.18", "standbys [b c], then a"},
+		{"only old ones restart", "a:15.17/15.18 b:15.18/15.18 c:15.17/15.18", "standbys [c], then a"},
+		{"the primary may be done", "a:15.18/15.18 b:15.17/15.18", "standbys [b]"},
+		{"a lost standby may run anything", "a:15.17/15.18 b:15.17/15.18 c", "standbys [b], then a; the ramd of node c does not answer: start it, or remove the node from the spec"},
+		{"a single server restarts in place", "a:15.17/15.18", "standbys [], then a in place"},
+		{"a lost standby may take over later", "a:15.17/15.18 b", "standbys [], then a; the ramd of node b does not answer: start it, or remove the node from the spec"},
+		{"every host has the same release", "a:15.17/15.18 b:15.17/15.17", "standbys [], then a; different releases of PostgreSQL are installed: 15.17 on b, 15.18 on a; install the same one on every host first"},
+		{"distributions may differ", "a:15.17/15.18 b:15.17/15.18_(Debian)", "standbys [b], then a"},
+		{"programs that were removed do not start", "a:15.17/15.18 b:15.17/", "standbys [], then a; the programs of PostgreSQL on node b were removed: install them again"},
+		{"every ramd says what is installed", "a:15.17/15.18 b:", "standbys [], then a; node b has not reported its installed release of PostgreSQL: retry in a moment"},
+	} {
+		u := minorupgrade.PlanOf(servers(t, c.servers))
+		got := fmt.Sprintf("standbys %s", u.Standbys)
+		if u.Primary != "" {
+			got += ", then " + u.Primary
+			if u.InPlace {
+				got += " in place"
+			}
+		}
+		if diff := cmp.Diff(c.want, strings.Join(append([]string{got}, u.Refusals...), "; ")); diff != "" {
+			t.Errorf("%s: %s", c.rule, diff)
+		}
+		if u.Empty() != (got == "standbys []") {
+			t.Errorf("%s: empty is %t", c.rule, u.Empty())
+		}
+	}
+}
+
+const outdated = "a:15.17/15.18 b:15.17/15.18 c:15.17/15.18"
+
+func TestStartIsRejected(t *testing.T) {
+	rec, obs := servers(t, outdated)
+	plan := minorupgrade.PlanOf(rec, obs)
+	other := minorupgrade.Plan{Standbys: []string{"a", "c"}, Primary: "b"}
+	if _, err := minorupgrade.Start(rec, plan, &other); err == nil || !strings.Contains(err.Error(), "has changed since") {
+		t.Errorf("with another confirmed plan: %v", err)
+	}
+	c := rec.Assignments["c"]
+	c.StopReceiver = true
+	rec.Assignments["c"] = c
+	_, err := minorupgrade.Start(rec, minorupgrade.PlanOf(rec, obs), nil)
+	if err == nil || !strings.Contains(err.Error(), "node c has to be restarted, and its replication was stopped") {
+		t.Errorf("with a stopped replication: %v", err)
+	}
+}
+
+// advance records the progress of one plan.
+func advance(t *testing.T, rec *state.Record, obs state.Observed) *state.Record {
+	progress := reconcile.UpdateRun(rec, obs, reconcile.Diff(rec.Spec, rec, obs))
+	return reconciletest.Apply(t, rec, state.Command{Progress: &progress})
+}
+
+// restartsRequested returns a cluster in which an upgrade has requested the restarts of the standbys.
+func restartsRequested(t *testing.T) (*state.Record, state.Observed) {
+	rec, obs := servers(t, outdated)
+	change, err := minorupgrade.Start(rec, minorupgrade.PlanOf(rec, obs), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	rec = advance(t, reconciletest.Apply(t, rec, state.Command{Operate: &change}), obs)
+	if diff := cmp.Diff(map[string]state.Request{"b": {Restart: true}, "c": {Restart: true}}, rec.Requests); diff != "" {
+		t.Fatal(diff)
+	}
+	return rec, obs
+}
+
+func TestUpgradeFailsIfARestartDoesNotHelp(t *testing.T) {
+	rec, obs := restartsRequested(t)
+	rec.Requests = nil
+	op := advance(t, rec, obs).Operations[0]
+	if op.Outcome != state.OutcomeFailed || !strings.Contains(op.Message, "on b, c still uses replaced files") {
+		t.Errorf("%+v", op)
+	}
+}
+
+func TestCancelWithdrawsTheRestarts(t *testing.T) {
+	rec, obs := restartsRequested(t)
+	change, err := sim.Cancel(minorupgrade.Name)(rec, obs)
+	if err != nil {
+		t.Fatal(err)
+	}
+	rec = reconciletest.Apply(t, rec, state.Command{Operate: &change})
+	if plan := reconcile.Diff(rec.Spec, rec, obs); !plan.Empty() || rec.Operations[0].Outcome != state.OutcomeCancelled {
+		t.Errorf("%v after %+v", sim.PlanLines(plan), rec.Operations)
+	}
+}
+
+func TestStandbysRestartBeforeThePrimaryIsReplaced(t *testing.T) {
+	for nodes, want := range map[string]string{"a b c": "restart/b restart/c switchover", "a": "restart/a"} {
+		w := reconciletest.SettledWorld(t, nodes)
+		w.InstallRelease()
+		w.Rounds(2)
+		w.SeenSteps = nil
+		err := w.Operate(func(rec *state.Record, obs state.Observed) (state.StateChange, error) {
+			return minorupgrade.Start(rec, minorupgrade.PlanOf(rec, obs), nil)
+		})
+		if err := errors.Join(err, w.Converge(200)); err != nil {
+			t.Fatal(err)
+		}
+		got := slices.DeleteFunc(w.SeenSteps, func(id string) bool { return !strings.HasPrefix(id, "restart/") && id != "switchover" })
+		if strings.Join(got, " ") != want || w.Record.Operations[0].Outcome != state.OutcomeDone {
+			t.Errorf("%s: steps %v, %+v", nodes, got, w.Record.Operations)
+		}
+	}
+}

@@ -1,0 +1,87 @@
+package minorupgrade
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// Plan lists the servers that run other programs or libraries than those installed on their hosts.
+type Plan struct {
+	// Standbys are the standbys to restart, by node ID.
+	Standbys []string `json:"standbys"`
+	// Primary is the primary if it runs old files, and empty otherwise. It is replaced by a switchover.
+	Primary string `json:"primary,omitempty"`
+	// InPlace is set if no other node has data, so that the primary is restarted instead.
+	InPlace bool `json:"in_place,omitempty"`
+	// Refusals are the problems that prevent the upgrade, each with the next action.
+	Refusals []string `json:"refusals,omitempty"`
+}
+
+// Empty reports whether no server is known to run old files.
+func (p Plan) Empty() bool { return len(p.Standbys) == 0 && p.Primary == "" }
+
+// Equal reports whether two plans have the same steps.
+func (p Plan) Equal(other Plan) bool {
+	return slices.Equal(p.Standbys, other.Standbys) && p.Primary == other.Primary && p.InPlace == other.InPlace
+}
+
+// PlanOf returns the remaining work of a minor upgrade. The record must have a spec.
+func PlanOf(rec *state.Record, obs state.Observed) Plan {
+	p := Plan{Standbys: []string{}, InPlace: true}
+	installed := map[string][]string{} // nodes by release
+	for _, n := range spec.NodesByID(rec.Spec.Nodes) {
+		view, assigned := obs.Nodes[n.Name], rec.Assignments[n.Name]
+		if n.Witness || assigned.Role == "" {
+			continue
+		}
+		p.InPlace = p.InPlace && n.Name == rec.Primary
+		if refusal := unknownRelease(n.Name, view); refusal != "" {
+			p.Refusals = append(p.Refusals, refusal)
+			continue
+		}
+		if !view.Running() {
+			continue // it starts with the installed files
+		}
+		programs := view.Report.Server.Programs
+		release := pg.ReleaseOf(programs.Installed)
+		installed[release] = append(installed[release], n.Name)
+		switch {
+		case !programs.Outdated():
+		case assigned.StopReceiver: // its restart would never count as complete
+			p.Refusals = append(p.Refusals, fmt.Sprintf("node %s has to be restarted, and %s", n.Name, state.ReplicationStopped))
+		case n.Name == rec.Primary:
+			p.Primary = n.Name
+		default:
+			p.Standbys = append(p.Standbys, n.Name)
+		}
+	}
+	if len(installed) > 1 {
+		var where []string
+		for release, nodes := range installed {
+			where = append(where, release+" on "+strings.Join(nodes, ", "))
+		}
+		slices.Sort(where)
+		p.Refusals = append(p.Refusals, "different releases of PostgreSQL are installed: "+strings.Join(where, ", ")+
+			"; install the same one on every host first")
+	}
+	return p
+}
+
+// unknownRelease returns a refusal if the release that a node would run after a restart is unknown.
+func unknownRelease(node string, view state.NodeView) string {
+	switch programs := view.Report.Server.Programs; {
+	case !view.Reachable: // its server may run an old release, which could not follow a newer primary
+		return fmt.Sprintf("the ramd of node %s does not answer: start it, or remove the node from the spec", node)
+	case !view.Running():
+	case programs == nil:
+		return fmt.Sprintf("node %s has not reported its installed release of PostgreSQL: retry in a moment", node)
+	case programs.Installed == "":
+		return fmt.Sprintf("the programs of PostgreSQL on node %s were removed: install them again", node)
+	}
+	return ""
+}

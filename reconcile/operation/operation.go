@@ -1,0 +1,155 @@
+// Package operation defines the kinds of multi-step operations, such as a restore or an upgrade.
+//
+// Each kind is one package below this one, with a table of phases and a pure function from the operation, the cluster
+// state and the observations to the next steps. reconcile.Diff calls that function for every operation in progress and
+// adds the steps to its plan. The leader and the simulation therefore need no code for any kind, and an operation
+// survives a change of leader like any other plan (S9).
+package operation
+
+import (
+	"encoding/json"
+	"fmt"
+
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// Kind defines one kind of operation. Its functions are pure.
+type Kind struct {
+	Name state.OperationKind
+	// Phases is the phase table, in the usual order.
+	Phases []state.Phase
+	// Next returns the steps of an operation in progress, and its next phase.
+	Next func(Input) Result
+	// Cancel returns the change that cancels the operation, or the reason why it is too late. It is called only in
+	// phases that permit cancelling, and may be nil if there are none.
+	Cancel func(in Input, by string) (state.StateChange, error)
+	// Implied is set for a kind that the spec starts, instead of a request. It returns the summary of the operation
+	// while the spec requires one, and an empty string otherwise. Input.Operation is not set.
+	Implied func(Input) (summary string)
+	// DuringFailover is set if Next is also called while a failover is in progress, which suspends other kinds.
+	DuringFailover bool
+}
+
+// Input is everything that the decisions of an operation depend on. None of it may be modified.
+type Input struct {
+	// Operation has ID zero if the spec implies it and the leader has not recorded it yet.
+	Operation state.Operation
+	// Spec is the desired spec. It differs from Record.Spec in the preview of a change.
+	Spec     *spec.Cluster
+	Record   *state.Record
+	Observed state.Observed
+	// Busy is set while ordinary planning has steps that make progress.
+	Busy bool
+}
+
+// Result is the contribution of an operation to a plan. The zero Result waits.
+type Result struct {
+	Steps []Step
+	// Blocked lists problems that need an operator.
+	Blocked  []Obstacle
+	Warnings []string
+	// Change is committed without a step, typically to enter the next phase. It contains no assignments.
+	Change *state.StateChange
+}
+
+// Step is a step of an operation. The fields are those of reconcile.Step.
+type Step struct {
+	ID              string
+	Kind            state.StepKind
+	Node, From      string
+	Summary, Reason string
+	Interrupts      string
+	Details, After  []string
+	WaitingFor      string
+	// Change begins the step. It is nil while an agent works on the step, or while the step waits.
+	Change *state.StateChange
+}
+
+// Obstacle is a problem that needs an operator. The fields are those of reconcile.Obstacle.
+type Obstacle struct {
+	Node, Reason string
+	Refused      bool
+}
+
+// Add appends a step.
+func (r *Result) Add(s Step) { r.Steps = append(r.Steps, s) }
+
+// Block appends an obstacle. The node may be empty.
+func (r *Result) Block(node, format string, args ...any) {
+	r.Blocked = append(r.Blocked, Obstacle{Node: node, Reason: fmt.Sprintf(format, args...)})
+}
+
+// Update sets the change that is committed without a step. A nil update is ignored.
+func (r *Result) Update(u *state.OperationUpdate) {
+	if u != nil {
+		r.Change = &state.StateChange{Operation: u}
+	}
+}
+
+// Start returns the update that starts an operation of a kind. The params may be nil.
+func Start(kind state.OperationKind, phase state.Phase, summary string, params any) *state.OperationUpdate {
+	return &state.OperationUpdate{Kind: kind, Summary: summary, Phase: phase, Params: Encode(params)}
+}
+
+// CheckStart returns an error if the state of the cluster prevents the start of any operation.
+func CheckStart(rec *state.Record) error {
+	switch blocker := rec.PlanningBlocker(); {
+	case blocker != nil:
+		return blocker.Conflict()
+	case rec.Releasing():
+		return fmt.Errorf("the servers of cluster %s have been released, and ram no longer manages them", rec.Cluster)
+	case rec.Pause != nil:
+		return fmt.Errorf("the cluster is paused by %s: run ramctrl resume first", rec.Pause.By)
+	}
+	return nil
+}
+
+// Enter returns the update that moves the operation to a phase, which may be the current one.
+func (in Input) Enter(phase state.Phase) *state.OperationUpdate {
+	return &state.OperationUpdate{ID: in.Operation.ID, From: in.Operation.Phase.Name, Phase: phase}
+}
+
+// Observe is Enter for a phase that follows from the observations. It returns nil if there is nothing to record.
+func (in Input) Observe(phase state.Phase) *state.OperationUpdate {
+	if in.Operation.ID != 0 && in.In(phase) {
+		return nil
+	}
+	return in.Enter(phase)
+}
+
+// Finish returns the update that ends the operation. An empty message keeps the one of an earlier update.
+func (in Input) Finish(outcome state.Outcome, message string) *state.OperationUpdate {
+	return &state.OperationUpdate{ID: in.Operation.ID, From: in.Operation.Phase.Name, Outcome: outcome, Message: message}
+}
+
+// In reports whether the operation is in a phase.
+func (in Input) In(phase state.Phase) bool { return in.Operation.Phase.Name == phase.Name }
+
+// Serves reports whether a node has its role: the primary accepts writes, a standby replicates on its timeline.
+func (in Input) Serves(node string) bool {
+	view, assigned := in.Observed.Nodes[node], in.Record.Assignments[node]
+	if node == in.Record.Primary {
+		return view.Running() && !view.Report.Server.Recovery && view.Report.Serial >= assigned.StartPermit
+	}
+	return view.Follows(assigned) && !in.Record.PredatesRestore(view.Report.Data)
+}
+
+// Encode returns the JSON form of the parameters of an operation, or nil for nil. It panics for a type that has no
+// JSON form.
+func Encode(params any) json.RawMessage {
+	if params == nil {
+		return nil
+	}
+	text, err := json.Marshal(params)
+	if err != nil {
+		panic("operation: " + err.Error())
+	}
+	return text
+}
+
+// Params decodes the parameters of an operation. P must be the type that the kind has encoded.
+func Params[P any](op state.Operation) (params P) {
+	_ = json.Unmarshal(op.Params, &params) // fails only for absent parameters, which stand for the zero value
+	return params
+}

@@ -1,0 +1,225 @@
+// Package restore restores the whole cluster to an earlier point in time.
+//
+// A new term begins, in which one node is restored from a backup and becomes the primary. All other nodes are detached
+// until then, so that no server accepts writes. Ordinary planning then clones them from the new primary.
+package restore
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/operation"
+	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// Name is the kind of a restore.
+const Name state.OperationKind = "restore"
+
+var (
+	restorePrimary = state.Phase{
+		Name: "restore-primary", Summary: "restoring the primary from the backup",
+		Cancel: true, Disruption: state.DisruptsWrites,
+	}
+	cloneStandbys = state.Phase{
+		Name: "clone-standbys", Summary: "cloning the standbys from the restored primary",
+		Failover: true, Planning: true, Disruption: state.DisruptsStandby, Outcome: state.OutcomeDone,
+	}
+	rollBack = state.Phase{
+		Name: "roll-back", Summary: "returning to the data from before the restore",
+		Failover: true, Planning: true, Disruption: state.DisruptsWrites, Outcome: state.OutcomeCancelled,
+	}
+)
+
+// Kind defines the restore.
+var Kind = operation.Kind{
+	Name: Name, Phases: []state.Phase{restorePrimary, cloneStandbys, rollBack}, Next: next, Cancel: cancel,
+}
+
+// Params are the parameters of a restore.
+type Params struct {
+	Source state.RestoreSource `json:"source"`
+	// Node is the node that is restored and becomes the primary.
+	Node string `json:"node"`
+	// Previous is the state to which a cancelled restore returns.
+	Previous Previous `json:"previous"`
+}
+
+// Previous is the state of the cluster before a restore.
+type Previous struct {
+	Primary       string            `json:"primary"`
+	Timeline      pg.Timeline       `json:"timeline,omitempty"`
+	MinGeneration uint64            `json:"min_generation,omitempty"`
+	Generations   map[string]uint64 `json:"generations"` // by node
+}
+
+// InProgress returns the parameters of the restore for which writes have stopped. It reports false if there is none.
+func InProgress(rec *state.Record) (Params, bool) {
+	op := rec.ActiveOperation(Name)
+	if op == nil || op.Phase.Name != restorePrimary.Name {
+		return Params{}, false
+	}
+	return operation.Params[Params](*op), true
+}
+
+// Start returns the change that starts a restore on a node, or the reason why it cannot start. An empty node stands
+// for the primary.
+func Start(rec *state.Record, obs state.Observed, source state.RestoreSource, node, by string) (state.StateChange, error) {
+	node = cmp.Or(node, rec.Primary)
+	if err := check(rec, obs, node); err != nil {
+		return state.StateChange{}, err
+	}
+	p := Params{Source: source, Node: node, Previous: previousOf(rec, obs)}
+	reset := &state.ResetCluster{Term: rec.Term, Primary: node, Timeline: max(rec.Timeline, p.Previous.Timeline) + 1}
+	for _, generation := range p.Previous.Generations {
+		reset.MinGeneration = max(reset.MinGeneration, generation+1)
+	}
+	assignments := failover.DetachAll(rec)
+	for i := range assignments {
+		name, a := assignments[i].Node, &assignments[i].Assignment
+		// The current primary shuts down cleanly, so that all its WAL is archived.
+		a.KeepOldCopy = name == rec.Primary
+		a.ShutDownCleanly = a.KeepOldCopy && node != rec.Primary
+		if name == node {
+			a.Role, a.Generation, a.Restore, a.KeepOldCopy = state.RolePrimary, reset.MinGeneration, &source, true
+			a.StartPermit, a.Timeline = a.Serial, reset.Timeline
+			a.Settings = maps.Clone(a.Settings)
+			pgconf.SetSyncSet(a.Settings, rec.Spec, state.SyncSet{})
+		}
+	}
+	goal := fmt.Sprintf("the cluster on %s from %s to %s", node, source.Backup, source.Target)
+	start := operation.Start(Name, restorePrimary, "restore "+goal, p)
+	start.Event = &state.Event{
+		Kind: state.EventRestore, Severity: state.Warning, Node: node, Message: "restoring " + goal, Reason: "requested by " + by,
+	}
+	return state.StateChange{Operation: start, Reset: reset, Assignments: assignments}, nil
+}
+
+func check(rec *state.Record, obs state.Observed, node string) error {
+	if rec.SystemID == 0 {
+		return errors.New("the cluster has no data yet: write bootstrap { restore { ... } } in the spec")
+	}
+	if err := operation.CheckStart(rec); err != nil {
+		return err
+	}
+	n, inSpec := rec.Spec.Node(node)
+	switch role := rec.Assignments[node].Role; {
+	case rec.Job != nil:
+		return fmt.Errorf("job %d (%s) is in progress: wait until it has ended, or cancel it with ramctrl backup cancel",
+			rec.Job.ID, rec.Job.Title())
+	case !inSpec || !n.Promotable():
+		return fmt.Errorf("node %q cannot be restored and become the primary: "+
+			"name a node that holds data and has a priority above 0", node)
+	case !obs.Nodes[node].Reachable:
+		return fmt.Errorf("ramd on node %s does not answer: choose another node with --node", node)
+	case role != state.RolePrimary && role != state.RoleStandby:
+		return fmt.Errorf("node %s has no assignment yet: wait until it has joined", node)
+	}
+	return nil
+}
+
+func previousOf(rec *state.Record, obs state.Observed) Previous {
+	report := obs.Nodes[rec.Primary].Report
+	p := Previous{
+		Primary: rec.Primary, Timeline: cmp.Or(max(report.Server.Timeline, report.Data.Timeline), rec.Timeline),
+		MinGeneration: rec.MinGeneration, Generations: map[string]uint64{},
+	}
+	for name, a := range rec.Assignments {
+		p.Generations[name] = a.Generation
+	}
+	return p
+}
+
+func next(in operation.Input) (r operation.Result) {
+	if in.In(restorePrimary) {
+		return planRestore(in)
+	}
+	lags := func(n spec.Node) bool { return !n.Witness && !in.Serves(n.Name) }
+	if !in.Busy && !slices.ContainsFunc(in.Record.Spec.Nodes, lags) {
+		r.Update(in.Finish(in.Operation.Phase.Outcome, ""))
+	}
+	return r
+}
+
+// planRestore is the whole plan until the restored primary accepts writes.
+func planRestore(in operation.Input) (r operation.Result) {
+	p := operation.Params[Params](in.Operation)
+	view := in.Observed.Nodes[p.Node]
+	s := operation.Step{
+		ID: state.StepRestore.ID(p.Node), Kind: state.StepRestore, Node: p.Node, From: "repository " + p.Source.Repository,
+		Summary:    fmt.Sprintf("restore %s from %s to %s and make it the primary", p.Node, p.Source.Backup, p.Source.Target),
+		Reason:     "requested by " + in.Operation.By,
+		Interrupts: "writes stop until the restored server accepts them",
+	}
+	restored := view.Report.Data.State == pg.DirCluster && view.Report.Data.Generation >= in.Record.MinGeneration
+	switch {
+	case !view.Reachable:
+		s.WaitingFor = fmt.Sprintf("ramd on %s to answer", p.Node)
+	case restored && !view.Report.Server.Recovery && view.HasApplied(in.Record.Assignments[p.Node]):
+		s.Change = complete(in, p, view.Report.Server)
+	}
+	r.Add(s)
+	if problem := view.Report.Problem; view.Reachable && problem != nil {
+		r.Block(p.Node, "node %s: %s; to go back to the data from before the restore, use ramctrl backup restore --abort",
+			p.Node, problem.Text)
+	}
+	for _, n := range spec.NodesByID(in.Spec.Nodes) {
+		if !n.Witness && n.Name != p.Node {
+			r.Add(operation.Step{
+				ID: state.StepClone.ID(n.Name), Kind: state.StepClone, Node: n.Name, From: p.Node, After: []string{s.ID},
+				Summary: fmt.Sprintf("clone %s from %s", n.Name, p.Node), Reason: "the cluster is being restored",
+			})
+		}
+	}
+	return r
+}
+
+// complete returns the change that records the restored primary.
+func complete(in operation.Input, p Params, server pg.Server) *state.StateChange {
+	u := in.Enter(cloneStandbys)
+	u.Message = fmt.Sprintf("the cluster is restored to %s, and node %s is its primary on timeline %d",
+		p.Source.Target, p.Node, server.Timeline)
+	u.Event = &state.Event{
+		Kind: state.EventRestore, Severity: state.Info, Node: p.Node,
+		Message: fmt.Sprintf("node %s has been restored and accepts writes; the other nodes are copied from it", p.Node),
+		Reason:  "the previous data directory is kept beside the new one",
+	}
+	return &state.StateChange{Operation: u, Restored: &state.Restored{
+		Source: p.Source, SwitchPoint: server.SwitchPoint, Abandoned: p.Previous.Timeline,
+	}}
+}
+
+// cancel returns to the previous data in another term. That data is kept until the restored data is in place.
+func cancel(in operation.Input, by string) (state.StateChange, error) {
+	rec, p := in.Record, operation.Params[Params](in.Operation)
+	switch {
+	case in.Observed.Nodes[p.Node].Report.Data.Generation >= rec.MinGeneration:
+		return state.StateChange{}, fmt.Errorf("the restored data is already in place on %s: "+
+			"use ramctrl backup restore to go to another point in time; the previous data is kept beside it", p.Node)
+	case p.Previous.Primary == "":
+		return state.StateChange{}, errors.New("the restore began during a failover, so there is no primary to return to: " +
+			"let it finish, and use ramctrl backup restore to go to another point in time")
+	}
+	assignments := failover.DetachAll(rec)
+	for i := range assignments {
+		name, a := assignments[i].Node, &assignments[i].Assignment
+		a.Restore, a.KeepOldCopy, a.Generation = nil, false, p.Previous.Generations[name]
+		if name == p.Previous.Primary {
+			a.Role, a.StartPermit = state.RolePrimary, a.Serial
+		}
+	}
+	u := in.Enter(rollBack)
+	u.Message = fmt.Sprintf("node %s is the primary again, with the data from before the restore", p.Previous.Primary)
+	u.Event = &state.Event{
+		Kind: state.EventRestore, Severity: state.Warning, Node: p.Previous.Primary,
+		Message: "the restore was aborted: the cluster continues with the data from before it", Reason: "requested by " + by,
+	}
+	reset := &state.ResetCluster{Term: rec.Term, Primary: p.Previous.Primary, MinGeneration: p.Previous.MinGeneration}
+	return state.StateChange{Operation: u, Reset: reset, Assignments: assignments}, nil
+}

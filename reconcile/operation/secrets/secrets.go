@@ -1,0 +1,91 @@
+// Package secrets rotates the tokens and passwords that ramd has generated.
+//
+// No member ever receives a secret that it rejects: all members first accept the new secrets, then use them, and only
+// then reject the old ones. The secrets themselves are in state.Rotation, because operations are public.
+package secrets
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/ramhq/ram/reconcile/operation"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// Name is the kind of a rotation.
+const Name state.OperationKind = "rotate-secrets"
+
+// A rotation cannot be cancelled, because its author may already use the new admin token.
+var (
+	distribute = state.Phase{Name: "distribute", Summary: "distributing the new secrets", Failover: true, Planning: true}
+	activate   = state.Phase{Name: "activate", Summary: "switching to the new secrets", Failover: true, Planning: true}
+)
+
+// Kind defines the rotation.
+var Kind = operation.Kind{Name: Name, Phases: []state.Phase{distribute, activate}, Next: next}
+
+// Start returns the change that starts a rotation to new secrets, or the reason why it cannot start.
+func Start(rec *state.Record, to state.Secrets) (state.StateChange, error) {
+	if err := operation.CheckStart(rec); err != nil {
+		return state.StateChange{}, err
+	}
+	if active := rec.ActiveOperation(Name); active != nil {
+		return state.StateChange{}, active.Conflict()
+	}
+	for _, node := range slices.Sorted(maps.Keys(rec.StoppedReplication)) {
+		return state.StateChange{}, fmt.Errorf("the tokens and passwords cannot be replaced without %s", rec.AwaitedReplication(node))
+	}
+	return state.StateChange{
+		Operation:   operation.Start(Name, distribute, "replace the tokens and passwords of the cluster", nil),
+		NextSecrets: &to, BeginRun: state.TriggerRotate,
+	}, nil
+}
+
+// Lags reports whether a node has yet to apply the latest change of a rotation.
+func Lags(rec *state.Record, r state.Report) bool {
+	return rec.Rotation.InProgress() && r.SecretsVersion != rec.Rotation.Version
+}
+
+func next(in operation.Input) (r operation.Result) {
+	if !in.Record.Rotation.InProgress() {
+		r.Update(in.Finish(state.OutcomeFailed, "ramd recover ended the rotation: run ramctrl secrets rotate again"))
+		return r
+	}
+	const reason = "an operator replaces them"
+	steps := []operation.Step{
+		{ID: state.StepSecrets.ID("use"), Kind: state.StepSecrets, Summary: "use the new tokens and passwords", Reason: reason},
+		{ID: state.StepSecrets.ID("forget"), Kind: state.StepSecrets, Summary: "refuse the old tokens and passwords", Reason: reason},
+	}
+	update := in.Enter(activate)
+	if in.In(distribute) {
+		steps[1].After = []string{steps[0].ID}
+	} else {
+		steps, update = steps[1:], in.Finish(state.OutcomeDone, "the cluster has new tokens and passwords")
+		update.Event = &state.Event{
+			Kind: state.EventSecrets, Severity: state.Info, Message: "the cluster has new tokens and passwords, and refuses the old ones",
+		}
+	}
+	if steps[0].WaitingFor = awaited(in); steps[0].WaitingFor == "" {
+		steps[0].Change = &state.StateChange{Operation: update, SecretsVersion: in.Record.Rotation.Version}
+	}
+	return operation.Result{Steps: steps}
+}
+
+// awaited returns what the next change waits for, or an empty string. It needs every member: one that missed a change
+// could no longer authenticate to the others.
+func awaited(in operation.Input) string {
+	for _, name := range slices.Sorted(maps.Keys(in.Record.Members)) {
+		view, stopped := in.Observed.Nodes[name], in.Record.AwaitedReplication(name)
+		switch {
+		case !Lags(in.Record, view.Report):
+		case view.Reported && !view.Reachable:
+			return fmt.Sprintf("ramd on %s to answer, or the node to be removed from the spec", name)
+		case stopped != "" && in.In(activate): // a standby receives the new passwords by replication
+			return stopped
+		default:
+			return fmt.Sprintf("node %s to have them", name)
+		}
+	}
+	return ""
+}

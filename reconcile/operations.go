@@ -1,0 +1,100 @@
+package reconcile
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/ramhq/ram/reconcile/operation"
+	"github.com/ramhq/ram/reconcile/operation/minorupgrade"
+	"github.com/ramhq/ram/reconcile/operation/restore"
+	"github.com/ramhq/ram/reconcile/operation/secrets"
+	"github.com/ramhq/ram/reconcile/operation/tlsrollout"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// OperationKinds lists every kind of operation, in the order in which they are planned. It must not be modified.
+var OperationKinds = []*operation.Kind{&restore.Kind, &tlsrollout.Kind, &secrets.Kind, &minorupgrade.Kind}
+
+// CancelOperation returns the change that cancels an operation, or the reason why it cannot be cancelled.
+func CancelOperation(rec *state.Record, obs state.Observed, op state.Operation, by string) (state.StateChange, error) {
+	i := slices.IndexFunc(OperationKinds, func(k *operation.Kind) bool { return k.Name == op.Kind })
+	switch {
+	case !op.InProgress():
+		return state.StateChange{}, fmt.Errorf("%s has already ended (%s)", op.Title(), op.Outcome)
+	case i >= 0 && OperationKinds[i].Implied != nil:
+		return state.StateChange{}, fmt.Errorf("%s follows from the spec: change the spec, or use ramctrl rollback", op.Title())
+	case i < 0 || !op.Phase.Cancel:
+		return state.StateChange{}, fmt.Errorf("%s cannot be cancelled while it is %s", op.Title(), op.Phase.Summary)
+	}
+	return OperationKinds[i].Cancel(operation.Input{Operation: op, Spec: rec.Spec, Record: rec, Observed: obs}, by)
+}
+
+// activeOperation is an operation that takes part in a plan.
+type activeOperation struct {
+	kind *operation.Kind
+	state.Operation
+	// exclusive is set if the operation suspends ordinary planning and all other operations.
+	exclusive bool
+}
+
+// activeOperations returns the operations in progress, and those that the desired spec implies.
+func (d *planner) activeOperations() (active []activeOperation) {
+	for _, kind := range OperationKinds {
+		op, summary := d.rec.ActiveOperation(kind.Name), ""
+		if kind.Implied != nil {
+			summary = kind.Implied(d.operationInput(state.Operation{}))
+		}
+		if op == nil && summary != "" {
+			op = &state.Operation{Kind: kind.Name, Summary: summary, Phase: kind.Phases[0]}
+		}
+		if op != nil {
+			withdrawn := kind.Implied != nil && summary == ""
+			active = append(active, activeOperation{kind, *op, !op.Phase.Planning && !withdrawn})
+		}
+	}
+	return active
+}
+
+func (d *planner) operationInput(op state.Operation) operation.Input {
+	busy := slices.ContainsFunc(d.plan.Steps, func(s Step) bool {
+		return len(s.After) == 0 && s.WaitingFor == "" && d.obs.Nodes[s.Node].Report.Problem == nil
+	})
+	return operation.Input{Operation: op, Spec: d.desired, Record: d.rec, Observed: d.obs, Busy: busy}
+}
+
+// planOperations adds the steps of the operations that match, and reports whether there are any such operations.
+func (d *planner) planOperations(match func(activeOperation) bool) (found bool) {
+	for _, op := range d.operations {
+		if match(op) {
+			found = true
+			d.planOperation(op)
+		}
+	}
+	return found
+}
+
+func (d *planner) planOperation(op activeOperation) {
+	r := op.kind.Next(d.operationInput(op.Operation))
+	for _, s := range r.Steps {
+		d.addStep(Step{
+			ID: s.ID, Kind: s.Kind, Node: s.Node, From: s.From, Summary: s.Summary, Reason: s.Reason,
+			Interrupts: s.Interrupts, Details: s.Details, After: d.planned(s.After...), WaitingFor: s.WaitingFor,
+			change: s.Change,
+		})
+	}
+	for _, b := range r.Blocked {
+		d.plan.Blocked = append(d.plan.Blocked, Obstacle{Node: b.Node, Reason: b.Reason, Refused: b.Refused})
+	}
+	d.plan.Warnings = append(d.plan.Warnings, r.Warnings...)
+	if r.Change == nil {
+		return
+	}
+	if op.ID == 0 { // the first update of an implied operation starts it
+		u := r.Change.Operation
+		if u.Outcome != "" {
+			return
+		}
+		u.Kind, u.Summary = op.Kind, op.Summary
+	}
+	d.plan.operationChanges = append(d.plan.operationChanges, *r.Change)
+}

@@ -1,0 +1,103 @@
+package sim
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// A Starter returns the change that starts an operation, as the Start function of its kind does.
+type Starter func(rec *state.Record, obs state.Observed) (state.StateChange, error)
+
+// Operate starts or cancels an operation through a node that considers itself the leader. The simulated leader needs
+// no other driver, because reconcile.Diff plans all operations.
+func (w *World) Operate(start Starter) error {
+	h := w.anyLeader()
+	if h == nil {
+		return errors.New("there is no leader")
+	}
+	change, err := start(h.appliedRecord(), h.observed())
+	if err != nil {
+		return err
+	}
+	return w.decide(h, state.Command{Operate: &change}, "OPERATOR "+string(encode(change.Operation)))
+}
+
+// Cancel returns the Starter that cancels the operation of a kind.
+func Cancel(kind state.OperationKind) Starter {
+	return func(rec *state.Record, obs state.Observed) (state.StateChange, error) {
+		op := rec.ActiveOperation(kind)
+		if op == nil {
+			return state.StateChange{}, fmt.Errorf("no %s is in progress", kind)
+		}
+		return reconcile.CancelOperation(rec, obs, *op, "operator")
+	}
+}
+
+// InstallRelease installs the next minor release of PostgreSQL on all hosts. Running servers keep theirs.
+func (w *World) InstallRelease() { w.release++ }
+
+// OutdatedServers returns the hosts whose servers run an older release than the installed one.
+func (w *World) OutdatedServers() (names []string) {
+	for _, h := range w.hosts {
+		if h.programs().Outdated() {
+			names = append(names, h.name)
+		}
+	}
+	return names
+}
+
+// programs compares the running server with the installed release. It returns nil before the first InstallRelease.
+func (h *host) programs() *pg.Programs {
+	if h.server == nil || h.w.release == 0 {
+		return nil
+	}
+	p := &pg.Programs{Running: fmt.Sprint(major, ".", h.server.release), Installed: fmt.Sprint(major, ".", h.w.release)}
+	if p.Running != p.Installed {
+		p.Replaced = []string{"postgres"}
+	}
+	return p
+}
+
+// TakeBackup copies the data of the primary to the repository, which holds one backup.
+func (w *World) TakeBackup() { w.backup.copyFrom(&w.byName[w.Record.Primary].disk) }
+
+// restoreBackup replaces the data directory by the backup, recovered to its end on the assigned timeline.
+func (h *host) restoreBackup(a state.Assignment) {
+	d := &h.disk
+	*d = disk{generation: a.Generation}
+	d.copyFrom(&h.w.backup)
+	d.history = append(d.history, timelineStart{a.Timeline, len(d.wal)})
+	d.files, d.controlState = pg.ConfigFiles{}, "shut down"
+	h.w.logf("%s: restored to %s, timeline %d", h.name, lsn(d.flushed), d.timeline())
+}
+
+// IsRestored reports whether the history of the primary leaves that of the backup at the end of the backup.
+func (w *World) IsRestored() bool {
+	d, n := w.byName[w.Record.Primary].disk, len(w.backup.wal)
+	return len(d.wal) > n && slices.Equal(d.wal[:n], w.backup.wal) && d.wal[n].timeline > w.backup.timeline()
+}
+
+// checkOperations checks a command against the phase tables, and applies its effects on the other checks.
+func (w *World) checkOperations(before, after *state.Record, cmd state.Command) {
+	if op := before.FailoverBlocker(); op != nil && before.Failover == nil && after.Failover != nil {
+		w.violation("a failover began in phase %s of %s", op.Phase.Name, op.Title())
+	}
+	if after.Rotation.Version != before.Rotation.Version {
+		for _, h := range w.hosts {
+			if h.isMember(after) && h.secretsVersion+1 < after.Rotation.Version && before.Rotation.InProgress() {
+				w.violation("the secrets have version %d, and %s still has %d", after.Rotation.Version, h.name, h.secretsVersion)
+			}
+		}
+	}
+	if cmd.Operate != nil && cmd.Operate.Reset != nil { // the operator has given up the acknowledged writes
+		w.acks.chosenByLease = false
+		for i := range w.acks.all {
+			w.acks.all[i].guaranteed = false
+		}
+	}
+}

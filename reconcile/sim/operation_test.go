@@ -1,0 +1,153 @@
+package sim_test
+
+import (
+	"errors"
+	"slices"
+	"testing"
+
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/operation"
+	"github.com/ramhq/ram/reconcile/operation/minorupgrade"
+	"github.com/ramhq/ram/reconcile/operation/restore"
+	"github.com/ramhq/ram/reconcile/operation/secrets"
+	"github.com/ramhq/ram/reconcile/operation/tlsrollout"
+	"github.com/ramhq/ram/reconcile/sim"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// operationCase describes how to run one kind of operation.
+type operationCase struct {
+	// start brings a new world into the state in which the operation is in progress.
+	start func(t *testing.T, w *sim.World)
+	// reached reports whether the goal of the operation has been reached.
+	reached func(w *sim.World) bool
+}
+
+func operationCases() map[state.OperationKind]operationCase {
+	rotated := state.Secrets{AdminToken: "admin", PeerToken: "peer", Superuser: "super", Replication: "replication"}
+	return map[state.OperationKind]operationCase{
+		minorupgrade.Name: {
+			running(func(w *sim.World) { w.InstallRelease() }, func(rec *state.Record, obs state.Observed) (state.StateChange, error) {
+				return minorupgrade.Start(rec, minorupgrade.PlanOf(rec, obs), nil)
+			}),
+			func(w *sim.World) bool { return len(w.OutdatedServers()) == 0 },
+		},
+		restore.Name: {
+			running((*sim.World).TakeBackup, func(rec *state.Record, obs state.Observed) (state.StateChange, error) {
+				node := rec.Spec.Nodes[rec.LastEvent%2].Name
+				return restore.Start(rec, obs, state.RestoreSource{Repository: "main", Backup: "x"}, node, "ann")
+			}),
+			(*sim.World).IsRestored,
+		},
+		secrets.Name: {
+			running(func(*sim.World) {}, func(rec *state.Record, _ state.Observed) (state.StateChange, error) {
+				return secrets.Start(rec, rotated)
+			}),
+			func(w *sim.World) bool { return slices.Equal(w.Record.AcceptedSecrets(), []state.Secrets{rotated}) },
+		},
+		tlsrollout.Name: {
+			respecified(func(c *spec.Cluster) { c.Postgres.TLS = spec.TLSOff }),
+			func(w *sim.World) bool { return w.Record.Assignments["c"].TLS == state.TLSOff },
+		},
+	}
+}
+
+const operationSpec = "a b c"
+
+// running returns the start of an operation that is requested in a converged cluster, shortly after prepare.
+func running(prepare func(*sim.World), starter sim.Starter) func(*testing.T, *sim.World) {
+	return func(t *testing.T, w *sim.World) {
+		accept(t, w, parse(t, operationSpec))
+		converge(t, w)
+		prepare(w)
+		w.Rounds(3)
+		if err := w.Operate(starter); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// respecified returns the start of an operation that a change of the spec implies.
+func respecified(change func(*spec.Cluster)) func(*testing.T, *sim.World) {
+	return func(t *testing.T, w *sim.World) {
+		accept(t, w, parse(t, operationSpec))
+		converge(t, w)
+		next := parse(t, operationSpec)
+		change(next)
+		accept(t, w, next)
+		w.Rounds(1)
+	}
+}
+
+// forOperations runs a test for every kind of operation, and fails for a kind without a case.
+func forOperations(t *testing.T, test func(*testing.T, *operation.Kind, operationCase)) {
+	for _, kind := range reconcile.OperationKinds {
+		t.Run(string(kind.Name), func(t *testing.T) {
+			t.Parallel()
+			c, found := operationCases()[kind.Name]
+			if !found {
+				t.Fatal("add the kind to operationCases")
+			}
+			test(t, kind, c)
+		})
+	}
+}
+
+// ended lets the cluster recover, and returns the latest operation of a kind, which must have ended.
+func ended(t *testing.T, w *sim.World, kind *operation.Kind) state.Operation {
+	t.Helper()
+	if err := errors.Join(w.Recover(convergeTicks), w.CheckReplay()); err != nil {
+		t.Fatal(err)
+	}
+	for _, op := range slices.Backward(w.Record.Operations) {
+		if op.Kind == kind.Name && !op.InProgress() {
+			if !slices.Contains(kind.Phases, op.Phase) {
+				t.Errorf("phase %+v is not in the table", op.Phase)
+			}
+			return op
+		}
+	}
+	t.Fatalf("no %s has ended\n%s", kind.Name, w.Transcript(100))
+	return state.Operation{}
+}
+
+func TestEveryOperationReachesItsGoal(t *testing.T) {
+	forOperations(t, func(t *testing.T, kind *operation.Kind, c operationCase) {
+		w := sim.New(1, parse(t, operationSpec))
+		c.start(t, w)
+		if c.reached(w) {
+			t.Fatal("the goal is reached at the start")
+		}
+		if op := ended(t, w, kind); op.Outcome != state.OutcomeDone || !c.reached(w) {
+			t.Errorf("%+v\n%s", op, w.Transcript(100))
+		}
+	})
+}
+
+// Hosts, daemons, servers, the network and the leader fail while the operation runs. In every third seed, an operator
+// tries to cancel it.
+func TestEveryOperationSurvivesFaults(t *testing.T) {
+	forOperations(t, func(t *testing.T, kind *operation.Kind, c operationCase) {
+		forSeeds(t, func(t *testing.T, seed uint64) {
+			w := sim.New(seed, parse(t, operationSpec))
+			c.start(t, w)
+			w.OnlyFaults(sim.HostDies, sim.HostStarts, sim.RamdDies, sim.RamdStarts, sim.ServerDies, sim.LeaderMoves,
+				sim.Isolated, sim.NetworkWorks, sim.MessagesLost)
+			if err := w.Run(int(seed%16), 60); err != nil {
+				t.Fatal(err)
+			}
+			if seed%3 == 0 {
+				t.Log("cancel:", w.Operate(sim.Cancel(kind.Name)))
+			}
+			if err := w.Run(400, 40); err != nil {
+				t.Fatal(err)
+			}
+			switch op := ended(t, w, kind); {
+			case op.Outcome == state.OutcomeCancelled && seed%3 == 0:
+			case op.Outcome != state.OutcomeDone || !c.reached(w):
+				t.Errorf("%+v\n%s", op, w.Transcript(150))
+			}
+		})
+	})
+}

@@ -1,0 +1,211 @@
+package state
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// OperationKind names a kind of operation. Each is implemented by a package below reconcile/operation.
+type OperationKind string
+
+// Outcome is the result of an operation. It is empty while the operation is in progress.
+type Outcome string
+
+const (
+	OutcomeDone       Outcome = "done"
+	OutcomeFailed     Outcome = "failed"
+	OutcomeCancelled  Outcome = "cancelled"
+	OutcomeSuperseded Outcome = "superseded" // a later operation or a failover replaced it
+)
+
+// Operation is a workflow with several phases, such as a restore or an upgrade. The leader carries it out, so it
+// continues when the client disconnects and when the leader changes.
+type Operation struct {
+	// ID numbers the operations of a cluster, from 1.
+	ID   uint64        `json:"id"`
+	Kind OperationKind `json:"kind"`
+	// Summary describes the goal, such as "restore the cluster on b to LSN 0/5000060".
+	Summary string `json:"summary"`
+	// Params is a JSON object whose form depends on Kind. It contains no secrets.
+	Params json.RawMessage `json:"params,omitempty"`
+	// By is the author. Revision is the revision of the spec when the operation started.
+	By       string `json:"by"`
+	Revision uint64 `json:"revision"`
+	// Phase is the current phase, or the last one of a finished operation.
+	Phase Phase `json:"phase"`
+	// History lists the phases that the operation has entered, in order. The last one is Phase.
+	History  []PhaseEntry `json:"history"`
+	Started  time.Time    `json:"started"`
+	Finished time.Time    `json:"finished,omitzero"`
+	Outcome  Outcome      `json:"outcome,omitempty"`
+	// Message describes the outcome. It may be set earlier, in a phase that determines the outcome.
+	Message string `json:"message,omitempty"`
+	// Warning is a side effect that the author must know of, such as possible data loss.
+	Warning string `json:"warning,omitempty"`
+}
+
+// Phase is one row of the phase table of an operation kind. The record holds a copy of the current row, so that every
+// package can check what is permitted without importing the kind.
+type Phase struct {
+	Name string `json:"name"`
+	// Summary describes the activity, such as "restarting the standbys".
+	Summary string `json:"summary"`
+	// Failover permits failovers and switchovers.
+	Failover bool `json:"failover"`
+	// Planning permits ordinary planning, backup jobs and other operations.
+	Planning bool `json:"planning"`
+	// Cancel permits cancelling the operation.
+	Cancel     bool       `json:"cancel"`
+	Disruption Disruption `json:"disruption,omitempty"`
+	// Outcome is set in a final phase, which only waits for standbys to catch up. The operation has taken effect, and
+	// has this outcome even if it is superseded.
+	Outcome Outcome `json:"outcome,omitempty"`
+}
+
+// PhaseEntry records when an operation entered a phase.
+type PhaseEntry struct {
+	Name    string    `json:"name"`
+	Summary string    `json:"summary"`
+	At      time.Time `json:"at"`
+}
+
+// OperationUpdate starts, advances or finishes an operation. Zero fields leave the operation unchanged.
+type OperationUpdate struct {
+	// ID is the operation to update, which must be in the phase named From. Zero starts an operation, which
+	// supersedes one of the same kind.
+	ID   uint64 `json:"id,omitempty"`
+	From string `json:"from,omitempty"`
+	// Kind and Summary are used only to start an operation.
+	Kind    OperationKind `json:"kind,omitempty"`
+	Summary string        `json:"summary,omitempty"`
+
+	Phase   Phase           `json:"phase,omitzero"`
+	Params  json.RawMessage `json:"params,omitempty"`
+	Outcome Outcome         `json:"outcome,omitempty"`
+	Message string          `json:"message,omitempty"`
+	Warning string          `json:"warning,omitempty"`
+	// Event replaces the generic event that reports the start or the outcome.
+	Event *Event `json:"event,omitempty"`
+}
+
+// maxFinishedOperations is the length of the history in Record.Operations.
+const maxFinishedOperations = 50
+
+// InProgress reports whether the operation has no outcome yet.
+func (o Operation) InProgress() bool { return o.Outcome == "" }
+
+// Title names the operation in a sentence: "operation 3 (restore)".
+func (o Operation) Title() string { return fmt.Sprintf("operation %d (%s)", o.ID, o.Kind) }
+
+// Conflict returns the error for a request that the operation prevents.
+func (o Operation) Conflict() error {
+	next := fmt.Sprintf("follow it with ramctrl operation follow %d", o.ID)
+	if o.Phase.Cancel {
+		next += fmt.Sprintf(", or cancel it with ramctrl operation cancel %d", o.ID)
+	}
+	return fmt.Errorf("%s is in progress, %s: %s", o.Title(), o.Phase.Summary, next)
+}
+
+// ActiveOperations returns the operations in progress, oldest first. There is at most one of each kind.
+func (r *Record) ActiveOperations() (active []Operation) {
+	for i := range r.Operations {
+		if r.Operations[i].InProgress() {
+			active = append(active, r.Operations[i])
+		}
+	}
+	return active
+}
+
+// ActiveOperation returns the operation of a kind that is in progress, or nil. The caller must not modify it.
+func (r *Record) ActiveOperation(kind OperationKind) *Operation {
+	return r.findActive(func(o *Operation) bool { return o.Kind == kind })
+}
+
+// FailoverBlocker returns an operation whose phase forbids failovers, or nil.
+func (r *Record) FailoverBlocker() *Operation {
+	return r.findActive(func(o *Operation) bool { return !o.Phase.Failover })
+}
+
+// PlanningBlocker returns an operation whose phase forbids ordinary planning, or nil.
+func (r *Record) PlanningBlocker() *Operation {
+	return r.findActive(func(o *Operation) bool { return !o.Phase.Planning })
+}
+
+func (r *Record) findActive(match func(*Operation) bool) *Operation {
+	for i := range r.Operations {
+		if o := &r.Operations[i]; o.Outcome == "" && match(o) {
+			return o
+		}
+	}
+	return nil
+}
+
+// updateOperation applies an update. It fails with ErrStale if the operation has left the phase for which the update
+// was decided, or if another operation forbids a start.
+func (r *Record) updateOperation(at time.Time, by string, u OperationUpdate) error {
+	if u.ID == 0 {
+		return r.startOperation(at, by, u)
+	}
+	i := slices.IndexFunc(r.Operations, func(o Operation) bool { return o.ID == u.ID })
+	if i < 0 || !r.Operations[i].InProgress() || r.Operations[i].Phase.Name != u.From {
+		return fmt.Errorf("%w: operation %d is no longer in phase %s", ErrStale, u.ID, u.From)
+	}
+	r.Operations = slices.Clone(r.Operations)
+	o := &r.Operations[i]
+	o.apply(at, u)
+	switch {
+	case u.Event != nil:
+		r.addEvent(at, *u.Event)
+	case u.Outcome != "":
+		e := Event{Kind: EventOperation, Severity: Info, Message: o.Title() + " " + string(o.Outcome), Reason: o.Message}
+		if u.Outcome == OutcomeFailed {
+			e.Severity = Warning
+		}
+		r.addEvent(at, e)
+	}
+	return nil
+}
+
+func (r *Record) startOperation(at time.Time, by string, u OperationUpdate) error {
+	if blocker := r.PlanningBlocker(); blocker != nil {
+		return fmt.Errorf("%w: %w", ErrStale, blocker.Conflict())
+	}
+	r.LastOperation++
+	o := Operation{ID: r.LastOperation, Kind: u.Kind, Summary: u.Summary, By: by, Revision: r.Revision, Started: at}
+	o.apply(at, u)
+	r.Operations = slices.Clone(r.Operations)
+	if old := r.ActiveOperation(u.Kind); old != nil {
+		old.apply(at, OperationUpdate{
+			Outcome: cmp.Or(old.Phase.Outcome, OutcomeSuperseded),
+			Message: cmp.Or(old.Message, o.Title()+" replaced it"),
+		})
+	}
+	excess := len(r.Operations) - len(r.ActiveOperations()) - maxFinishedOperations
+	r.Operations = append(slices.DeleteFunc(r.Operations, func(old Operation) bool {
+		if old.InProgress() || excess <= 0 {
+			return false
+		}
+		excess--
+		return true
+	}), o)
+	started := &Event{Kind: EventOperation, Severity: Info, Message: o.Title() + " started", Reason: o.Summary + ", by " + by}
+	r.addEvent(at, *cmp.Or(u.Event, started))
+	return nil
+}
+
+func (o *Operation) apply(at time.Time, u OperationUpdate) {
+	if u.Phase.Name != "" && u.Phase.Name != o.Phase.Name {
+		o.Phase = u.Phase
+		o.History = append(slices.Clip(o.History), PhaseEntry{Name: u.Phase.Name, Summary: u.Phase.Summary, At: at})
+	}
+	if u.Params != nil {
+		o.Params = u.Params
+	}
+	o.Message, o.Warning = cmp.Or(u.Message, o.Message), cmp.Or(u.Warning, o.Warning)
+	if u.Outcome != "" {
+		o.Outcome, o.Finished = u.Outcome, at
+	}
+}

@@ -1,0 +1,49 @@
+package state
+
+import (
+	"errors"
+	"testing"
+)
+
+func operate(t *testing.T, rec *Record, u OperationUpdate) *Record {
+	t.Helper()
+	next, err := Transition(rec, Command{By: "ann", Operate: &StateChange{Operation: &u}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return next
+}
+
+var openPhase = Phase{Name: "open", Failover: true, Planning: true}
+
+func TestAnUpdateOfAnOperationMustMatchItsPhase(t *testing.T) {
+	started := operate(t, &Record{Format: RecordFormat}, OperationUpdate{Kind: "x", Phase: openPhase})
+	exclusive := operate(t, started, OperationUpdate{ID: 1, From: "open", Phase: Phase{Name: "exclusive"}})
+	finished := operate(t, exclusive, OperationUpdate{ID: 1, From: "exclusive", Outcome: OutcomeDone})
+	if started.PlanningBlocker() != nil || exclusive.FailoverBlocker() == nil || finished.PlanningBlocker() != nil {
+		t.Error("only the exclusive phase may block")
+	}
+	for rule, c := range map[string]struct {
+		rec    *Record
+		update OperationUpdate
+	}{
+		"the phase has changed":         {exclusive, OperationUpdate{ID: 1, From: "open", Outcome: OutcomeCancelled}},
+		"the operation has ended":       {finished, OperationUpdate{ID: 1, From: "exclusive", Outcome: OutcomeFailed}},
+		"the phase forbids other kinds": {exclusive, OperationUpdate{Kind: "y", Phase: openPhase}},
+	} {
+		if _, err := Transition(c.rec, Command{Operate: &StateChange{Operation: &c.update}}); !errors.Is(err, ErrStale) {
+			t.Errorf("%s: %v", rule, err)
+		}
+	}
+}
+
+func TestTheHistoryOfOperationsIsBoundedAndKeepsActiveOnes(t *testing.T) {
+	rec := operate(t, &Record{Format: RecordFormat}, OperationUpdate{Kind: "slow", Phase: openPhase})
+	for range 2 * maxFinishedOperations {
+		rec = operate(t, rec, OperationUpdate{Kind: "fast", Phase: openPhase})
+	}
+	if len(rec.Operations) != maxFinishedOperations+2 || rec.ActiveOperation("slow") == nil ||
+		rec.ActiveOperation("fast").ID != rec.LastOperation || rec.Operations[1].Outcome != OutcomeSuperseded {
+		t.Errorf("%d operations, active: %+v", len(rec.Operations), rec.ActiveOperations())
+	}
+}

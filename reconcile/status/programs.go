@@ -1,0 +1,30 @@
+package status
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// MinorUpgradeCommand restarts all servers that run old files.
+const MinorUpgradeCommand = "ramctrl upgrade --minor"
+
+// ProgramWarnings names the servers that run other files than are installed, and how to change that.
+func ProgramWarnings(obs state.Observed) []string {
+	var warnings []string
+	where := map[string][]string{} // nodes by difference
+	for _, name := range slices.Sorted(maps.Keys(obs.Nodes)) {
+		if v := obs.Nodes[name]; v.Running() && v.Report.Server.Programs.Outdated() {
+			difference := v.Report.Server.Programs.String()
+			where[difference] = append(where[difference], name)
+		}
+	}
+	for _, difference := range slices.Sorted(maps.Keys(where)) {
+		warnings = append(warnings, fmt.Sprintf("PostgreSQL on %s: %s; to restart without an error for clients of the poolers: %s",
+			strings.Join(where[difference], ", "), difference, MinorUpgradeCommand))
+	}
+	return warnings
+}

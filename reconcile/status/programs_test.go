@@ -1,0 +1,49 @@
+package status_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/status"
+)
+
+// servers reads nodes such as "a:15.17/15.18": the release that runs, and the installed one. An underscore is a space.
+// The first node is the primary. A node without releases does not run.
+func servers(text string) status.Status {
+	s := status.Status{Cluster: "demo"}
+	for i, part := range strings.Fields(text) {
+		name, releases, runs := strings.Cut(part, ":")
+		n := status.NodeStatus{Name: name, Role: state.RoleStandby, State: status.NodeRunning}
+		switch running, installed, known := strings.Cut(strings.ReplaceAll(releases, "_", " "), "/"); {
+		case !runs:
+			n.Role, n.State = state.RoleUnknown, status.NodeUnreachable
+		case known:
+			n.Programs = &pg.Programs{Running: running, Installed: installed}
+			if running != installed {
+				n.Programs.Replaced = []string{"postgres"}
+			}
+		}
+		if i == 0 {
+			n.Role, s.Primary = state.RolePrimary, name
+		}
+		s.Nodes = append(s.Nodes, n)
+	}
+	s.Nodes = append(s.Nodes, status.NodeStatus{Name: "w", Role: state.RoleWitness, State: status.NodeAbsent})
+	return s
+}
+
+func TestServersThatWaitForARestartAreNamed(t *testing.T) {
+	obs := state.Observed{Nodes: map[string]state.NodeView{}}
+	for _, n := range servers("a:15.17/15.18 b:15.18/15.18 c:15.17/15.18 d:15.16/15.18 e:15.17/15.18").Nodes {
+		obs.Nodes[n.Name] = state.NodeView{Reachable: n.Name != "e", Report: state.Report{Server: pg.Server{State: pg.ServerRunning, Programs: n.Programs}}}
+	}
+	const how = "; to restart without an error for clients of the poolers: ramctrl upgrade --minor"
+	want := []string{"PostgreSQL on d: 15.16 runs, 15.18 is installed" + how, "PostgreSQL on a, c: 15.17 runs, 15.18 is installed" + how}
+	if diff := cmp.Diff(want, status.ProgramWarnings(obs)); diff != "" {
+		t.Error(diff)
+	}
+}
