@@ -57,7 +57,7 @@ type DivergedWAL struct {
 	To       LSN      `json:"to"`
 	// Transactions is how many transactions changed data and were committed, and First and Last are the
 	// times of their first and last commit.
-	Transactions int       `json:"transactions"`
+	Transactions int       `json:"transactions" compare:"-"`
 	First        time.Time `json:"first,omitzero"`
 	Last         time.Time `json:"last,omitzero"`
 }

@@ -175,14 +175,14 @@ type Server struct {
 	// Size is the total size of all databases. It is updated from time to time.
 	Size Bytes `json:"size,omitempty"`
 	// DatabaseSizes are the parts of Size by database. Other nodes do not get them.
-	DatabaseSizes map[string]Bytes `json:"-"`
+	DatabaseSizes map[string]Bytes `json:"-" compare:"-"`
 	StartedAt     time.Time        `json:"started_at,omitzero"`
 	// Version is the server's version as a number, such as 150018 for 15.18.
 	Version int `json:"version,omitempty"`
 	// Programs compares what the server runs with what is installed; nil if that is not known. It is updated from time to time.
 	Programs *Programs `json:"programs,omitempty"`
 	// Transactions are the longest open transactions. They are updated from time to time.
-	Transactions Transactions `json:"transactions,omitzero"`
+	Transactions Transactions `json:"transactions,omitzero" compare:"-"`
 }
 
 // Replaying reports whether a running standby does not stream and has yet to reach the end of its local WAL, or is

@@ -27,7 +27,7 @@ func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 	}
 	d.plan = Plan{
 		Format: PlanFormat, Cluster: desired.Name,
-		Base:     Base{Revision: rec.Revision, Observed: fingerprint(rec, obs, d.missingSlots)},
+		Base:     Base{Revision: rec.Revision},
 		Revision: rec.Revision,
 		Spec:     desired.Digest(),
 		Changes:  []Change{}, Steps: []Step{}, Blocked: []Obstacle{}, Warnings: []string{},
@@ -53,6 +53,7 @@ func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 		d.markDestructiveChanges()
 	}
 	d.plan.Summary = d.summary()
+	d.plan.Base.Observed = fingerprint(d.plan, rec, obs)
 	d.plan.redact(desired)
 	return d.plan
 }

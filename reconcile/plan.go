@@ -44,7 +44,7 @@ type Plan struct {
 // applied, the plan is refused (S10).
 type Base struct {
 	Revision uint64 `json:"revision"`
-	// Observed is the digest of everything that the plan depends on in the nodes' reports.
+	// Observed is the digest of the plan's steps and of the condition of each node.
 	Observed string `json:"observed"`
 }
 

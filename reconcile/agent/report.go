@@ -3,7 +3,6 @@ package agent
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -121,22 +120,10 @@ func (a *Agent) observationOverdue() bool {
 	return min(time.Since(a.observingSince), time.Since(a.lastAnswer)) > a.maxObservationAge()
 }
 
-// isSignificant reports whether two observations differ in more than WAL positions.
-func isSignificant(a, b nodeplan.HostState) bool {
-	return a.Data != b.Data || a.Server.State != b.Server.State || a.Server.KillingOrphans != b.Server.KillingOrphans || a.Server.Recovery != b.Server.Recovery ||
-		a.Server.Crashes != b.Server.Crashes || (a.Server.CrashRecoveryFor > 0) != (b.Server.CrashRecoveryFor > 0) ||
-		a.Server.Receiver.Streaming() != b.Server.Receiver.Streaming() ||
-		a.Server.ReplayPending != b.Server.ReplayPending || a.Server.DamagedUpTo != b.Server.DamagedUpTo ||
-		a.Server.AllWALRead != b.Server.AllWALRead || (a.Server.Receiver == nil) != (b.Server.Receiver == nil) ||
-		a.UsedStartPermit != b.UsedStartPermit || a.SyncEffectiveLSN != b.SyncEffectiveLSN || hasFollowerBehind(a) != hasFollowerBehind(b) ||
-		a.WrittenSerial != b.WrittenSerial || a.LoadedSerial != b.LoadedSerial || a.StartedSerial != b.StartedSerial || a.AppliedSerial != b.AppliedSerial ||
-		a.TakeOverFailed != b.TakeOverFailed || a.ReleasedTo != b.ReleasedTo || a.ReleaseFailed != b.ReleaseFailed ||
-		(a.PromotedByHand == nil) != (b.PromotedByHand == nil) || len(a.Drift) != len(b.Drift) || len(a.KeptDrift) != len(b.KeptDrift) || !a.Rejected.Equal(b.Rejected) || len(a.Server.PendingRestart) != len(b.Server.PendingRestart) ||
-		len(a.Server.Slots) != len(b.Server.Slots) || len(a.Server.LogicalSlots) != len(b.Server.LogicalSlots) || len(a.Server.Senders) != len(b.Server.Senders)
-}
+var stableHosts = state.StableEqual[nodeplan.HostState]()
 
-// hasFollowerBehind reports whether a standby has yet to receive WAL that was written before
-// the current sync set took effect. The leader waits for that.
-func hasFollowerBehind(l nodeplan.HostState) bool {
-	return l.SyncEffectiveLSN != 0 && slices.ContainsFunc(l.Server.Senders, func(s pg.WALSender) bool { return s.FlushLSN < l.SyncEffectiveLSN })
+// isSignificant reports whether two observations differ so that the leader needs a report at once.
+func isSignificant(a, b nodeplan.HostState) bool {
+	return !stableHosts(&a, &b) || a.Data != b.Data || a.SyncEffectiveLSN != b.SyncEffectiveLSN ||
+		state.ServerCrossedThreshold(a.Server, b.Server, b.SyncEffectiveLSN)
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -306,4 +307,10 @@ func (a *Agent) recordProgress(done, total pg.Bytes) {
 	}
 	a.action.done, a.action.total = done, total
 	signal(a.reportSignal)
+}
+
+// hasFollowerBehind reports whether a standby has yet to receive WAL that was written before
+// the current sync set took effect. The leader waits for that.
+func hasFollowerBehind(l nodeplan.HostState) bool {
+	return l.SyncEffectiveLSN != 0 && slices.ContainsFunc(l.Server.Senders, func(s pg.WALSender) bool { return s.FlushLSN < l.SyncEffectiveLSN })
 }

@@ -1,7 +1,6 @@
 package state
 
 import (
-	"maps"
 	"slices"
 
 	"github.com/ramhq/ram/pg"
@@ -27,9 +26,9 @@ type Assignment struct {
 	// Serial is the version of this node's assignment. The leader also issues an unchanged assignment
 	// with a new serial, to have manual changes reverted. The agent writes the serial into
 	// PostgreSQL's configuration, so that a running server shows which version it has loaded.
-	Serial uint64 `json:"serial"`
+	Serial uint64 `json:"serial" compare:"-"`
 	// Node is the name of the node that this assignment is for.
-	Node string `json:"node"`
+	Node string `json:"node" compare:"-"`
 	Role Role   `json:"role,omitempty"`
 	// Term is the term of the primary that this assignment belongs to.
 	Term uint64 `json:"term"`
@@ -56,7 +55,7 @@ type Assignment struct {
 	FinishReplay bool `json:"finish_replay,omitempty"`
 	// PromoteLSN is the position that a standby had replayed when it was chosen as the primary. It is not promoted with
 	// less. The value stays until the node follows another primary. Zero for none.
-	PromoteLSN pg.LSN `json:"promote_lsn,omitempty"`
+	PromoteLSN pg.LSN `json:"promote_lsn,omitempty" compare:"-"`
 	// Rewind is set for a standby that has WAL beyond the point where its upstream's timeline began.
 	Rewind bool `json:"rewind,omitempty"`
 	// PromoteDiverged is set for a former primary that an operator chose to continue with, although
@@ -65,13 +64,13 @@ type Assignment struct {
 	PromoteDiverged bool `json:"promote_diverged,omitempty"`
 	// Timeline is the timeline that a promotion must begin. A number is never used twice in a
 	// cluster, even if the server that was to begin it was never heard from again.
-	Timeline pg.Timeline `json:"timeline,omitempty"`
+	Timeline pg.Timeline `json:"timeline,omitempty" compare:"-"`
 	// StartPermit is the Serial at which the leader last allowed the server to start or be promoted
 	// as the primary. Each permit is good for one start: an agent never starts a primary again
 	// because of what it remembers.
-	StartPermit uint64 `json:"start_permit,omitempty"`
+	StartPermit uint64 `json:"start_permit,omitempty" compare:"-"`
 	// RestartedInPlace is set for a primary that was told to start its stopped server again.
-	RestartedInPlace bool `json:"restarted_in_place,omitempty"`
+	RestartedInPlace bool `json:"restarted_in_place,omitempty" compare:"-"`
 	// Restore is the backup from which the data directory is made. A primary is recovered up to a
 	// target; a standby continues from the backup by following its upstream.
 	Restore *RestoreSource `json:"restore,omitempty"`
@@ -294,24 +293,12 @@ func NeedsRewind(a Assignment, d pg.DataDirectory) bool {
 	return (d.WasPrimary() || a.Rewind) && d.RewoundForTerm != a.Term && !a.KeepsOwnHistory()
 }
 
-// Equal reports whether two assignments ask for the same state. It ignores their serials.
-func (a Assignment) Equal(b Assignment) bool {
-	return equalPointers(a.Upstream, b.Upstream) && equalPointers(a.Restore, b.Restore) && equalPointers(a.MovedFrom, b.MovedFrom) && equalPointers(a.TakeOver, b.TakeOver) && equalPointers(a.Release, b.Release) &&
-		a.Role == b.Role && a.Term == b.Term && a.SystemID == b.SystemID && a.Generation == b.Generation &&
-		a.StopReceiver == b.StopReceiver && a.ShutDownCleanly == b.ShutDownCleanly && a.CatchUpTo == b.CatchUpTo && a.Rewind == b.Rewind &&
-		a.PromoteDiverged == b.PromoteDiverged && a.CatchingUp == b.CatchingUp && a.KeepOldCopy == b.KeepOldCopy && a.ReplacesCopy == b.ReplacesCopy &&
-		a.FinishReplay == b.FinishReplay && a.DriftPolicy.Equal(b.DriftPolicy) &&
-		a.Server == b.Server && a.Restart == b.Restart && a.TLS == b.TLS && a.TLSCAFile == b.TLSCAFile &&
-		maps.Equal(a.Settings, b.Settings) && EqualLists(a.HBA, b.HBA) && EqualLists(a.Ident, b.Ident) && EqualLists(a.Slots, b.Slots) &&
-		slices.Equal(a.LogicalSlots, b.LogicalSlots) && slices.Equal(a.DropSlots, b.DropSlots) && slices.Equal(a.AbsentSlots, b.AbsentSlots) && a.DropUndeclaredSlots == b.DropUndeclaredSlots
-}
+var equalAssignments = newEqual[Assignment]()
 
-func equalPointers[T comparable](a, b *T) bool {
-	if a == nil || b == nil {
-		return a == b
-	}
-	return *a == *b
-}
+// Equal reports whether two assignments request the same state. It compares all fields but those with the tag
+// `compare:"-"`: the serial, the node, and values that only a decision about the primary changes, which always issues a
+// new assignment.
+func (a Assignment) Equal(b Assignment) bool { return equalAssignments(&a, &b) }
 
 // Intern returns like if both lists are equal, and list otherwise. Nodes thereby share the memory of
 // what they have in common, and EqualLists compares it quickly.

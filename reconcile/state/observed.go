@@ -2,7 +2,6 @@ package state
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -117,7 +116,7 @@ type Report struct {
 	// Job is the latest job that this ramd was given.
 	Job *JobReport `json:"job,omitempty"`
 	// Archive describes the archiving of WAL; nil if the spec asks for none.
-	Archive *ArchiveReport `json:"archive,omitempty"`
+	Archive *ArchiveReport `json:"archive,omitempty" compare:"-"`
 	// UnusableBackups has, by repository, why this node cannot restore the newest backup.
 	UnusableBackups map[string]UnusableBackup `json:"unusable_backups,omitempty"`
 	// FreeSpace is the free space in the file system of the data directory.
@@ -164,11 +163,11 @@ type PoolerReport struct {
 	Held bool `json:"held,omitempty"`
 	// Clients is the number of connected clients, and Waiting how many of them wait for a connection to PostgreSQL. LongestWait is how
 	// long the first of these has waited.
-	Clients     int           `json:"clients"`
-	Waiting     int           `json:"waiting,omitempty"`
+	Clients     int           `json:"clients" compare:"-"`
+	Waiting     int           `json:"waiting,omitempty" compare:"-"`
 	LongestWait time.Duration `json:"longest_wait_ns,omitempty"`
 	// Connections is the number of connections to PostgreSQL.
-	Connections int `json:"connections,omitempty"`
+	Connections int `json:"connections,omitempty" compare:"-"`
 }
 
 // PoolerStarting is the Problem of a PoolerReport while PgBouncer is on its way.
@@ -192,14 +191,6 @@ type RejectedSettings struct {
 	Reason string `json:"reason"`
 }
 
-// Equal reports whether both are nil or say the same.
-func (r *RejectedSettings) Equal(other *RejectedSettings) bool {
-	if r == nil || other == nil {
-		return r == other
-	}
-	return r.Reason == other.Reason && slices.Equal(r.Names, other.Names)
-}
-
 // Activity is something that takes an agent a long time.
 type Activity struct {
 	// Step is the kind of step that the activity belongs to.
@@ -217,7 +208,7 @@ type Problem struct {
 	Step StepKind `json:"step,omitempty"`
 	Text string   `json:"text"`
 	// Attempts counts consecutive failures of the same action.
-	Attempts int `json:"attempts"`
+	Attempts int `json:"attempts" compare:"-"`
 	// Impossible is set if another attempt cannot succeed.
 	Impossible bool `json:"impossible,omitempty"`
 	// RetryIn is the time until the next attempt.

@@ -91,7 +91,7 @@ func (s savedPlan) ownSource(ctx context.Context) string {
 // checkAgainst compares a saved plan with what the cluster plans for its spec now. Other people may have had the
 // file, so what it shows counts for nothing unless its spec leads to just that.
 func (p proposal) checkAgainst(now reconcile.Plan) error {
-	if p.plan.Base != now.Base {
+	if p.plan.Base != now.Base && p.plan.Spec == now.Spec {
 		return errors.New("the saved plan is stale, because the cluster has changed since: plan again")
 	}
 	shown, err := json.Marshal([]any{p.plan.Spec, p.plan.Changes, effects(p.plan.Steps)})
