@@ -55,12 +55,15 @@ $function$;
 
 CREATE FUNCTION pgraft_get_nodes(
   OUT node_id integer, OUT address text, OUT port integer, OUT is_leader boolean,
-  OUT name text, OUT role text, OUT state text, OUT healthy boolean, OUT lag_bytes bigint, OUT reason text
+  OUT name text, OUT role text, OUT state text, OUT healthy boolean, OUT lag_bytes bigint,
+  OUT replay_lag_bytes bigint, OUT reason text
 ) RETURNS SETOF record
 LANGUAGE sql VOLATILE PARALLEL RESTRICTED SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT n.id, n.host, n.port, n.role = 'primary', n.name, n.role, n.state, n.healthy, n.lag_bytes, n.reason
+  SELECT n.id, n.host, n.port, n.role = 'primary', n.name, n.role, n.state, n.healthy, n.lag_bytes,
+      n.replay_lag_bytes, n.reason
     FROM jsonb_to_recordset(pgraft.ask('SHOW NODES')) AS n(
-      id integer, host text, port integer, name text, role text, state text, healthy boolean, lag_bytes bigint, reason text)
+      id integer, host text, port integer, name text, role text, state text, healthy boolean, lag_bytes bigint,
+      replay_lag_bytes bigint, reason text)
 $function$;
 
 CREATE FUNCTION pgraft_is_leader() RETURNS boolean
@@ -161,13 +164,14 @@ $function$;
 
 CREATE FUNCTION pgraft.show_replication(
   OUT node text, OUT receiver text, OUT upstream_host text, OUT upstream_port integer, OUT lsn pg_lsn, OUT replay_lsn pg_lsn,
-  OUT lag_bytes bigint, OUT sync text, OUT replay_paused boolean
+  OUT lag_bytes bigint, OUT replay_lag_bytes bigint, OUT sync text, OUT replay_paused boolean
 ) RETURNS SETOF record
 LANGUAGE sql VOLATILE PARALLEL RESTRICTED SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT r.node, r.receiver, r.upstream_host, r.upstream_port, r.lsn, r.replay_lsn, r.lag_bytes, r.sync, r.replay_paused
+  SELECT r.node, r.receiver, r.upstream_host, r.upstream_port, r.lsn, r.replay_lsn, r.lag_bytes,
+      r.replay_lag_bytes, r.sync, r.replay_paused
     FROM jsonb_to_recordset(pgraft.ask('SHOW REPLICATION')) AS r(
-      node text, receiver text, upstream_host text, upstream_port integer, lsn pg_lsn, replay_lsn pg_lsn, lag_bytes bigint, sync text,
-      replay_paused boolean)
+      node text, receiver text, upstream_host text, upstream_port integer, lsn pg_lsn, replay_lsn pg_lsn, lag_bytes bigint,
+      replay_lag_bytes bigint, sync text, replay_paused boolean)
 $function$;
 
 CREATE FUNCTION pgraft.show_events(

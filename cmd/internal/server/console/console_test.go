@@ -57,7 +57,7 @@ func (c two) Status(context.Context) (status.Status, error) {
 	return status.Status{
 		Cluster: "shop", Revision: 4, Converged: true, Primary: "b", Term: 3, Raft: status.RaftStatus{Leader: "a", HasQuorum: true},
 		Nodes: []status.NodeStatus{
-			{Name: "a", Role: state.RoleStandby, State: status.NodeRunning, Host: "10.0.0.1", Port: 5432, LSN: "0/5", LagBytes: 7, Sync: "quorum", Healthy: true},
+			{Name: "a", Role: state.RoleStandby, State: status.NodeRunning, Host: "10.0.0.1", Port: 5432, LSN: "0/5", LagBytes: 7, ReplayLagBytes: 8, Sync: "quorum", Healthy: true},
 			{Name: "b", Role: state.RolePrimary, State: status.NodeRunning, Host: "10.0.0.2", Port: 5432, LSN: "0/C", Healthy: true, LastSeen: -1},
 		},
 	}, c.err
@@ -157,8 +157,8 @@ func TestEveryTableAnswersInEveryProtocol(t *testing.T) {
 	want := map[string]string{
 		"SHOW STATUS":         "shop a 1 standby b 2 3 0 4 2 true true false a true",
 		"show health;":        "true <nil>",
-		"SHOW NODES":          "1 a standby running true 10.0.0.1 5432 <nil> 0/5 7 quorum <nil> 0 false <nil>|2 b primary running true 10.0.0.2 5432 <nil> 0/C <nil> <nil> <nil> <nil> false <nil>",
-		"SHOW REPLICATION":    "a streaming 10.0.0.2 5432 0/5 0/4 7 quorum false",
+		"SHOW NODES":          "1 a standby running true 10.0.0.1 5432 <nil> 0/5 7 8 quorum <nil> 0 false <nil>|2 b primary running true 10.0.0.2 5432 <nil> 0/C <nil> <nil> <nil> <nil> <nil> false <nil>",
+		"SHOW REPLICATION":    "a streaming 10.0.0.2 5432 0/5 0/4 7 8 quorum false",
 		"SHOW EVENTS LIMIT 1": "1 2026-12-24 12:00:00 +0000 UTC info  <nil> Zürich ist da <nil>",
 		"SHOW BACKUPS":        "disk 20261224 <nil> <nil> 2026-12-24 12:00:00 +0000 UTC <nil> 9 0 0 true <nil> <nil>",
 		"SHOW METRICS":        `ramd_term cluster="shop",node="a b" 3|process_cpu_seconds_total <nil> 0.5`,

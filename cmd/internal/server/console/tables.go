@@ -64,14 +64,15 @@ var tables = []table{
 		name: "NODES", about: "the nodes of the cluster", rows: nodeRows,
 		columns: []column{
 			integer("id"), text("name"), text("role"), text("state"), boolean("healthy"), text("host"), integer("port"), integer("timeline"),
-			text("lsn"), integer("lag_bytes"), text("sync"), text("zone"), integer("last_seen_ms"), boolean("pending_restart"), text("reason"),
+			text("lsn"), integer("lag_bytes"), integer("replay_lag_bytes"), text("sync"), text("zone"),
+			integer("last_seen_ms"), boolean("pending_restart"), text("reason"),
 		},
 	},
 	{
 		name: "REPLICATION", about: "what the standbys receive and have replayed", rows: replicationRows,
 		columns: []column{
 			text("node"), text("receiver"), text("upstream_host"), integer("upstream_port"), text("lsn"), text("replay_lsn"),
-			integer("lag_bytes"), text("sync"), boolean("replay_paused"),
+			integer("lag_bytes"), integer("replay_lag_bytes"), text("sync"), boolean("replay_paused"),
 		},
 	},
 	{
@@ -166,7 +167,8 @@ func nodeRows(ctx context.Context, c Cluster, _ int) (rows [][]any, err error) {
 	for _, n := range s.Nodes {
 		rows = append(rows, []any{
 			idOf(inForce.Spec, n.Name), n.Name, string(n.Role), string(n.State), n.Healthy, n.Host, known(int64(n.Port)), known(int64(n.Timeline)),
-			known(n.LSN), lagOf(n), known(n.Sync), known(n.Zone), notNegative(n.LastSeen), n.PendingRestart, known(n.Reason),
+			known(n.LSN), lagOf(n, n.LagBytes), lagOf(n, n.ReplayLagBytes), known(n.Sync), known(n.Zone),
+			notNegative(n.LastSeen), n.PendingRestart, known(n.Reason),
 		})
 	}
 	return rows, nil
@@ -185,7 +187,7 @@ func replicationRows(ctx context.Context, c Cluster, _ int) (rows [][]any, err e
 		receiver := cmp.Or(server.Receiver, &pg.WALReceiver{Status: "stopped"})
 		rows = append(rows, []any{
 			n.Name, receiver.Status, known(receiver.Host), known(int64(receiver.Port)), known(n.LSN), position(server.ReplayLSN),
-			lagOf(n.NodeStatus), known(n.Sync), server.ReplayPaused,
+			lagOf(n.NodeStatus, n.LagBytes), lagOf(n.NodeStatus, n.ReplayLagBytes), known(n.Sync), server.ReplayPaused,
 		})
 	}
 	return rows, nil
@@ -258,12 +260,12 @@ func notNegative(n int64) any {
 	return n
 }
 
-// lagOf returns the lag of a standby, or NULL. A primary has none.
-func lagOf(n status.NodeStatus) any {
+// lagOf returns a lag of n in bytes, or NULL if it is unknown or n is not a standby.
+func lagOf(n status.NodeStatus, bytes int64) any {
 	if n.Role != state.RoleStandby || n.LSN == "" {
 		return nil
 	}
-	return notNegative(n.LagBytes)
+	return notNegative(bytes)
 }
 
 func position(l pg.LSN) any {
