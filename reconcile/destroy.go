@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/backups"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -34,8 +33,33 @@ func (d *planner) markDestructiveChanges() {
 			c.Destroys = fmt.Sprintf("the copy of the data on %s (the renamed directory stays on the host)", name)
 		case kind == "backup" && c.Action != ActionDestroy && stepsDeferred:
 			b := d.desired.Backups[slices.IndexFunc(d.desired.Backups, func(b spec.Backup) bool { return b.Name == name })]
-			c.Destroys = d.destroyedBackups(b, backups.Expired(b, d.rec.Catalogs[b.Repository].Backups, d.obs.Now))
+			c.Destroys = d.destroyedBackups(b, d.expired(b))
 		}
+	}
+	d.markMovedRetention()
+}
+
+// markMovedRetention marks changes that apply an existing retention rule to a location whose content is unknown. Its
+// catalog is read only after the spec is accepted, and the backups that have expired there are then deleted.
+func (d *planner) markMovedRetention() {
+	for _, b := range d.desired.Backups {
+		i := slices.IndexFunc(d.rec.Spec.Backups, func(old spec.Backup) bool { return old.Name == b.Name })
+		if _, known := d.catalog(b.Repository); known || i < 0 || d.rec.SystemID == 0 {
+			continue
+		}
+		object, former := "backup "+b.Name, d.rec.Spec.Backups[i].Repository
+		if repositoryURL(d.rec.Spec, former) == repositoryURL(d.desired, b.Repository) {
+			continue
+		}
+		if former == b.Repository {
+			object = "repository " + b.Repository
+		}
+		j := slices.IndexFunc(d.plan.Changes, func(c Change) bool { return c.Object == object })
+		c := &d.plan.Changes[j]
+		if c.Destroys != "" {
+			c.Destroys += "; "
+		}
+		c.Destroys += fmt.Sprintf("any older backups of %s that the new location already holds (%s)", b.Name, describeKeep(b.Keep))
 	}
 }
 

@@ -33,6 +33,16 @@ func TestIrreversibleChangesNeedApprovalOrWarn(t *testing.T) {
 		"retention applies to another repository": {
 			edit: func(c *spec.Cluster) { c.Backups = backup("other", 2) }, destroys: "keep: one",
 		},
+		"a repository gets another URL": {
+			edit: func(c *spec.Cluster) { c.Repositories[0].URL = "file:///old" }, destroys: "the new location",
+		},
+		"a repository without retention gets another URL": {edit: func(c *spec.Cluster) { c.Repositories[1].URL = "file:///old" }},
+		"retention applies to a new repository": {
+			edit: func(c *spec.Cluster) {
+				c.Repositories, c.Backups = append(c.Repositories, spec.Repository{Name: "new", URL: "file:///new"}), backup("new", 2)
+			},
+			destroys: "the new location",
+		},
 		"archiving ends": {edit: func(c *spec.Cluster) { c.Archive = nil }, warns: "gets no more WAL"},
 		"commit timestamps are disabled": {
 			edit: func(c *spec.Cluster) { c.Postgres.Parameters = nil }, warns: "deletes all commit timestamps",
@@ -45,6 +55,7 @@ func TestIrreversibleChangesNeedApprovalOrWarn(t *testing.T) {
 			newSpec := func() *spec.Cluster {
 				c := reconciletest.MustSpec(t, "a b c d"+parameters)
 				c.Slots, c.Backups, c.Archive = []spec.Slot{barman, changes}, backup("main", 2), &spec.Archive{Repository: "main"}
+				c.Repositories = []spec.Repository{{Name: "main", URL: "file:///main"}, {Name: "other", URL: "file:///other"}}
 				return c
 			}
 			w := reconciletest.SettledWorld(t, "a b c d"+parameters)

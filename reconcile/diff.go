@@ -218,7 +218,8 @@ func (d *planner) summary() Summary {
 		case ActionDestroy:
 			s.Destroy++
 		}
-		s.Destructive = s.Destructive || c.Destroys != "" && d.protected(strings.HasPrefix(c.Object, "backup "))
+		isBackup := strings.HasPrefix(c.Object, "backup ") || strings.HasPrefix(c.Object, "repository ")
+		s.Destructive = s.Destructive || c.Destroys != "" && d.protected(isBackup)
 	}
 	for _, step := range d.plan.Steps {
 		switch step.Kind {

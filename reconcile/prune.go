@@ -15,7 +15,7 @@ import (
 // operator agreed by accepting the spec.
 func (d *planner) planPrune() {
 	for _, b := range d.desired.Backups {
-		expired := backups.Expired(b, d.rec.Catalogs[b.Repository].Backups, d.obs.Now)
+		expired := d.expired(b)
 		if len(expired) == 0 {
 			continue
 		}
@@ -39,6 +39,32 @@ func (d *planner) planPrune() {
 		}
 		d.addStep(s)
 	}
+}
+
+// expired returns the IDs of the backups that a backup block of the desired spec no longer keeps.
+func (d *planner) expired(b spec.Backup) []string {
+	catalog, _ := d.catalog(b.Repository)
+	return backups.Expired(b, catalog.Backups, d.obs.Now)
+}
+
+// catalog returns the content of a repository of the desired spec. It is unknown if the repository has not been listed
+// at its desired URL.
+func (d *planner) catalog(repository string) (catalog state.Catalog, known bool) {
+	if d.rec.Spec != nil && repositoryURL(d.rec.Spec, repository) != repositoryURL(d.desired, repository) {
+		return state.Catalog{}, false
+	}
+	catalog, known = d.rec.Catalogs[repository]
+	return catalog, known
+}
+
+// repositoryURL returns the URL of the named repository, or an empty string if the spec has none of that name.
+func repositoryURL(c *spec.Cluster, name string) string {
+	for _, r := range c.Repositories {
+		if r.Name == name {
+			return r.URL
+		}
+	}
+	return ""
 }
 
 // expiredBackups returns the IDs of all backups that have expired according to the spec in force.
