@@ -124,11 +124,14 @@ func reissue(node string, a state.Assignment) *state.StateChange {
 
 func (d *planner) major() int { return d.desired.Postgres.Version }
 
-// caughtUp reports whether a standby streams and has all WAL that the primary had at its
-// last report.
+// caughtUp reports whether a standby streams and has all WAL that it may have acknowledged before it began to. The
+// primary's latest position alone is a moving target: under constant writes a standby may never be seen to reach it.
 func (d *planner) caughtUp(node string) bool {
-	return d.primaryTakesWrites() && d.streamsOnTimeline(node) &&
-		d.obs.Nodes[node].Report.Server.LSN >= d.obs.Nodes[d.primary.Name].Report.Server.LSN
+	view, target := d.obs.Nodes[node], d.obs.Nodes[d.primary.Name].Report.Server.LSN
+	if view.CatchUpLSN != 0 && view.Report.Serial == d.rec.Assignments[node].Serial {
+		target = min(target, view.CatchUpLSN)
+	}
+	return d.primaryTakesWrites() && d.streamsOnTimeline(node) && view.Report.Server.LSN >= target
 }
 
 // diverged reports whether a standby has WAL of an older timeline from beyond the point where

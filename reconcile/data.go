@@ -171,6 +171,7 @@ func (d *planner) planExisting(n spec.Node) {
 	d.planConfigure(n, view, current, target)
 	d.planRestart(n, view, current, target)
 	d.planFollow(n, view, current)
+	d.planCatchUp(n, view, current)
 	d.planLogicalSlots(n, view, target)
 }
 
@@ -224,6 +225,19 @@ func (d *planner) planFollow(n spec.Node, view state.NodeView, current state.Ass
 		ID: state.StepFollow.ID(n.Name), Kind: state.StepFollow, Node: n.Name,
 		Summary: fmt.Sprintf("have %s stream from %s", n.Name, d.primary.Name),
 		Reason:  "it receives no WAL",
+	})
+}
+
+// planCatchUp shows a standby that streams, but does not count in a failover yet (Assignment.CatchingUp). The cluster
+// has not converged until it does.
+func (d *planner) planCatchUp(n spec.Node, view state.NodeView, current state.Assignment) {
+	if !current.CatchingUp || current.StopReceiver || !view.StreamingFrom(current.Upstream) || d.caughtUp(n.Name) {
+		return
+	}
+	d.addStep(Step{
+		ID: state.StepFollow.ID(n.Name), Kind: state.StepFollow, Node: n.Name,
+		Summary: fmt.Sprintf("have %s catch up with %s", n.Name, d.primary.Name),
+		Reason:  "it may lack commits that it has acknowledged, so it does not count in a failover yet",
 	})
 }
 

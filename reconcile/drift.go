@@ -44,6 +44,9 @@ func (d *planner) describeChanges(from, to state.Assignment) string {
 	if to.CatchingUp && !from.CatchingUp {
 		parts = append(parts, "its WAL is damaged and must be received again")
 	}
+	if from.CatchingUp && !to.CatchingUp {
+		parts = append(parts, "it has caught up")
+	}
 	if to.FinishReplay && !from.FinishReplay {
 		parts = append(parts, "commits wait for it, so WAL replay is resumed")
 	}

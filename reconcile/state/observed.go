@@ -227,6 +227,9 @@ type NodeView struct {
 	SinceReport time.Duration `json:"since_report_ns"`
 	// NotSentWALFor is how long the primary has run without sending WAL to the node; see WALSenders.
 	NotSentWALFor time.Duration `json:"not_sent_wal_for_ns,omitempty"`
+	// CatchUpLSN is the end of the primary's WAL in its first report after the node's current server was seen to stream
+	// with its current assignment. It is zero before that report, and while the node does not stream.
+	CatchUpLSN pg.LSN `json:"catch_up_lsn,omitempty"`
 }
 
 // WALSenders is what a leader remembers of the walsenders in the reports. A standby that is lost differs from one that has yet
@@ -235,13 +238,25 @@ type NodeView struct {
 type WALSenders struct {
 	runsSince map[string]time.Duration // by node, from the first report that showed its server running
 	lastSent  map[string]time.Duration // by the application name of the standby
+	streams   map[string]stream        // by node, while it streams
+}
+
+// stream is an uninterrupted series of reports in which one server streams with one assignment.
+type stream struct {
+	pid    int
+	serial uint64
+	// primary is the node whose WAL ended at lsn in its first report during the series; empty before that.
+	primary string
+	lsn     pg.LSN
 }
 
 // Add takes a report that the leader has received at the given time.
 func (w *WALSenders) Add(r Report, at time.Duration) {
 	if w.runsSince == nil {
 		w.runsSince, w.lastSent = map[string]time.Duration{}, map[string]time.Duration{}
+		w.streams = map[string]stream{}
 	}
+	w.updateStreams(r)
 	if r.Server.State != pg.ServerRunning {
 		delete(w.runsSince, r.Node)
 	} else if _, known := w.runsSince[r.Node]; !known {
@@ -250,6 +265,31 @@ func (w *WALSenders) Add(r Report, at time.Duration) {
 	for _, s := range r.Server.Senders {
 		w.lastSent[s.Application] = at
 	}
+}
+
+func (w *WALSenders) updateStreams(r Report) {
+	if s, known := w.streams[r.Node]; !r.Server.Receiver.Streaming() {
+		delete(w.streams, r.Node)
+	} else if !known || s.pid != r.Server.PID || s.serial != r.Serial {
+		w.streams[r.Node] = stream{pid: r.Server.PID, serial: r.Serial}
+	}
+	if r.Server.State != pg.ServerRunning || r.Server.Recovery {
+		return
+	}
+	for node, s := range w.streams {
+		if s.primary != r.Node {
+			s.primary, s.lsn = r.Node, r.Server.LSN
+			w.streams[node] = s
+		}
+	}
+}
+
+// CatchUpLSN returns NodeView.CatchUpLSN of a node.
+func (w *WALSenders) CatchUpLSN(node, primary string) pg.LSN {
+	if s := w.streams[node]; s.primary == primary {
+		return s.lsn
+	}
+	return 0
 }
 
 // MissingFor returns NodeView.NotSentWALFor of a node. It is zero while the primary does not run.

@@ -50,13 +50,6 @@ func clonedByHand(c *Cluster) {
 	c.Start(to, from)
 	c.AwaitAcknowledged(watch.Writer, 20)
 	c.CheckWhole()
-	// The cluster converges before the leader has seen the copy catch up, and until then no failover is possible.
-	c.until("node "+to+" has caught up", func() bool {
-		var observed struct {
-			Record state.Record `json:"record"`
-		}
-		return c.Ask(c.Leader(), "/observed", &observed) == nil && !observed.Record.Assignments[to].CatchingUp
-	})
 	c.KillHost(primary)
 	c.AwaitNewPrimary(primary)
 	c.AwaitAcknowledged(watch.Writer, 20)
