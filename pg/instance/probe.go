@@ -141,6 +141,24 @@ func (i *Instance) Probe(ctx context.Context, names []string) (pg.Server, error)
 	}
 }
 
+// Ping returns the state of the server, using a new session. Unlike Probe it kills nothing and waits for no other
+// call, so it may run while the server is being changed. With pg.ServerStopped, processes of the server may be left.
+func (i *Instance) Ping(ctx context.Context) pg.ServerState {
+	if pid, _ := i.postmaster(); pid == 0 {
+		return pg.ServerStopped
+	}
+	if client := i.runningGuard(); client != nil && client.Last().State != guard.Running {
+		return pg.ServerStopping // a new session would delay the shutdown
+	}
+	conn, err := i.login().Connect(ctx)
+	if err != nil {
+		state, _ := i.classifyFailure(ctx, err) // the next Probe reports the cause
+		return state
+	}
+	session.Close(conn)
+	return pg.ServerRunning
+}
+
 // errRefused is returned when a postmaster reports that it is ready but refuses connections.
 var errRefused = errors.New("PostgreSQL reports that it is ready but refuses connections on its socket")
 

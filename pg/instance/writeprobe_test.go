@@ -81,7 +81,13 @@ func TestWriteProbe(t *testing.T) {
 		}
 	})
 	t.Run("a server that is down", func(t *testing.T) {
+		if got := b.Ping(t.Context()); got != pg.ServerRunning {
+			t.Errorf("before the stop it is %s", got)
+		}
 		b.MustStop(t)
+		if got := b.Ping(t.Context()); got != pg.ServerStopped {
+			t.Errorf("after the stop it is %s", got)
+		}
 		pgtest.WantError(t, writeProbe(t, b, time.Second), nil, "write probe")
 	})
 }

@@ -32,6 +32,9 @@ type Host interface {
 	// did not answer; it is ErrNoConnection if the connection failed before ctx ended. It
 	// may be called at any time.
 	Probe(ctx context.Context) error
+	// Ping returns the state of the server without changing anything, or pg.ServerUnresponsive when ctx ends first. It
+	// is called while Execute runs.
+	Ping(ctx context.Context) pg.ServerState
 }
 
 // ErrImpossible marks an error of Host.Execute that another attempt cannot solve.
@@ -146,7 +149,7 @@ type Agent struct {
 	confirmedStop uint64
 
 	clock      activeClock
-	background sync.WaitGroup // requests to voters, and jobs
+	background sync.WaitGroup // requests to voters, jobs, and watchServer
 }
 
 // runningAction is the progress of an action.
@@ -154,6 +157,9 @@ type runningAction struct {
 	step        state.StepKind
 	started     time.Time
 	done, total pg.Bytes
+	// server is the latest result of Host.Ping, and pingedAt its time. Both are zero before the first one.
+	server   pg.ServerState
+	pingedAt time.Time
 	// ended is set when the action has ended. The action stays in the reports until the
 	// next observation: without it, the leader would take the state from before the
 	// action for the current one.

@@ -131,6 +131,17 @@ func (h *host) Probe(context.Context) error {
 	return h.probeErr
 }
 
+func (h *host) Ping(ctx context.Context) pg.ServerState {
+	h.mu.Lock()
+	server, hangs := h.state.Server.State, h.observeHangs
+	h.mu.Unlock()
+	if hangs {
+		<-ctx.Done()
+		return pg.ServerUnresponsive
+	}
+	return server
+}
+
 // voters are three. The first always grants the lease, the others unless noLease is set.
 type voters struct{ *host }
 

@@ -89,3 +89,27 @@ func (a *Agent) unresponsiveFor() time.Duration {
 	}
 	return 0
 }
+
+// watchServer pings the server at every interval until ctx ends, because the host is not observed during an action.
+func (a *Agent) watchServer(ctx context.Context, action *runningAction) {
+	for clock.Sleep(ctx, a.cfg.Interval) {
+		pingCtx, cancel := context.WithTimeout(ctx, a.maxObservationAge())
+		server := a.cfg.Host.Ping(pingCtx)
+		cancel()
+		if ctx.Err() != nil {
+			return
+		}
+		a.mu.Lock()
+		action.server, action.pingedAt = server, time.Now()
+		a.mu.Unlock()
+	}
+}
+
+// serverDuringAction returns state.Activity.Server. The caller holds mu.
+func (a *Agent) serverDuringAction() pg.ServerState {
+	age := min(time.Since(a.action.started), time.Since(a.action.pingedAt))
+	if !a.action.ended && a.hostState.Server.State == pg.ServerRunning && age > a.maxObservationAge() {
+		return pg.ServerUnknown
+	}
+	return a.action.server
+}

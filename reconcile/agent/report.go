@@ -87,6 +87,7 @@ func (a *Agent) CurrentReport() state.Report {
 	if a.action != nil {
 		r.Activity = &state.Activity{
 			Step: a.action.step, Done: a.action.done, Total: a.action.total, For: time.Since(a.action.started),
+			Server: a.serverDuringAction(),
 		}
 	}
 	r.Problem = a.failure.problem(time.Now())

@@ -232,6 +232,9 @@ func (a *Agent) execute(ctx context.Context, assignment state.Assignment, action
 	}
 	a.cancelAction, a.abortAction = cancel, abort
 	a.action = &runningAction{step: action.Step, started: time.Now()}
+	if running := a.action; a.hostState.Server.State == pg.ServerRunning {
+		a.background.Go(func() { a.watchServer(committed, running) })
+	}
 	a.mu.Unlock()
 	log := a.cfg.Logger.With().Str("act", string(action.Kind)).Uint64("serial", assignment.Serial).Logger()
 	if action.Kind != nodeplan.ActFinish && action.Kind != nodeplan.ActWrite && action.Kind != nodeplan.ActReplay {

@@ -108,3 +108,34 @@ func TestAStandbyThatRefusesQueriesIsNotReportedAsStreamingForEver(t *testing.T)
 		}
 	})
 }
+
+func TestTheServerIsWatchedDuringALongAction(t *testing.T) {
+	for _, rule := range []struct {
+		name    string
+		fault   func(*host)
+		running bool
+	}{
+		{"it keeps running", func(*host) {}, true},
+		{"it shuts down", func(h *host) { h.state.Server.State = pg.ServerStopping }, false},
+		{"it hangs", func(h *host) { h.observeHangs = true }, false},
+	} {
+		t.Run(rule.name, func(t *testing.T) {
+			h, l := newHost(), &leader{reply: agent.Instructions{Assignment: standby(1)}}
+			h.blocking[nodeplan.ActFinish] = true
+			run(t, h, l, func(*agent.Agent) {
+				wait(5 * time.Second)
+				h.mu.Lock()
+				rule.fault(h)
+				h.mu.Unlock()
+				wait(time.Minute)
+				r := l.lastReport()
+				if r.Activity == nil || r.Server.State != pg.ServerRunning {
+					t.Fatalf("activity %+v, server %q", r.Activity, r.Server.State)
+				}
+				if s := r.Current().Server; (s.State == pg.ServerRunning) != rule.running || s.Receiver.Streaming() != rule.running {
+					t.Errorf("the current state is %+v", s)
+				}
+			})
+		})
+	}
+}

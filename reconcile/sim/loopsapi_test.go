@@ -231,6 +231,9 @@ func (l localHost) Probe(ctx context.Context) error {
 	return err
 }
 
+// Ping is only displayed, so the simulation does not model it.
+func (localHost) Ping(context.Context) pg.ServerState { return pg.ServerUnknown }
+
 // Execute carries out an action and waits until it has had its effect.
 func (l localHost) Execute(ctx context.Context, a state.Assignment, action nodeplan.Action, _ func(done, total pg.Bytes)) error {
 	err := l.lock(ctx)

@@ -200,6 +200,19 @@ type Activity struct {
 	Total pg.Bytes `json:"total,omitempty"`
 	// For is how long the activity has taken.
 	For time.Duration `json:"for_ns"`
+	// Server is the current state of a server that was running when the activity began. It is empty until the activity
+	// has taken long enough for a probe, and for any other server.
+	Server pg.ServerState `json:"server,omitempty"`
+}
+
+// Current returns the report for health checks, status and metrics. An agent does not observe its host during an
+// activity, so Report.Server predates that; Current discards it if the server has ceased to run since. Decisions use
+// the report itself, because only a full observation proves that a server has stopped.
+func (r Report) Current() Report {
+	if a := r.Activity; a != nil && a.Server != "" && a.Server != pg.ServerRunning {
+		r.Server = pg.Server{State: a.Server}
+	}
+	return r
 }
 
 // Problem is why an agent cannot continue.

@@ -204,6 +204,7 @@ func statusNodes(rec *state.Record) []spec.Node {
 }
 
 func nodeStatus(n spec.Node, rec *state.Record, view, primary state.NodeView, raft RaftStatus) NodeStatus {
+	view.Report = view.Report.Current()
 	r := view.Report
 	s := NodeStatus{
 		Name: n.Name, Role: state.RoleUnknown, State: nodeState(view, rec.Assignments[n.Name]), Host: cmp.Or(rec.Assignments[n.Name].Server.Host, n.Host), Port: n.Ports.Postgres,

@@ -86,6 +86,17 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	return observed, nil
 }
 
+// Ping implements agent.Host.
+func (m *Manager) Ping(ctx context.Context) pg.ServerState {
+	m.mu.Lock()
+	inst := m.inst
+	m.mu.Unlock()
+	if inst == nil {
+		return pg.ServerUnknown
+	}
+	return inst.Ping(ctx)
+}
+
 // PrimaryOnly returns what the local server, which is the primary, has and its standbys have not. It
 // may be called at any time.
 func (m *Manager) PrimaryOnly(ctx context.Context) pg.PrimaryOnly {

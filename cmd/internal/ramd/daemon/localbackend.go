@@ -147,7 +147,7 @@ func (b localBackend) Health(context.Context) api.Health { return b.localState()
 func (b localBackend) localState() httpapi.LocalState {
 	m, rec := b.membership, b.Store.Record()
 	promoted := m.agent.JustPromoted() // first, so that a report from before the promotion is never taken for a later one
-	r := m.agent.CurrentReport()
+	r := m.agent.CurrentReport().Current()
 	r.Server.Recovery = r.Server.Recovery && !promoted
 	h := unknownHealth(m.start.Node.Name)
 	h.Facts = patroni.Facts{Node: h.Node, Report: r, Record: rec, LeaderSeen: m.lastLeader.lastSeen(time.Now())}
