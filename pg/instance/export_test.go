@@ -12,6 +12,14 @@ import (
 
 var MayListen = mayListen
 
+func (i *Instance) Horizon(ctx context.Context, minAge int64) (h *pg.Horizon, err error) {
+	err = i.withSession(ctx, func(conn *pgx.Conn) error {
+		h, err = horizon(ctx, conn, minAge)
+		return err
+	})
+	return h, err
+}
+
 // Reading is the state of a standby's processes that read WAL.
 type Reading struct {
 	Receiver int

@@ -57,6 +57,8 @@ type Config struct {
 // Instance is one local server. Its methods may be called concurrently. Those that change the
 // data directory wait for each other.
 type Instance struct {
+	diagnosis
+
 	cfg    Config
 	logger zerolog.Logger
 	peers  []string

@@ -1,0 +1,115 @@
+package pg
+
+import (
+	"fmt"
+	"time"
+)
+
+// Diagnostics are the results of the periodic checks of a running server: whether it can write, whether it has found
+// damage, and which settings its sessions get. The zero value has no findings.
+type Diagnostics struct {
+	// XID and MultiXact describe the database that is closest to the wraparound of each counter.
+	XID       DatabaseAge `json:"xid,omitzero"`
+	MultiXact DatabaseAge `json:"multixact,omitzero"`
+	// Horizon is what keeps VACUUM from freezing; nil if nothing does, and unless XID.Overdue.
+	Horizon *Horizon `json:"horizon,omitempty"`
+	// CommitWait is a lower bound of how long the oldest pending commit has waited for synchronous standbys.
+	CommitWait time.Duration `json:"commit_wait_ns,omitempty"`
+	// WriteError is the error with which a primary rejected the latest test transaction; empty if it committed.
+	WriteError string `json:"write_error,omitempty"`
+	// ChecksumFailures is the sum of pg_stat_database.checksum_failures, and ChecksumDatabase the database with the
+	// most of them. That is empty for the shared catalogs.
+	ChecksumFailures int64  `json:"checksum_failures,omitempty"`
+	ChecksumDatabase string `json:"checksum_database,omitempty"`
+	// LoggedFault names the kind of the latest I/O or corruption error that the server has logged within the last hour,
+	// such as "an invalid page"; empty for none. It never contains text from the log.
+	LoggedFault string `json:"logged_fault,omitempty"`
+	// RoleSettings are at most 50 entries of pg_db_role_setting that may conflict with the spec.
+	RoleSettings []RoleSetting `json:"role_settings,omitempty"`
+	// Error is set if the checks have failed for a minute. The other fields are then out of date.
+	Error string `json:"error,omitempty"`
+}
+
+// Ages in transaction IDs or multixact IDs. PostgreSQL assigns no more of either shortly before WraparoundAge.
+//
+// See https://www.postgresql.org/docs/current/routine-vacuuming.html#VACUUM-FOR-WRAPAROUND.
+const (
+	WraparoundAge = 1<<31 - 1
+	overdueAge    = 1_000_000_000
+	criticalAge   = 2_000_000_000
+	// freezeAllowance is by how much the age may exceed FreezeMaxAge while autovacuum freezes the database.
+	freezeAllowance = 100_000_000
+)
+
+// DatabaseAge is the age of the oldest unfrozen transaction ID or multixact ID of a database.
+type DatabaseAge struct {
+	Database string `json:"database"`
+	Age      int64  `json:"age"`
+	// FreezeMaxAge is the age at which autovacuum begins to freeze.
+	FreezeMaxAge int64 `json:"freeze_max_age"`
+}
+
+// Overdue reports whether about half of the IDs are used up, although autovacuum should have frozen the database.
+func (a DatabaseAge) Overdue() bool {
+	return a.Critical() || a.Age >= max(overdueAge, a.FreezeMaxAge+freezeAllowance)
+}
+
+// Critical reports whether PostgreSQL rejects writes, or is about to.
+func (a DatabaseAge) Critical() bool { return a.Age >= criticalAge }
+
+// HorizonKind is a kind of object that keeps VACUUM from freezing rows.
+type HorizonKind string
+
+const (
+	HorizonSession  HorizonKind = "session"
+	HorizonPrepared HorizonKind = "prepared_transaction"
+	HorizonSlot     HorizonKind = "slot"
+	// HorizonSlotFeedback is a physical slot that stores the xmin of a standby with hot_standby_feedback.
+	HorizonSlotFeedback HorizonKind = "slot_feedback"
+	// HorizonFeedback is such a standby without a slot.
+	HorizonFeedback HorizonKind = "feedback"
+)
+
+// Horizon is the object that holds the oldest transaction ID of a server.
+type Horizon struct {
+	Kind HorizonKind `json:"kind"`
+	// Name is a process ID, the identifier of a prepared transaction, a slot's name or a standby's application_name.
+	Name string `json:"name"`
+	// Database is empty for physical replication.
+	Database string `json:"database,omitempty"`
+	Age      int64  `json:"age"`
+}
+
+// String names the object and how to remove it.
+func (h Horizon) String() string {
+	switch h.Kind {
+	case HorizonSession:
+		return fmt.Sprintf("the session with PID %s (end it with pg_terminate_backend)", h.Name)
+	case HorizonPrepared:
+		return fmt.Sprintf("prepared transaction %q in database %s (commit it or roll it back)", h.Name, h.Database)
+	case HorizonSlot:
+		return fmt.Sprintf("replication slot %s (start its consumer, or drop it)", h.Name)
+	case HorizonSlotFeedback:
+		return fmt.Sprintf("standby feedback in replication slot %s (start that standby, or end its oldest query)", h.Name)
+	}
+	return fmt.Sprintf("feedback from standby %q (end its oldest query)", h.Name)
+}
+
+// RoleSetting is a session default from pg_db_role_setting. It takes precedence over the configuration files.
+//
+// See https://www.postgresql.org/docs/current/sql-alterrole.html.
+type RoleSetting struct {
+	// Role is empty for all roles, and Database for all databases.
+	Role     string `json:"role,omitempty"`
+	Database string `json:"database,omitempty"`
+	// Scope is the SQL that precedes SET or RESET, with quoted identifiers, such as "ALTER ROLE ALL".
+	Scope string `json:"scope"`
+	Name  string `json:"name"`
+	Value string `json:"value"`
+}
+
+// Global reports whether the setting applies to every session.
+func (s RoleSetting) Global() bool { return s.Role == "" && s.Database == "" }
+
+// String describes the setting in the form of the statement that makes it. The value is not quoted.
+func (s RoleSetting) String() string { return fmt.Sprintf("%s SET %s = %s", s.Scope, s.Name, s.Value) }

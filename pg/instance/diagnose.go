@@ -1,0 +1,171 @@
+package instance
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance/serverlog"
+)
+
+// These queries read only shared memory and small shared catalogs, and assign no transaction ID.
+const (
+	// Databases that accept no connections count too.
+	agesQuery = `
+SELECT x.datname, x.age, current_setting('autovacuum_freeze_max_age')::bigint,
+  m.datname, m.age, current_setting('autovacuum_multixact_freeze_max_age')::bigint
+FROM (SELECT datname, age(datfrozenxid) FROM pg_database ORDER BY 2 DESC, 1 LIMIT 1) x,
+  (SELECT datname, mxid_age(datminmxid) AS age FROM pg_database ORDER BY 2 DESC, 1 LIMIT 1) m`
+
+	checksumsQuery = `
+SELECT coalesce(sum(checksum_failures), 0)::bigint, coalesce((array_agg(datname ORDER BY checksum_failures DESC))[1], '')
+FROM pg_stat_database WHERE checksum_failures > 0`
+
+	waitingQuery = `
+SELECT coalesce(array_agg(backend_xid::text), '{}') FROM pg_stat_activity
+WHERE wait_event = 'SyncRep' AND backend_xid IS NOT NULL`
+
+	// $1 and $2 are lower-case names of settings, and $3 names of roles. Other custom settings often hold secrets.
+	roleSettingsQuery = `
+SELECT coalesce(rolname, ''), coalesce(datname, ''),
+  CASE WHEN rolname IS NULL THEN coalesce('ALTER DATABASE ' || quote_ident(datname), 'ALTER ROLE ALL')
+       ELSE 'ALTER ROLE ' || quote_ident(rolname) || coalesce(' IN DATABASE ' || quote_ident(datname), '') END AS scope,
+  name, substr(entry, length(name) + 2)
+FROM pg_db_role_setting LEFT JOIN pg_roles r ON r.oid = setrole LEFT JOIN pg_database d ON d.oid = setdatabase,
+  unnest(setconfig) entry, split_part(entry, '=', 1) name
+WHERE lower(name) = ANY($1::text[] || $2::text[]) OR rolname = ANY($3::name[])
+  OR setrole = 0 AND setdatabase = 0 AND strpos(name, '.') = 0
+ORDER BY (setrole = 0 AND setdatabase = 0 OR rolname = ANY($3::name[])) IS TRUE DESC,
+  array_position($1::text[], lower(name)), scope, name
+LIMIT 50`
+
+	// A lazy VACUUM has a snapshot, but does not hold back others. Nor does the snapshot of a session that has only
+	// inherited the oldest transaction as its xmin, so holders of a transaction ID come first.
+	horizonQuery = `
+SELECT kind, name, coalesce(database, ''), age FROM (
+  SELECT 'prepared_transaction' AS kind, gid AS name, database::text, age(transaction), 0 AS rank FROM pg_prepared_xacts
+  UNION ALL SELECT CASE slot_type WHEN 'physical' THEN 'slot_feedback' ELSE 'slot' END, slot_name::text, database::text,
+    greatest(age(xmin), age(catalog_xmin)), 1 FROM pg_replication_slots
+  UNION ALL SELECT 'feedback', application_name, NULL, age(backend_xmin), 1 FROM pg_stat_replication
+  UNION ALL SELECT 'session', pid::text, datname::text, greatest(age(backend_xid), age(backend_xmin)),
+    CASE WHEN age(backend_xid) >= coalesce(age(backend_xmin), 0) THEN 0 ELSE 2 END
+  FROM pg_stat_activity WHERE backend_type <> 'walsender' AND pid <> pg_backend_pid()
+    AND pid NOT IN (SELECT pid FROM pg_stat_progress_vacuum)
+) holders WHERE age >= $1 ORDER BY age DESC, rank, name LIMIT 1`
+)
+
+// RoleSettingFilter selects the entries of pg_db_role_setting for Diagnose. The built-in settings of ALTER ROLE ALL are
+// always selected.
+type RoleSettingFilter struct {
+	// Important and Other are lower-case names of settings. If there are too many entries, Important ones are kept, in
+	// this order.
+	Important, Other []string
+	// Roles are those whose settings are all selected.
+	Roles []string
+}
+
+// Diagnose runs the checks that need SQL, in the cached session. It sets neither WriteError, LoggedFault nor Error.
+// CommitWait is measured between calls, which must not be concurrent; it is positive while any commit waits.
+func (i *Instance) Diagnose(ctx context.Context, filter RoleSettingFilter) (pg.Diagnostics, error) {
+	var d pg.Diagnostics
+	var waiting []string
+	batch := &pgx.Batch{}
+	batch.Queue(agesQuery).QueryRow(func(row pgx.Row) error {
+		return row.Scan(&d.XID.Database, &d.XID.Age, &d.XID.FreezeMaxAge,
+			&d.MultiXact.Database, &d.MultiXact.Age, &d.MultiXact.FreezeMaxAge)
+	})
+	batch.Queue(checksumsQuery).QueryRow(func(row pgx.Row) error { return row.Scan(&d.ChecksumFailures, &d.ChecksumDatabase) })
+	batch.Queue(waitingQuery).QueryRow(func(row pgx.Row) error { return row.Scan(&waiting) })
+	batch.Queue(roleSettingsQuery, filter.Important, filter.Other, filter.Roles).Query(func(rows pgx.Rows) (err error) {
+		d.RoleSettings, err = pgx.CollectRows(rows, pgx.RowToStructByPos[pg.RoleSetting])
+		return err
+	})
+	err := i.withCachedSession(ctx, func(conn *pgx.Conn) (err error) {
+		if err = conn.SendBatch(ctx, batch).Close(); err == nil && d.XID.Overdue() {
+			d.Horizon, err = horizon(ctx, conn, d.XID.Age/2) // VACUUM can halve the age despite any younger one
+		}
+		return err
+	})
+	if err != nil {
+		return pg.Diagnostics{}, fmt.Errorf("check the state of PostgreSQL: %w", err)
+	}
+	d.CommitWait = i.waitingCommits.update(waiting, time.Now())
+	return d, nil
+}
+
+// horizon returns the holder of the oldest transaction ID, or nil if that is younger than minAge.
+func horizon(ctx context.Context, conn *pgx.Conn, minAge int64) (*pg.Horizon, error) {
+	var h pg.Horizon
+	err := conn.QueryRow(ctx, horizonQuery, minAge).Scan(&h.Kind, &h.Name, &h.Database, &h.Age)
+	if errors.Is(err, pgx.ErrNoRows) {
+		return nil, nil
+	}
+	return &h, err
+}
+
+// waitingCommits has, by transaction ID, when a commit was first seen to wait for standbys. PostgreSQL does not record
+// when a wait began.
+type waitingCommits map[string]time.Time
+
+// update replaces the set of waiting transactions, and returns the longest wait.
+func (w *waitingCommits) update(xids []string, now time.Time) (longest time.Duration) {
+	next := make(waitingCommits, len(xids))
+	for _, xid := range xids {
+		since, known := (*w)[xid]
+		if !known {
+			since = now
+		}
+		next[xid], longest = since, max(longest, now.Sub(since), 1)
+	}
+	*w = next
+	return longest
+}
+
+// ResetRoleSetting removes a setting that Diagnose has returned. It succeeds if the setting is already gone.
+func (i *Instance) ResetRoleSetting(ctx context.Context, s pg.RoleSetting) error {
+	return i.withSession(ctx, func(conn *pgx.Conn) error {
+		if _, err := conn.Exec(ctx, s.Scope+" RESET "+pgx.Identifier{s.Name}.Sanitize()); err != nil {
+			return fmt.Errorf("%s RESET %s: %w", s.Scope, s.Name, err)
+		}
+		i.logger.Warn().Str("scope", s.Scope).Str("setting", s.Name).Msg("reset a role setting that conflicts with the spec")
+		return nil
+	})
+}
+
+// NewLoggedFault returns the kind of the latest I/O or corruption error that the server has logged since the previous
+// call, or an empty string. The first call only finds the end of the logs. Calls must not be concurrent.
+func (i *Instance) NewLoggedFault() string {
+	var files []*os.File
+	if f, err := os.Open(i.LogFile()); err == nil {
+		files = append(files, f)
+	}
+	// With logging_collector, this file has lines such as "stderr log/postgresql.log". All of them get each message.
+	list, _, _ := i.dir.User.ReadFile(filepath.Join(i.cfg.DataDir, "current_logfiles"))
+	first, _, _ := strings.Cut(string(list), "\n")
+	if _, path, found := strings.Cut(first, " "); found {
+		if !filepath.IsAbs(path) {
+			path = filepath.Join(i.cfg.DataDir, path)
+		}
+		if f, err := i.dir.User.OpenRegular(path); err == nil {
+			files = append(files, f)
+		}
+	}
+	fault := i.logTail.Scan(files)
+	for _, f := range files {
+		f.Close()
+	}
+	return fault
+}
+
+// diagnosis is the state that Diagnose and NewLoggedFault keep between calls.
+type diagnosis struct {
+	waitingCommits waitingCommits
+	logTail        serverlog.Tail
+}

@@ -1,0 +1,124 @@
+package instance_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/pgtest"
+)
+
+func TestDiagnose(t *testing.T) {
+	settings := []string{"max_prepared_transactions = 2", "hot_standby_feedback = on", "wal_receiver_status_interval = 1"}
+	a, b := pgtest.Pair(t, settings...)
+	filter := instance.RoleSettingFilter{Important: []string{"synchronous_commit"}, Other: []string{"datestyle"}, Roles: []string{"own"}}
+	diagnose := func(t *testing.T, n *pgtest.Node) pg.Diagnostics {
+		t.Helper()
+		d, err := n.Diagnose(t.Context(), filter)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return d
+	}
+	begin := func(t *testing.T, n *pgtest.Node, sql string) (pid string) {
+		t.Helper()
+		conn, err := n.Session().Connect(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { conn.Close(context.Background()) })
+		if _, err := conn.Exec(t.Context(), sql); err != nil {
+			t.Fatal(err)
+		}
+		return fmt.Sprint(conn.PgConn().PID())
+	}
+	awaitHorizon := func(t *testing.T, kind pg.HorizonKind, name string) {
+		t.Helper()
+		pgtest.WaitFor(t, "a horizon of kind "+string(kind), func() bool {
+			a.SQL(t, "SELECT pg_current_xact_id()::text")
+			h, err := a.Horizon(t.Context(), 3)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return h != nil && h.Kind == kind && (name == "" || h.Name == name)
+		})
+	}
+
+	t.Run("a new cluster has no findings", func(t *testing.T) {
+		for _, n := range []*pgtest.Node{a, b} {
+			if d := diagnose(t, n); d.XID.Database == "" || d.XID.Overdue() || d.MultiXact.Overdue() || d.ChecksumFailures != 0 || d.CommitWait != 0 {
+				t.Errorf("%+v", d)
+			}
+		}
+	})
+	t.Run("a session holds the horizon", func(t *testing.T) {
+		awaitHorizon(t, pg.HorizonSession, begin(t, a, "BEGIN; SELECT pg_current_xact_id()"))
+	})
+	t.Run("a prepared transaction holds the horizon", func(t *testing.T) {
+		begin(t, a, "BEGIN; SELECT pg_current_xact_id(); PREPARE TRANSACTION 'forgotten'")
+		awaitHorizon(t, pg.HorizonPrepared, "forgotten")
+		a.SQL(t, "ROLLBACK PREPARED 'forgotten'")
+	})
+	t.Run("a query on a standby holds the horizon", func(t *testing.T) {
+		begin(t, b, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
+		awaitHorizon(t, pg.HorizonSlotFeedback, "")
+	})
+	t.Run("role settings are selected and reset", func(t *testing.T) {
+		begin(t, a, `CREATE ROLE own; CREATE ROLE "An App";
+			ALTER ROLE ALL SET work_mem = '55MB'; ALTER ROLE ALL SET app.key = 'secret'; ALTER ROLE own SET app.pair = 'a=b';
+			ALTER ROLE "An App" IN DATABASE postgres SET synchronous_commit = off; ALTER ROLE "An App" SET work_mem = '1MB';
+			ALTER DATABASE postgres SET datestyle = 'German'`)
+		got := diagnose(t, a).RoleSettings
+		want := []pg.RoleSetting{
+			{Scope: "ALTER ROLE ALL", Name: "work_mem", Value: "55MB"},
+			{Role: "own", Scope: "ALTER ROLE own", Name: "app.pair", Value: "a=b"},
+			{Role: "An App", Database: "postgres", Scope: `ALTER ROLE "An App" IN DATABASE postgres`, Name: "synchronous_commit", Value: "off"},
+			{Database: "postgres", Scope: "ALTER DATABASE postgres", Name: "DateStyle", Value: "German"},
+		}
+		if diff := cmp.Diff(want, got); diff != "" {
+			t.Fatal(diff)
+		}
+		for _, s := range append(got, got[0]) {
+			if err := a.ResetRoleSetting(t.Context(), s); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if left := diagnose(t, a).RoleSettings; len(left) > 0 {
+			t.Errorf("after the reset: %v", left)
+		}
+	})
+	t.Run("a commit waits for a standby", func(t *testing.T) {
+		a.Write(t, pgtest.Files(append(settings, "synchronous_standby_names = 'nobody'")...))
+		conn, err := a.Session().Connect(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close(context.Background())
+		stop := make(chan struct{})
+		done := make(chan error)
+		go func() { // commits succeed until the setting takes effect
+			for {
+				_, err := conn.Exec(t.Context(), "SET synchronous_commit = on; SELECT pg_logical_emit_message(true, 'test', '')")
+				select {
+				case <-stop:
+					done <- err
+					return
+				default:
+				}
+			}
+		}()
+		pgtest.WaitFor(t, "a commit that waits during two checks", func() bool { return diagnose(t, a).CommitWait > 1 })
+		close(stop)
+		a.Write(t, pgtest.Files(settings...))
+		if err := <-done; err != nil {
+			t.Fatal(err)
+		}
+		if wait := diagnose(t, a).CommitWait; wait != 0 {
+			t.Errorf("after the commit: %s", wait)
+		}
+	})
+}
