@@ -108,6 +108,9 @@ type RoleSetting struct {
 	Value string `json:"value"`
 }
 
+// AllRolesScope is the Scope of a setting that applies to every session.
+const AllRolesScope = "ALTER ROLE ALL"
+
 // Global reports whether the setting applies to every session.
 func (s RoleSetting) Global() bool { return s.Role == "" && s.Database == "" }
 

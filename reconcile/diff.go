@@ -51,6 +51,7 @@ func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 		d.planSteps()
 		d.deferDependents()
 		d.markDestructiveChanges()
+		d.warnOfOverrides()
 	}
 	d.plan.Summary = d.summary()
 	d.plan.Base.Observed = fingerprint(d.plan, rec, obs)

@@ -142,3 +142,17 @@ func (d *planner) addDrift(n spec.Node, drift []state.Drift) {
 	}
 	d.plan.Changes = append(d.plan.Changes, c)
 }
+
+// warnOfOverrides names the role and database settings that conflict with the desired spec. Those that the current spec
+// reverts are drift instead.
+func (d *planner) warnOfOverrides() {
+	r := d.obs.Nodes[d.primary.Name].Report
+	if r.Diagnostics == nil {
+		return
+	}
+	for _, o := range pgconf.Overrides(d.desired, r.Diagnostics.RoleSettings) {
+		if !slices.ContainsFunc(r.Drift, func(x state.Drift) bool { return x.Where == o.Scope && x.Name == o.Name }) {
+			d.plan.Warnings = append(d.plan.Warnings, o.Describe())
+		}
+	}
+}

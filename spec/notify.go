@@ -37,7 +37,7 @@ type Notify struct {
 	Command []string `json:"command,omitempty"`
 	// Events are those to tell. "backup" and "sync" are about trouble, and "all" is whatever ramctrl events shows.
 	//
-	// Allowed: "failover", "switchover", "quorum", "sync", "node", "backup", "archive", "disk", "all"
+	// Allowed: "failover", "switchover", "quorum", "sync", "node", "backup", "archive", "disk", "health", "all"
 	Events []string `json:"events"`
 }
 
@@ -58,6 +58,7 @@ const (
 	NotifyBackup     = "backup"
 	NotifyArchive    = "archive"
 	NotifyDisk       = "disk"
+	NotifyHealth     = "health"
 	NotifyAll        = "all"
 )
 
@@ -65,7 +66,7 @@ const (
 func NewNotify(name string) Notify {
 	return Notify{
 		Name: name, Format: NotifyJSON,
-		Events: []string{NotifyFailover, NotifyQuorum, NotifySync, NotifyBackup, NotifyArchive, NotifyDisk},
+		Events: []string{NotifyFailover, NotifyQuorum, NotifySync, NotifyBackup, NotifyArchive, NotifyDisk, NotifyHealth},
 	}
 }
 
@@ -127,7 +128,7 @@ func (n Notify) validateEvents(p *problems, at string) {
 	if len(n.Events) == 0 {
 		p.errorf(at, "remove it for those for which people want to be woken", "events is empty, so this receiver would be told nothing")
 	}
-	known := []string{NotifyFailover, NotifySwitchover, NotifyQuorum, NotifySync, NotifyNode, NotifyBackup, NotifyArchive, NotifyDisk, NotifyAll}
+	known := []string{NotifyFailover, NotifySwitchover, NotifyQuorum, NotifySync, NotifyNode, NotifyBackup, NotifyArchive, NotifyDisk, NotifyHealth, NotifyAll}
 	for i, event := range n.Events {
 		if !slices.Contains(known, event) {
 			p.errorf(indexPath(at, i), "write some of "+quotedList(known), "there are no events %q", event)

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+
+	"github.com/ramhq/ram/pg"
 )
 
 // unsafeValue describes values of a parameter with which the cluster could lose or damage data.
@@ -57,13 +59,27 @@ var sameEverywhere = []string{
 // SameOnAllNodes reports whether a parameter, named in lower case, cannot be set for single nodes.
 func SameOnAllNodes(name string) bool { return slices.Contains(sameEverywhere, name) }
 
+// WhyUnsafe returns how a value of a parameter could lose or damage data in this cluster, or an empty string. The name
+// is in lower case; the value may have any spelling that PostgreSQL accepts.
+func (c *Cluster) WhyUnsafe(name, value string) string {
+	setting, known := pg.LookupSetting(name, c.Postgres.Version)
+	for _, rule := range unsafeValues {
+		if known && rule.matches(c, name, setting.Normalize(value)) {
+			return rule.reason
+		}
+	}
+	return ""
+}
+
+// matches reports whether the rule forbids a value, given as SHOW prints it.
+func (rule unsafeValue) matches(c *Cluster, name, value string) bool {
+	return rule.parameter == name && (rule.only == nil || rule.only(c)) && slices.Contains(rule.values, value)
+}
+
 // validateSafety checks a value that PostgreSQL accepts. Value is what SHOW would print.
 func (c *Cluster) validateSafety(p *problems, at, name, value string) {
 	for _, rule := range unsafeValues {
-		if rule.parameter != name || rule.only != nil && !rule.only(c) {
-			continue
-		}
-		if slices.Contains(rule.values, value) {
+		if rule.matches(c, name, value) {
 			p.errorf(at, rule.instead, "%s = %s is not allowed: %s", name, value, rule.reason)
 		}
 	}

@@ -61,6 +61,9 @@ func TestSettingsForEverybodyDoNotDisturbRamd(t *testing.T) {
 		conn := c.Connect("b")
 		for _, setting := range append([]string{"role = 'pg_monitor'"}, disturbing...) {
 			for _, of := range []string{"ROLE ALL", "ROLE postgres", "DATABASE postgres"} {
+				if of == "ROLE ALL" && strings.HasPrefix(setting, "default_transaction_read_only") {
+					continue // it makes the primary unhealthy, which TestConditions checks
+				}
 				if _, err := conn.Exec(t.Context(), fmt.Sprintf("ALTER %s SET %s", of, setting)); err != nil {
 					t.Fatal(err)
 				}

@@ -22,11 +22,11 @@ groups:
           runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramnoquorum
 
       - alert: RamWritesWait
-        expr: max by (cluster) (ramd_sync_standbys_replicating) < max by (cluster) (ramd_sync_standbys_needed)
+        expr: max by (cluster) (ramd_writes_wait) == 1
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "Commits in cluster {{ $labels.cluster }} wait, because too few standbys replicate"
+          summary: "Commits in cluster {{ $labels.cluster }} wait, because too few standbys confirm them"
           runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramwriteswait
 
       - alert: RamdUnreachable
@@ -165,9 +165,41 @@ groups:
           runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#rampoolerwait
 
       - alert: RamTransactionIDs
-        expr: max by (cluster, datname) (pg_database_wraparound_age_datfrozenxid_seconds * on (job, instance) group_left (cluster) ramd_build_info) > 1e9
+        expr: 'max by (cluster) (ramd_node_condition{condition="wraparound"}) > 0'
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Database {{ $labels.datname }} of cluster {{ $labels.cluster }} runs out of transaction IDs: vacuum has not frozen the oldest {{ $value | humanize }}"
+          summary: "Cluster {{ $labels.cluster }} has used more than half of its transaction IDs or multixact IDs"
           runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramtransactionids
+
+      - alert: RamWritesFail
+        expr: 'max by (cluster) (ramd_node_condition{condition=~"writes_rejected|wraparound"}) == 2'
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The primary of cluster {{ $labels.cluster }} rejects writes, or is about to"
+          runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramwritesfail
+
+      - alert: RamStorageFault
+        expr: 'max by (cluster, peer) (ramd_node_condition{condition="storage_fault"}) > 0'
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Node {{ $labels.peer }} of cluster {{ $labels.cluster }} has damaged data, I/O errors or a disk that cannot be written"
+          runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramstoragefault
+
+      - alert: RamUnsafeSetting
+        expr: 'max by (cluster) (ramd_node_condition{condition="unsafe_setting"}) > 0'
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A role or database setting in cluster {{ $labels.cluster }} can lose or damage data"
+          runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramunsafesetting
+
+      - alert: RamChecksFailing
+        expr: 'max by (cluster, peer) (ramd_node_condition{condition="checks_failing"}) > 0'
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.peer }} of cluster {{ $labels.cluster }} cannot check PostgreSQL for wraparound and damage"
+          runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramchecksfailing

@@ -15,8 +15,7 @@ tests:
       - { series: 'ramd_postgresql_primary{cluster="orders",node="b"}', values: "0x130" }
       - { series: 'ramd_raft_quorum{cluster="orders",node="a"}', values: "0x130" }
       - { series: 'ramd_raft_quorum{cluster="orders",node="b"}', values: "1x9 0x120" }
-      - { series: 'ramd_sync_standbys_needed{cluster="orders"}', values: "1x130" }
-      - { series: 'ramd_sync_standbys_replicating{cluster="orders"}', values: "1x9 0x120" }
+      - { series: 'ramd_writes_wait{cluster="orders"}', values: "0x9 1x120" }
       - { series: 'ramd_node_healthy{cluster="orders",peer="a"}', values: "1x9 0x120" }
       - { series: 'ramd_node_healthy{cluster="orders",peer="b"}', values: "1x130" }
       - { series: 'ramd_last_failover_timestamp_seconds{cluster="orders",kind="failover"}', values: "_x10 600x120" }
@@ -34,7 +33,11 @@ tests:
       - { series: 'ramd_postgresql_connections_total{job="ram",instance="b:9090",cluster="orders",node="b"}', values: "90x9 91x120" }
       - { series: 'pg_settings_max_connections{job="ram",instance="b:9090"}', values: "100x130" }
       - { series: 'ramd_pooler_longest_wait_seconds{cluster="orders",node="b",port="write"}', values: "2x9 4x120" }
-      - { series: 'pg_database_wraparound_age_datfrozenxid_seconds{job="ram",instance="b:9090",datname="shop"}', values: "2e8x9 11e8x120" }
+      - { series: 'ramd_node_condition{cluster="orders",peer="b",condition="wraparound"}', values: "0x9 1x120" }
+      - { series: 'ramd_node_condition{cluster="orders",peer="b",condition="writes_rejected"}', values: "1x9 2x120" }
+      - { series: 'ramd_node_condition{cluster="orders",peer="b",condition="storage_fault"}', values: "0x9 1x120" }
+      - { series: 'ramd_node_condition{cluster="orders",peer="b",condition="unsafe_setting"}', values: "0x9 1x120" }
+      - { series: 'ramd_node_condition{cluster="orders",peer="b",condition="checks_failing"}', values: "0x9 1x120" }
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 9m
@@ -63,6 +66,10 @@ tests:
           - { labels: '{alertname="RamConnections"}', value: 1 }
           - { labels: '{alertname="RamPoolerWait"}', value: 1 }
           - { labels: '{alertname="RamTransactionIDs"}', value: 1 }
+          - { labels: '{alertname="RamWritesFail"}', value: 1 }
+          - { labels: '{alertname="RamStorageFault"}', value: 1 }
+          - { labels: '{alertname="RamUnsafeSetting"}', value: 1 }
+          - { labels: '{alertname="RamChecksFailing"}', value: 1 }
 
   - name: a new cluster has no backup yet
     interval: 4m

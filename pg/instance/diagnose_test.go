@@ -14,7 +14,11 @@ import (
 
 func TestDiagnose(t *testing.T) {
 	settings := []string{"max_prepared_transactions = 2", "hot_standby_feedback = on", "wal_receiver_status_interval = 1"}
-	a, b := pgtest.Pair(t, settings...)
+	a := pgtest.StartPrimary(t, settings...)
+	b := pgtest.New(t, "b").MustClone(t, a)
+	b.SetUpstream(t, a, settings...)
+	b.MustStart(t)
+	pgtest.WaitFor(t, "streaming", func() bool { return pgtest.Probe(t, b).Receiver.Streaming() })
 	filter := instance.RoleSettingFilter{Important: []string{"synchronous_commit"}, Other: []string{"datestyle"}, Roles: []string{"own"}}
 	diagnose := func(t *testing.T, n *pgtest.Node) pg.Diagnostics {
 		t.Helper()

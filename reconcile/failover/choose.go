@@ -20,11 +20,12 @@ import (
 //  5. the node that the operator asked for
 //  6. a node other than the old primary, which was chosen last time but was not promoted
 //  7. a node whose certificate the others accept, so that they can replicate from it
-//  8. a node whose disks have room
-//  9. the node that has replayed most
-//  10. the higher priority
-//  11. a node in the zone of the old primary
-//  12. the name that comes first in the alphabet
+//  8. a node without a storage fault, such as checksum failures
+//  9. a node whose disks have room
+//  10. the node that has replayed most
+//  11. the higher priority
+//  12. a node in the zone of the old primary
+//  13. the name that comes first in the alphabet
 //
 // An operator can also go on with a server that was promoted by hand: see continuePromotedByHand.
 //
@@ -41,7 +42,7 @@ func ChoosePrimary(in state.FailoverInput) state.Decision {
 func chooseIfIntact(in state.FailoverInput) *chooser {
 	c := newChooser(in)
 	c.decision = state.Decision{Format: state.FailoverFormat, Term: in.Term}
-	awaited := c.whyAwaitRoom()
+	awaited := c.whyAwaitBetterStorage()
 	switch {
 	case c.wantsPromotedByHand():
 		c.continuePromotedByHand()
@@ -84,6 +85,7 @@ func (c *chooser) compare(a, b state.Candidate) int {
 		trueFirst(a.Node == c.in.Target, b.Node == c.in.Target),
 		trueFirst(a.Node != old.Node, b.Node != old.Node),
 		trueFirst(!a.CertificateRefused, !b.CertificateRefused),
+		trueFirst(a.StorageFault == "", b.StorageFault == ""),
 		trueFirst(!a.ShortOfSpace, !b.ShortOfSpace),
 		cmp.Compare(c.backlog(a), c.backlog(b)),
 		highestFirst(a.Priority, b.Priority),

@@ -249,6 +249,8 @@ func parseCandidate(name, text string) (n state.Candidate, err error) {
 			n.Unreplayed, err = pg.ParseBytes(value)
 		case key == "damaged-up-to":
 			n.DamagedUpTo, err = pg.ParseLSN(value)
+		case key == "storage-fault":
+			n.StorageFault = "PostgreSQL has found pages with a wrong checksum"
 		case key == "short-of-space":
 			n.ShortOfSpace = true
 		case key == "certificate-refused":

@@ -82,6 +82,8 @@ func (c *chooser) whyNotChosen(n state.Candidate) string {
 		return fmt.Sprintf("it was chosen last time but was not promoted, and %s has as much WAL", chosen.Node)
 	case n.CertificateRefused && !chosen.CertificateRefused:
 		return "other nodes do not accept its certificate"
+	case n.StorageFault != "" && chosen.StorageFault == "":
+		return n.StorageFault
 	case n.ShortOfSpace && !chosen.ShortOfSpace:
 		return "a disk of it is almost full"
 	case c.backlog(n) > c.backlog(chosen):

@@ -2,7 +2,6 @@ package failover
 
 import (
 	"fmt"
-	"slices"
 
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -48,17 +47,21 @@ func commitsContinue(rec *state.Record, obs state.Observed, primary string) bool
 	return standbys >= r.SyncStandbys
 }
 
-// whyAwaitRoom says which standby a switchover waits for, because the best of those that have promised
-// is short of disk space. It is empty if there is none, or after the time limit.
-func (c *chooser) whyAwaitRoom() string {
-	if c.in.Kind != state.KindSwitchover || c.in.Target != "" || c.in.WaitedFor >= c.in.WaitLimit || len(c.promised) == 0 || !c.promised[0].ShortOfSpace {
+// whyAwaitBetterStorage names the standby that a switchover waits for, because the best of those that have promised
+// is short of disk space or has a storage fault. It is empty if there is none, or after the time limit.
+func (c *chooser) whyAwaitBetterStorage() string {
+	if c.in.Kind != state.KindSwitchover || c.in.Target != "" || c.in.WaitedFor >= c.in.WaitLimit || len(c.promised) == 0 {
 		return ""
 	}
-	i := slices.IndexFunc(c.in.Nodes, func(n state.Candidate) bool {
-		return n.CanBeChosen() && n.Reachable && !n.Promised && !n.ShortOfSpace
-	})
-	if i < 0 {
-		return ""
+	best := c.promised[0]
+	for _, n := range c.in.Nodes {
+		switch {
+		case !n.CanBeChosen() || !n.Reachable || n.Promised || n.StorageFault != "":
+		case best.StorageFault != "":
+			return fmt.Sprintf("node %s, which has no storage fault, must first receive all WAL that %s has", n.Node, best.Node)
+		case best.ShortOfSpace && !n.ShortOfSpace:
+			return fmt.Sprintf("node %s, which has disk space, must first receive all WAL that %s has", n.Node, best.Node)
+		}
 	}
-	return fmt.Sprintf("node %s, which has disk space, must first receive all WAL that %s has", c.in.Nodes[i].Node, c.promised[0].Node)
+	return ""
 }

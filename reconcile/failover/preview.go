@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -149,6 +150,18 @@ func (p *previewer) checkKind() {
 		p.refuse("a %s is already in progress (term %d), and only --to or --accept-data-loss would change it: ramctrl status shows what it waits for", current.Kind, p.rec.Term)
 	case !switchover && current == nil && primary.Running() && !primary.Report.Server.Recovery:
 		p.warn("node %s is healthy and accepts writes: ramctrl switchover would shut it down cleanly first", p.Primary)
+	}
+	for _, n := range dataNodes(p.rec) {
+		if fault, _ := p.obs.Nodes[n.Name].Report.StorageFault(); fault != "" && n.Name != p.Primary {
+			p.warn("node %s: %s", n.Name, fault)
+		}
+	}
+	if d := primary.Report.Diagnostics; d != nil && p.Kind == state.KindFailover {
+		for _, o := range pgconf.Overrides(p.rec.Spec, d.RoleSettings) {
+			if o.Unsafe != "" {
+				p.warn("%s", o.Describe())
+			}
+		}
 	}
 	if run := p.rec.Run; run != nil && p.Kind == state.KindSwitchover {
 		p.warn("run %d is in progress and continues under the new primary", run.ID)

@@ -175,7 +175,7 @@ func HBAFor(c *spec.Cluster, tls state.TLSPhase) []string {
 // "host all all 10.0.0.0/8 trust" would make everybody there a superuser. A node may connect from another address than its host,
 // so its password counts from everywhere.
 func linesForOwnRoles(tls state.TLSPhase) []string {
-	own := "all,replication " + strings.Join([]string{pg.OwnSuperuser, state.ReplicationRole, pooling.LoginRole}, ",")
+	own := "all,replication " + strings.Join(OwnRoles(), ",")
 	lines := []string{"local " + own + " scram-sha-256"}
 	if tls < state.TLSRequired {
 		return append(lines, "host "+own+" all scram-sha-256")

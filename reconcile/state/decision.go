@@ -109,6 +109,8 @@ type Candidate struct {
 	// CertificateRefused is set if other nodes do not accept the certificate of its server, for example because it has
 	// expired. They could not replicate from it, so another node is preferred.
 	CertificateRefused bool `json:"certificate_refused,omitempty"`
+	// StorageFault is the evidence that its storage or data is damaged; empty for none. Another node is preferred.
+	StorageFault string `json:"storage_fault,omitempty"`
 	// ShortOfSpace is set if a disk of the node is almost full. Another node is preferred.
 	ShortOfSpace bool `json:"short_of_space,omitempty"`
 	// NotPromisedReason says why it has not promised.

@@ -29,6 +29,7 @@ const (
 	EventRestore   EventKind = "restore"
 	EventArchive   EventKind = "archive"
 	EventDisk      EventKind = "disk"
+	EventHealth    EventKind = "health"
 	EventSecrets   EventKind = "secrets"
 	EventOperation EventKind = "operation"
 	EventLeader    EventKind = "leader"
@@ -106,6 +107,8 @@ func (e Event) notifyName() string {
 		return spec.NotifyArchive
 	case EventDisk:
 		return spec.NotifyDisk
+	case EventHealth:
+		return spec.NotifyHealth
 	case EventSync:
 		if e.Severity != Info || e.Reason == EnoughStandbys {
 			return spec.NotifySync

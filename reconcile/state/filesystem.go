@@ -30,6 +30,9 @@ type FileSystem struct {
 	Reserve pg.Bytes `json:"reserve,omitempty"`
 	// MinFree is the free space below which the spec wants a warning; zero for the default.
 	MinFree pg.Bytes `json:"min_free,omitempty"`
+	// ReadOnly is set if a directory of PostgreSQL on it is mounted read-only, and NoInodes if no file can be created.
+	ReadOnly bool `json:"read_only,omitempty"`
+	NoInodes bool `json:"no_inodes,omitempty"`
 	// Copies are former copies of the data directory, which ramd keeps beside it. They are listed only
 	// while space is short.
 	Copies []string `json:"copies,omitempty"`
@@ -125,4 +128,27 @@ func hasFullDisk(r Report) bool {
 // primary should rather be elsewhere.
 func (r Report) ShortOfSpace() bool {
 	return slices.ContainsFunc(r.FileSystems, func(f FileSystem) bool { return f.ForPostgres() && !f.HasRoom() })
+}
+
+// StorageFault describes the strongest evidence that the node's storage or data is damaged, or returns an empty string.
+// certain is false if the server's log is the only evidence: any database user can raise an error with any text.
+func (r Report) StorageFault() (fault string, certain bool) {
+	for _, f := range r.FileSystems {
+		switch {
+		case f.ReadOnly:
+			return f.Name() + " is mounted read-only", true
+		case f.NoInodes && f.ForPostgres():
+			return f.Name() + " has no free inodes", true
+		}
+	}
+	switch d := r.Diagnostics; {
+	case d == nil:
+	case d.ChecksumFailures > 0 && d.ChecksumDatabase == "":
+		return "PostgreSQL has found pages with a wrong checksum in the shared catalogs", true
+	case d.ChecksumFailures > 0:
+		return "PostgreSQL has found pages with a wrong checksum in database " + d.ChecksumDatabase, true
+	case d.LoggedFault != "":
+		return "PostgreSQL has logged " + d.LoggedFault + " within the last hour", false
+	}
+	return "", false
 }

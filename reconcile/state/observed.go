@@ -76,6 +76,8 @@ type Report struct {
 	Certificates []Certificate `json:"certificates,omitempty"`
 	// TLSProblem is why PostgreSQL on this node cannot use TLS as assigned; empty if it can.
 	TLSProblem string `json:"tls_problem,omitempty"`
+	// Diagnostics are the latest results of the checks of the running server; nil if there are none yet.
+	Diagnostics *pg.Diagnostics `json:"diagnostics,omitempty" compare:"-"`
 	// Drift lists the manual changes to the assigned configuration that are to be reverted, and KeptDrift those that
 	// the drift policy reports or ignores.
 	Drift     []Drift `json:"drift,omitempty"`

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -141,6 +142,12 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 	r.Archive = edited(r.Archive, func(a *ArchiveReport) { a.Failure = redact(a.Failure) })
 	r.Pooler = edited(r.Pooler, func(p *PoolerReport) { p.Problem = redact(p.Problem) })
 	r.ReadPooler = edited(r.ReadPooler, func(p *PoolerReport) { p.Problem = redact(p.Problem) })
+	r.Diagnostics = edited(r.Diagnostics, func(d *pg.Diagnostics) {
+		d.WriteError, d.Error, d.RoleSettings = redact(d.WriteError), redact(d.Error), slices.Clone(d.RoleSettings)
+		for i, setting := range d.RoleSettings {
+			d.RoleSettings[i].Value = s.RedactDrift(Drift{Name: setting.Name, Have: setting.Value}).Have
+		}
+	})
 	r.Drift, r.KeptDrift = s.redactDrifts(r.Drift), s.redactDrifts(r.KeptDrift)
 }
 

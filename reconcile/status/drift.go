@@ -86,6 +86,12 @@ func AcceptDrift(c *spec.Cluster, drift []NodeDrift) (accepted *spec.Cluster, no
 		switch {
 		case strings.Contains(x.Have+x.Want, spec.Mask):
 			why = "its value is sensitive"
+		case isParameter && !managed && x.Where == pg.AllRolesScope: // only the primary reports it
+			for _, n := range c.Nodes {
+				if !n.Witness {
+					parameters[name] = with(parameters[name], n.Name, x.Have)
+				}
+			}
 		case isParameter && !managed && x.Have != "":
 			parameters[name] = with(parameters[name], d.Node, x.Have)
 		case !acceptOther(&next, x):

@@ -20,7 +20,8 @@ func EventsOf(rec *state.Record, obs state.Observed) []state.Event {
 	var events []state.Event
 	reported := latestByTopic(rec.Events)
 	for _, name := range slices.Sorted(maps.Keys(obs.Nodes)) {
-		for _, finding := range append(findings(name, obs.Nodes[name]), keptDriftFindings(name, rec, obs.Nodes[name])...) {
+		v := obs.Nodes[name]
+		for _, finding := range slices.Concat(findings(name, v), keptDriftFindings(name, rec, v), conditionFindings(rec.Spec, name, v)) {
 			last, known := reported[finding.topicOf]
 			if known && isNews(last, finding.event) || !known && finding.isFirstNews(rec) {
 				events = append(events, finding.event)
@@ -214,6 +215,8 @@ func topicOfEvent(e state.Event) topic {
 		return topicDrift
 	case state.EventDisk:
 		return topicDisk
+	case state.EventHealth:
+		return conditionTopic(e)
 	case state.EventNode:
 		switch {
 		case strings.HasPrefix(e.Message, serverPrefix):
@@ -238,8 +241,8 @@ func topicOfEvent(e state.Event) topic {
 // PostgreSQL that is first stopping and then stopped is reported once.
 func isNews(last, now state.Event) bool {
 	inOrder := now.Severity == state.Info
-	if topicOfEvent(now) == topicDisk && last.Severity == state.Warning && now.Severity == state.Failure {
-		return true // the disk was filling up, and is full now
+	if last.Severity == state.Warning && now.Severity == state.Failure {
+		return true // for example, the disk was filling up and is full now
 	}
 	return (last.Severity == state.Info) != inOrder || !inOrder && last.Reason != now.Reason && topicOfEvent(now).hasReasons()
 }

@@ -141,13 +141,22 @@ func syncStandbys(rec *state.Record, obs state.Observed) SyncStandbys {
 // writesWaitPrefix begins what operators read while commits wait for standbys that do not replicate.
 const writesWaitPrefix = "WRITES WAIT: "
 
-// whyWritesWait says for which standbys commits wait although too few of them replicate; empty if enough do.
+// commitWaitLimit is how long one commit may wait for standbys that appear to replicate.
+const commitWaitLimit = 10 * time.Second
+
+// whyWritesWait describes the standbys for which commits wait, if too few of them replicate or a commit has exceeded
+// commitWaitLimit. Otherwise it is empty.
 func whyWritesWait(rec *state.Record, obs state.Observed) string {
 	set, replicating := awaitedStandbys(rec, rec.Sync.Target()), syncStandbys(rec, obs).Replicating
-	if replicating >= set.K || !obs.Nodes[rec.Primary].Running() {
-		return ""
+	primary, members := obs.Nodes[rec.Primary], strings.Join(set.Members, ", ")
+	switch d := primary.Report.Diagnostics; {
+	case !primary.Running():
+	case replicating < set.K:
+		return fmt.Sprintf("commits need %d of %s, and %d of them replicate", set.K, members, replicating)
+	case d != nil && d.CommitWait >= commitWaitLimit:
+		return fmt.Sprintf("commits need %d of %s, and one has had no confirmation for %s", set.K, members, d.CommitWait.Round(time.Second))
 	}
-	return fmt.Sprintf("commits need %d of %s, and %d of them replicate", set.K, strings.Join(set.Members, ", "), replicating)
+	return ""
 }
 
 // replicationStopped says to which standbys an operator has stopped the replication; empty if to none.

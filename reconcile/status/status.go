@@ -51,7 +51,7 @@ type Status struct {
 	Certificates []string `json:"certificates,omitempty"`
 	// Notify says how the receivers of the spec's notify blocks are, as far as the node that answers is the Raft leader.
 	Notify []Receiver `json:"notify,omitempty"`
-	// WritesWait says for which standbys commits wait although too few of them replicate. It is empty if enough do.
+	// WritesWait is why commits wait: too few standbys replicate, or they do not confirm. It is empty if commits succeed.
 	WritesWait string `json:"writes_wait,omitempty"`
 	// Warnings are what operators should know.
 	Warnings []string `json:"warnings,omitempty"`
@@ -103,6 +103,8 @@ type NodeStatus struct {
 	ReplayPaused bool   `json:"replay_paused,omitempty"`
 	Sync         string `json:"sync"`
 	Healthy      bool   `json:"healthy"`
+	// Conditions are the problems of the node's running server.
+	Conditions []Condition `json:"conditions,omitempty"`
 	// DiskFull is set if PostgreSQL has, or will soon have, no more space for writes.
 	DiskFull bool `json:"disk_full,omitempty"`
 	// PendingRestart is set if a changed setting needs a restart.
@@ -156,6 +158,7 @@ func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftSta
 		if full, is := obs.Nodes[n.Name].Report.FullDisk(); is && obs.Nodes[n.Name].Reachable {
 			node.Healthy, node.DiskFull, node.Reason = false, true, cmp.Or(node.Reason, "only "+full.String())
 		}
+		node.addConditions(rec.Spec, obs.Nodes[n.Name])
 		s.Disks = append(s.Disks, diskWarnings(n.Name, obs.Nodes[n.Name])...)
 		healthy = healthy && node.Healthy
 		if problem := obs.Nodes[n.Name].Report.CertificateProblem; problem != "" && obs.Nodes[n.Name].Reachable {
@@ -174,6 +177,7 @@ func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftSta
 		s.WritesWait = whyWritesWait(rec, obs)
 	}
 	s.Warnings = slices.Concat(clusterWarnings(rec, obs, raft), keyWarnings(rec, obs), poolerWarnings(rec, obs, s.Nodes), balancerWarnings(obs), slotWarnings(rec, obs, s.Nodes), ProgramWarnings(obs), backupWarnings(rec, obs))
+	s.Warnings = slices.Concat(s.Warnings, s.ConditionWarnings(), overrideWarnings(rec, obs))
 	s.Converged = rec.Revision > 0 && rec.Failover == nil && plan.Empty() && len(plan.Blocked) == 0 && healthy
 	if plan.AwaitsWindow() && len(plan.Blocked) == 0 && healthy {
 		s.Window = plan.Window

@@ -60,6 +60,18 @@ func (c *Cluster) Console(node, command string) string {
 	return strings.TrimSpace(string(out))
 }
 
+// AdvanceXID sets the next transaction ID of a node's cleanly stopped server with pg_resetwal.
+func (c *Cluster) AdvanceXID(node string, next uint32) {
+	c.t.Helper()
+	const xidsPerSegment, segmentSize = 1 << 20, 256 << 10
+	segment := filepath.Join(c.DataDir(node), "pg_xact", fmt.Sprintf("%04X", next/xidsPerSegment))
+	c.must(os.WriteFile(segment, make([]byte, segmentSize), 0o600))
+	c.GiveToOwner(node, segment)
+	if out, err := c.asOwner(node, "pg_resetwal", "-x", fmt.Sprint(next), "-D", c.DataDir(node)).CombinedOutput(); err != nil {
+		c.t.Fatalf("pg_resetwal on node %s: %v\n%s", node, err, out)
+	}
+}
+
 // SingleUser runs a statement on a data directory beside that of a node, without a server, and returns what
 // PostgreSQL prints.
 func (c *Cluster) SingleUser(node, dir, sql string) string {

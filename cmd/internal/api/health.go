@@ -23,7 +23,7 @@ type RamdHealth struct {
 
 // NodeHealth says how PostgreSQL is on the node that receives the request.
 type NodeHealth struct {
-	// Healthy is set if PostgreSQL runs and its disk is not full, or the node is a witness.
+	// Healthy is set if PostgreSQL runs, its disk is not full and it has no critical condition, or the node is a witness.
 	Healthy bool `json:"healthy"`
 	Health
 }
@@ -64,7 +64,8 @@ type Health struct {
 	LagUnknown bool `json:"lag_unknown,omitempty"`
 	// Tags are those of the node in the spec.
 	Tags map[string]string `json:"tags,omitempty"`
-	// Reason is why the node is not healthy although PostgreSQL runs: its disk is full.
+	// Reason is why the node is not healthy although PostgreSQL runs: its disk is full, or the type of a critical
+	// condition.
 	Reason string `json:"reason,omitempty"`
 }
 

@@ -18,7 +18,8 @@ func (a app) healthCommand() *cobra.Command {
 node is healthy, the cluster matches its spec, a watched spec file is applied, WAL is
 archived, and the newest backup can be read. Otherwise list the reasons, and exit with 1.
 A disk that fills up is named, and counts as a reason once it is full. So does a certificate
-that ends within ten days, once it has expired.`,
+that ends within ten days, once it has expired. So do the conditions of a running server,
+such as an approaching transaction ID wraparound, once they are critical.`,
 		Example: `  ramctrl health
   until ramctrl health; do sleep 1; done`,
 		Args: cobra.NoArgs,
@@ -45,6 +46,8 @@ type healthOutput struct {
 	Disks []string `json:"disks,omitempty"`
 	// Certificates are those that have to be replaced soon. They make a cluster unhealthy once they have expired.
 	Certificates []string `json:"certificates,omitempty"`
+	// Warnings are the conditions of nodes that are not critical.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 func (a app) health(ctx context.Context, client *api.Client) error {
@@ -53,7 +56,7 @@ func (a app) health(ctx context.Context, client *api.Client) error {
 		return err
 	}
 	out := healthOutput{Format: cli.OutputFormat, Cluster: status.Cluster, Paused: status.Paused, Reasons: status.Problems(), Disks: status.Disks, Certificates: status.Certificates}
-	out.Healthy = len(out.Reasons) == 0
+	out.Healthy, out.Warnings = len(out.Reasons) == 0, status.ConditionWarnings()
 	switch {
 	case a.JSON():
 		err = a.PrintJSON(out)
@@ -67,6 +70,9 @@ func (a app) health(ctx context.Context, client *api.Client) error {
 	}
 	if len(out.Certificates) > 0 {
 		a.Say("Certificates to replace:\n  ! %s", strings.Join(out.Certificates, "\n  ! "))
+	}
+	if len(out.Warnings) > 0 {
+		a.Say("Warnings:\n  ! %s", strings.Join(out.Warnings, "\n  ! "))
 	}
 	if out.Paused {
 		a.Say("The cluster is paused: it corrects nothing and does not fail over until ramctrl resume.")

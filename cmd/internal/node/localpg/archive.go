@@ -142,8 +142,8 @@ func (m *Manager) AddToReport(r *state.Report) {
 	m.mu.Lock()
 	service := m.walService
 	r.SuperuserRole, r.FileSystems, r.SlotProblem = m.needs.peoplesRole, m.disks, m.logicalSlots.problem
-	r.UnusableBackups = m.unusableBackups
 	r.TLSVerified, r.TLSProblem = m.certificate.proved, m.certificate.problem
+	r.UnusableBackups, r.Diagnostics = m.unusableBackups, m.reportedDiagnostics(r.Server)
 	r.CertificateProblem = cmp.Or(r.CertificateProblem, m.certificate.endsSoon)
 	r.Certificates = slices.Concat(r.Certificates, m.certificate.inUse)
 	m.mu.Unlock()

@@ -130,6 +130,9 @@ func (m *Manager) fileSystems() []fileSystem {
 				list[i].Free += list[i].Reserve
 			}
 		}
+		if place.use != state.UseBackups && place.use != state.UseRamd && isReadOnly(place.path) {
+			list[i].ReadOnly = true
+		}
 		if !slices.Contains(list[i].Holds, place.use) {
 			list[i].Holds = append(list[i].Holds, place.use)
 		}
@@ -158,5 +161,11 @@ func spaceAt(path string) (state.FileSystem, error) {
 	block := pg.Bytes(s.Bsize)
 	used := pg.Bytes(s.Blocks-s.Bfree) * block
 	free := pg.Bytes(s.Bavail) * block
-	return state.FileSystem{Size: used + free, Free: free}, nil
+	return state.FileSystem{Size: used + free, Free: free, NoInodes: s.Files > 0 && s.Ffree == 0}, nil
+}
+
+// isReadOnly reports whether a path is on a read-only mount. The mounts of one file system may differ in that.
+func isReadOnly(path string) bool {
+	var s unix.Statfs_t
+	return unix.Statfs(path, &s) == nil && s.Flags&unix.ST_RDONLY != 0
 }

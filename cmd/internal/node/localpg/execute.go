@@ -301,6 +301,9 @@ func (m *Manager) finish(ctx context.Context, inst *instance.Instance, a state.A
 		if err := ensureNeeds(ctx, inst, rec); err != nil {
 			return err
 		}
+		if err := m.resetOverrides(ctx, inst, rec.Spec); err != nil {
+			return err
+		}
 		m.mu.Lock()
 		m.needs.drift, m.needs.checkedAt = nil, time.Time{}
 		m.mu.Unlock()

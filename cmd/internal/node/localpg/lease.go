@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -122,6 +123,9 @@ func (m *Manager) Probe(ctx context.Context) error {
 		return nil
 	}
 	err := inst.WriteProbe(ctx)
+	m.mu.Lock()
+	m.writeError = writeError(err)
+	m.mu.Unlock()
 	switch {
 	case ctx.Err() != nil:
 		return err
@@ -129,6 +133,16 @@ func (m *Manager) Probe(ctx context.Context) error {
 		return nil
 	}
 	return fmt.Errorf("%w: %w", agent.ErrNoConnection, err)
+}
+
+// writeError returns PostgreSQL's message if it has rejected the transaction of a write probe. A rejected login and a
+// shutdown (FATAL) or a cancellation (class 57) do not show that writes fail.
+func writeError(err error) string {
+	var rejected *pgconn.PgError
+	if !errors.As(err, &rejected) || rejected.SeverityUnlocalized != "ERROR" || strings.HasPrefix(rejected.Code, "57") {
+		return ""
+	}
+	return rejected.Message
 }
 
 const (

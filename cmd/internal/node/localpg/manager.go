@@ -104,6 +104,10 @@ type Manager struct {
 
 	needs needs
 
+	diagnostics diagnostics
+	// writeError is pg.Diagnostics.WriteError, from the latest call of Probe.
+	writeError string
+
 	logicalSlots logicalSlots
 
 	syncNames syncNames

@@ -81,6 +81,8 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	m.updatePasswords(ctx, inst, rec, a, observed)
 	m.updateCertificate(inst, rec, a, observed)
 	observed.Drift = append(observed.Drift, m.needsDrift(ctx, inst, rec.Secrets, a, observed)...)
+	m.diagnose(ctx, inst, rec.Spec, observed)
+	m.addOverrideDrift(rec.Spec, a, &observed)
 	m.updateWALService(a, observed)
 	m.learnStartSettings(a, observed)
 	return observed, nil

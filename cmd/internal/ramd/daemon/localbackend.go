@@ -22,6 +22,7 @@ import (
 	"github.com/ramhq/ram/reconcile/access"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/status"
 )
 
 // localBackend implements api.Backend and httpapi.Access for a node with a membership. It adds to
@@ -162,6 +163,12 @@ func (b localBackend) localState() httpapi.LocalState {
 	h.State, h.Running = string(r.Server.State), r.Server.State == pg.ServerRunning
 	if disk, full := r.FullDisk(); full {
 		h.Reason = disk.Name() + " is full"
+	}
+	conditions, _ := status.Conditions(rec.Spec, r)
+	for _, c := range conditions {
+		if c.Severity == state.Failure && h.Reason == "" {
+			h.Reason = string(c.Type) // the message names database objects, and health checks need no token
+		}
 	}
 	switch {
 	case h.Running && r.Server.Recovery:

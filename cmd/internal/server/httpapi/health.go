@@ -52,7 +52,7 @@ var healthChecks = []healthCheck{
 	{"/read-only-sync /read-only-synchronous /read-only-quorum", func(h LocalState) bool { return h.isPrimary() || h.isStandby() && h.Sync }, true, "The node is the primary or a synchronous standby."},
 	{"/standby-leader /standby_leader", func(LocalState) bool { return false }, false, "Never: ram has no standby clusters."},
 	{"/readiness", LocalState.IsReady, true, "PostgreSQL runs, or the node is a witness."},
-	{"/health", LocalState.IsHealthy, false, "PostgreSQL runs and its disk is not full, or the node is a witness."},
+	{"/health", LocalState.IsHealthy, false, "PostgreSQL runs, its disk is not full and it has no critical condition, or the node is a witness."},
 	{"/liveness", func(LocalState) bool { return true }, false, "Always: ramd answers."},
 }
 

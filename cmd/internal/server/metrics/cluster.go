@@ -30,6 +30,7 @@ func AddCluster(set Set, rec *state.Record, s status.Status) {
 			peer.Gauge("ramd_node_replay_lag_bytes", "How much WAL of the primary a node has not replayed. Missing while that is not known.", float64(n.ReplayLagBytes))
 		}
 		peer.Flag("ramd_node_replay_paused", "1 if WAL replay is paused on a standby.", n.ReplayPaused)
+		addConditions(peer, n.Conditions)
 		if n.LastSeen >= 0 {
 			peer.Gauge("ramd_node_last_seen_seconds", "The time since the last report of a node.", (time.Duration(n.LastSeen) * time.Millisecond).Seconds())
 		}
@@ -38,6 +39,7 @@ func AddCluster(set Set, rec *state.Record, s status.Status) {
 	set.Gauge("ramd_cluster_healthy_nodes_total", "Nodes that do their job.", float64(healthy))
 	set.Gauge("ramd_sync_standbys_needed", "For how many standbys each commit waits.", float64(s.SyncStandbys.Needed))
 	set.Gauge("ramd_sync_standbys_replicating", "Standbys that replicate, of those that can confirm a commit.", float64(s.SyncStandbys.Replicating))
+	set.Flag("ramd_writes_wait", "1 if commits wait because too few standbys replicate or confirm them.", s.WritesWait != "")
 	steps := map[state.StepState]int{}
 	if rec.Run != nil {
 		for _, step := range rec.Run.Steps {
@@ -61,6 +63,20 @@ func AddCluster(set Set, rec *state.Record, s status.Status) {
 	}
 	if s.Backups != nil {
 		addBackups(set, *s.Backups)
+	}
+}
+
+// addConditions adds one series for each type of condition, so that alerts can tell its absence from missing data.
+func addConditions(peer Set, conditions []status.Condition) {
+	levels := map[status.ConditionType]float64{}
+	for _, c := range conditions {
+		levels[c.Type] = 1
+		if c.Severity == state.Failure {
+			levels[c.Type] = 2
+		}
+	}
+	for _, t := range status.ConditionTypes() {
+		peer.With("condition", string(t)).Gauge("ramd_node_condition", "1 if a node has the condition as a warning, 2 if it is critical, and 0 otherwise.", levels[t])
 	}
 }
 

@@ -1,0 +1,158 @@
+package localpg
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/reconcile/nodeplan"
+	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+const (
+	// diagnoseInterval is the time between two checks of a server. It is shortInterval after a start, and while
+	// commits wait.
+	diagnoseInterval = 10 * time.Second
+	shortInterval    = time.Second
+	// diagnoseGrace is how long the checks may fail before that is reported.
+	diagnoseGrace = time.Minute
+	// loggedFaultMemory is how long an error in the server's log is reported.
+	loggedFaultMemory = time.Hour
+)
+
+// diagnostics is the state of the periodic checks of the local server.
+type diagnostics struct {
+	// pid is the postmaster that latest is about. latest is nil before its first check, and is never modified.
+	pid    int
+	latest *pg.Diagnostics
+	// due is the time of the next check, and succeededAt that of the last successful one or of the server's start.
+	due, succeededAt time.Time
+	// loggedFault was found at loggedAt, in the copy of the data with this generation. It outlasts a restart.
+	loggedFault string
+	loggedAt    time.Time
+	generation  uint64
+}
+
+// diagnose checks a running server if that is due. It skips a standby without an upstream, which may be about to be
+// promoted; that one keeps its previous results.
+func (m *Manager) diagnose(ctx context.Context, inst *instance.Instance, c *spec.Cluster, observed nodeplan.HostState) {
+	server, now := observed.Server, time.Now()
+	if c == nil || server.State != pg.ServerRunning || server.Recovery && !server.Receiver.Streaming() {
+		return
+	}
+	m.mu.Lock()
+	d := m.diagnostics
+	m.mu.Unlock()
+	if d.pid != server.PID {
+		d.pid, d.latest, d.due, d.succeededAt = server.PID, nil, now.Add(shortInterval), now
+	} else if !now.Before(d.due) {
+		d.readLog(inst, observed.Data.Generation, now)
+		if err := d.check(ctx, inst, c, now); err != nil {
+			m.log.Debug().Err(err).Msg("could not check the local PostgreSQL; retrying")
+		}
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.diagnostics.pid != d.pid {
+		m.writeError = ""
+	}
+	m.diagnostics = d
+}
+
+func (d *diagnostics) readLog(inst *instance.Instance, generation uint64, now time.Time) {
+	if fault := inst.NewLoggedFault(); fault != "" {
+		d.loggedFault, d.loggedAt = fault, now
+	}
+	if d.generation != generation || now.Sub(d.loggedAt) > loggedFaultMemory {
+		d.loggedFault, d.generation = "", generation
+	}
+}
+
+func (d *diagnostics) check(ctx context.Context, inst *instance.Instance, c *spec.Cluster, now time.Time) error {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	found, err := inst.Diagnose(ctx, instance.RoleSettingFilter{
+		Important: pgconf.GuardedSettings(), Other: pgconf.ParameterNames(c), Roles: pgconf.OwnRoles(),
+	})
+	d.due = now.Add(diagnoseInterval)
+	switch {
+	case err == nil:
+		d.succeededAt = now
+	case now.Sub(d.succeededAt) < diagnoseGrace:
+		return err
+	case d.latest != nil:
+		found = *d.latest
+		fallthrough
+	default:
+		found.Error, found.CommitWait = err.Error(), 0
+	}
+	if found.CommitWait > 0 {
+		d.due = now.Add(shortInterval)
+	}
+	found.LoggedFault, d.latest = d.loggedFault, &found
+	return err
+}
+
+// reportedDiagnostics returns Report.Diagnostics for a server, with secrets masked. The caller holds mu.
+func (m *Manager) reportedDiagnostics(server pg.Server) *pg.Diagnostics {
+	if m.diagnostics.latest == nil || m.diagnostics.pid != server.PID {
+		return nil
+	}
+	d := *m.diagnostics.latest
+	if !server.Recovery {
+		d.WriteError = m.writeError
+	}
+	d.RoleSettings = slices.Clone(d.RoleSettings)
+	for i, s := range d.RoleSettings {
+		if spec.LooksSecret(s.Name, s.Value) {
+			d.RoleSettings[i].Value = spec.Mask
+		}
+	}
+	return &d
+}
+
+// overrides returns the role settings of the latest check that matter for a spec.
+func (m *Manager) overrides(c *spec.Cluster) []pgconf.Override {
+	m.mu.Lock()
+	latest := m.diagnostics.latest
+	m.mu.Unlock()
+	if c == nil || latest == nil {
+		return nil
+	}
+	return pgconf.Overrides(c, latest.RoleSettings)
+}
+
+// addOverrideDrift adds the role settings that are drift to the observation of a primary.
+func (m *Manager) addOverrideDrift(c *spec.Cluster, a state.Assignment, observed *nodeplan.HostState) {
+	if s := observed.Server; a.Role != state.RolePrimary || s.State != pg.ServerRunning || s.Recovery {
+		return
+	}
+	for _, o := range m.overrides(c) {
+		switch {
+		case o.Revert:
+			observed.Drift = append(observed.Drift, o.Drift())
+		case o.Kept:
+			observed.KeptDrift = append(observed.KeptDrift, o.Drift())
+		}
+	}
+}
+
+// resetOverrides resets the role settings that are to be reverted, and makes the next observation check the server.
+func (m *Manager) resetOverrides(ctx context.Context, inst *instance.Instance, c *spec.Cluster) error {
+	for _, o := range m.overrides(c) {
+		if !o.Revert {
+			continue
+		}
+		m.mu.Lock()
+		m.diagnostics.due = time.Time{}
+		m.mu.Unlock()
+		if err := inst.ResetRoleSetting(ctx, o.RoleSetting); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,232 @@
+package status
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// ConditionType is the stable code of a kind of problem that a running server can have.
+type ConditionType string
+
+const (
+	// WritesRejected is a primary on which writes fail.
+	WritesRejected ConditionType = "writes_rejected"
+	// Wraparound is a primary that is running out of transaction IDs or multixact IDs.
+	Wraparound ConditionType = "wraparound"
+	// StorageFault is a node with damaged data, I/O errors or a disk that cannot be written.
+	StorageFault ConditionType = "storage_fault"
+	// UnsafeSetting is a primary with a role or database setting that can lose or damage data.
+	UnsafeSetting ConditionType = "unsafe_setting"
+	// ChecksFailing is a node whose other conditions are unknown.
+	ChecksFailing ConditionType = "checks_failing"
+)
+
+// Condition is a problem of a node whose server runs.
+type Condition struct {
+	Type ConditionType `json:"type"`
+	// Severity is state.Warning, or state.Failure if the condition makes the node unhealthy.
+	Severity state.Severity `json:"severity"`
+	// Message describes the cause and the remedy.
+	Message string `json:"message"`
+}
+
+// conditionRule defines one type of condition.
+type conditionRule struct {
+	name ConditionType
+	// begins and ends complete the messages of events after "node NAME".
+	begins, ends string
+	primaryOnly  bool
+	// check returns an empty message if the node does not have the condition. r.Diagnostics is not nil.
+	check func(c *spec.Cluster, r state.Report) (state.Severity, string)
+}
+
+var conditionRules = []conditionRule{
+	{Wraparound, " is approaching wraparound", " no longer reports a risk of wraparound", true, checkWraparound},
+	{WritesRejected, " rejects writes", " no longer reports rejected writes", true, checkWrites},
+	{StorageFault, " has a storage fault", " no longer reports a storage fault", false, checkStorage},
+	{UnsafeSetting, " has an unsafe role or database setting", " no longer reports an unsafe setting", true, checkSettings},
+	{ChecksFailing, " cannot check its server", " checks its server again", false, checkChecks},
+}
+
+// ConditionTypes returns all types, in the order of Conditions.
+func ConditionTypes() []ConditionType {
+	types := make([]ConditionType, len(conditionRules))
+	for i, rule := range conditionRules {
+		types[i] = rule.name
+	}
+	return types
+}
+
+// Conditions returns the problems that a report shows, at most one of each type. known is false if the server has not
+// been checked, or c is nil.
+func Conditions(c *spec.Cluster, r state.Report) (conditions []Condition, known bool) {
+	if c == nil || r.Diagnostics == nil || r.Server.State != pg.ServerRunning {
+		return nil, false
+	}
+	for _, rule := range conditionRules {
+		if rule.primaryOnly && r.Server.Recovery {
+			continue
+		}
+		if severity, message := rule.check(c, r); message != "" {
+			conditions = append(conditions, Condition{rule.name, severity, message})
+		}
+	}
+	return conditions, true
+}
+
+func checkWraparound(_ *spec.Cluster, r state.Report) (state.Severity, string) {
+	d, severity := r.Diagnostics, state.Warning
+	if d.XID.Critical() || d.MultiXact.Critical() {
+		severity = state.Failure
+	}
+	var parts []string
+	describe := func(a pg.DatabaseAge, ids, remedy string) {
+		if a.Overdue() {
+			parts = append(parts, fmt.Sprintf("database %s has used %d%% of the %s before wraparound, which stops writes: %s",
+				a.Database, a.Age*100/pg.WraparoundAge, ids, remedy))
+		}
+	}
+	remedy := "run VACUUM there, and see the server log for why autovacuum has not finished"
+	if d.Horizon != nil {
+		remedy = "VACUUM is held back by " + d.Horizon.String()
+	}
+	describe(d.XID, "transaction IDs", remedy)
+	describe(d.MultiXact, "multixact IDs", "end old and prepared transactions, and run VACUUM there")
+	return severity, strings.Join(parts, "; ")
+}
+
+func checkWrites(c *spec.Cluster, r state.Report) (state.Severity, string) {
+	if failure := r.Diagnostics.WriteError; failure != "" {
+		return state.Failure, "PostgreSQL rejects writes: " + failure
+	}
+	for _, o := range pgconf.Overrides(c, r.Diagnostics.RoleSettings) {
+		if o.ReadOnly && o.Global() {
+			return state.Failure, o.Describe()
+		}
+	}
+	for _, x := range r.KeptDrift {
+		if pgconf.IsReadOnly(x.Name, x.Have, c.Postgres.Version) {
+			return state.Failure, fmt.Sprintf("sessions are read-only because of %s, which the drift policy keeps", state.DescribeDrift([]state.Drift{x}))
+		}
+	}
+	n, _ := c.Node(r.Node)
+	if pgconf.IsReadOnly(pgconf.ReadOnlySetting, c.Parameter(n, pgconf.ReadOnlySetting), c.Postgres.Version) {
+		return state.Warning, "sessions are read-only by default, because the spec sets " + pgconf.ReadOnlySetting
+	}
+	return "", ""
+}
+
+func checkStorage(_ *spec.Cluster, r state.Report) (state.Severity, string) {
+	fault, certain := r.StorageFault()
+	switch {
+	case fault == "":
+		return "", ""
+	case !certain:
+		return state.Warning, fault + ": see its log, and check the host's disks"
+	case r.Server.Recovery:
+		return state.Failure, fault + ": repair the disk, and run ramctrl reinit " + r.Node + " if data is damaged"
+	}
+	return state.Failure, fault + ": run ramctrl switchover, repair the disk, and run ramctrl reinit " + r.Node + " if data is damaged"
+}
+
+func checkSettings(c *spec.Cluster, r state.Report) (state.Severity, string) {
+	var unsafe []string
+	for _, o := range pgconf.Overrides(c, r.Diagnostics.RoleSettings) {
+		if o.Unsafe != "" && !o.Revert {
+			unsafe = append(unsafe, o.Describe())
+		}
+	}
+	return state.Warning, strings.Join(firstOverrides(unsafe), "; ")
+}
+
+func checkChecks(_ *spec.Cluster, r state.Report) (state.Severity, string) {
+	return state.Warning, r.Diagnostics.Error
+}
+
+// overrideWarnings describes the role and database settings that are neither drift nor a condition.
+func overrideWarnings(rec *state.Record, obs state.Observed) []string {
+	primary := obs.Nodes[rec.Primary]
+	if rec.Spec == nil || !primary.Running() || primary.Report.Diagnostics == nil {
+		return nil
+	}
+	var list []string
+	for _, o := range pgconf.Overrides(rec.Spec, primary.Report.Diagnostics.RoleSettings) {
+		if !o.Revert && !o.Kept && o.Unsafe == "" && (!o.ReadOnly || !o.Global()) {
+			list = append(list, o.Describe())
+		}
+	}
+	return firstOverrides(list)
+}
+
+// firstOverrides shortens a list of descriptions of overrides.
+func firstOverrides(list []string) []string {
+	const limit = 3
+	if len(list) <= limit {
+		return list
+	}
+	return append(list[:limit], "ramctrl plan lists more such settings")
+}
+
+// addConditions sets the conditions of a node. Those with severity state.Failure make it unhealthy.
+func (n *NodeStatus) addConditions(c *spec.Cluster, view state.NodeView) {
+	if !view.Reachable {
+		return
+	}
+	n.Conditions, _ = Conditions(c, view.Report)
+	for _, condition := range n.Conditions {
+		if condition.Severity != state.Failure {
+			continue
+		}
+		if n.Reason != "" {
+			n.Reason += "; "
+		}
+		n.Healthy, n.Reason = false, n.Reason+condition.Message
+	}
+}
+
+// ConditionWarnings returns the conditions that do not make their node unhealthy, each with the node's name.
+func (s Status) ConditionWarnings() []string {
+	var list []string
+	for _, n := range s.Nodes {
+		for _, c := range n.Conditions {
+			if c.Severity == state.Warning {
+				list = append(list, fmt.Sprintf("node %s: %s", n.Name, c.Message))
+			}
+		}
+	}
+	return list
+}
+
+// conditionFindings returns one finding for each type of condition, or none if the conditions are unknown.
+func conditionFindings(c *spec.Cluster, name string, v state.NodeView) []finding {
+	conditions, known := Conditions(c, v.Report)
+	if !known || !v.Reachable {
+		return nil
+	}
+	list := make([]finding, len(conditionRules))
+	for i, rule := range conditionRules {
+		e := state.Event{Kind: state.EventHealth, Severity: state.Info, Node: name, Message: "node " + name + rule.ends}
+		for _, found := range conditions {
+			if found.Type == rule.name {
+				e.Severity, e.Message, e.Reason = found.Severity, "node "+name+rule.begins, found.Message
+			}
+		}
+		list[i] = finding{topicOf{name, topic(rule.name)}, e}
+	}
+	return list
+}
+
+// conditionTopic returns the topic of an event of conditionFindings.
+func conditionTopic(e state.Event) topic {
+	for _, rule := range conditionRules {
+		if strings.HasSuffix(e.Message, rule.begins) || strings.HasSuffix(e.Message, rule.ends) {
+			return topic(rule.name)
+		}
+	}
+	return ""
+}

@@ -1,0 +1,107 @@
+package status_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/reconciletest"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/status"
+)
+
+// diagnosed returns an observation in which one node has the given diagnostics.
+func diagnosed(obs state.Observed, node string, d pg.Diagnostics) state.Observed {
+	v := obs.Nodes[node]
+	v.Report.Diagnostics = &d
+	obs.Nodes[node] = v
+	return obs
+}
+
+func aged(age int64) pg.DatabaseAge {
+	return pg.DatabaseAge{Database: "shop", Age: age, FreezeMaxAge: 2e8}
+}
+
+func TestDiagnosticsReachStatusAndHealth(t *testing.T) {
+	setting := func(role, name, value string) pg.Diagnostics {
+		return pg.Diagnostics{RoleSettings: []pg.RoleSetting{{Role: role, Scope: "ALTER", Name: name, Value: value}}}
+	}
+	w := reconciletest.SettledWorld(t, "a b c; work_mem=8MB")
+	for _, c := range []struct {
+		node             string
+		found            pg.Diagnostics
+		problem, warning string
+	}{
+		{"a", pg.Diagnostics{XID: aged(9e8), CommitWait: time.Second}, "", ""},
+		{"a", pg.Diagnostics{XID: pg.DatabaseAge{Age: 12e8, FreezeMaxAge: 15e8}}, "", ""},
+		{"a", pg.Diagnostics{XID: aged(11e8)}, "", "shop has used 51% of the transaction IDs"},
+		{"a", pg.Diagnostics{XID: aged(21e8), Horizon: &pg.Horizon{Kind: pg.HorizonSlot, Name: "cdc"}}, "held back by replication slot cdc", ""},
+		{"b", pg.Diagnostics{XID: aged(21e8)}, "", ""}, // the primary reports it
+		{"a", pg.Diagnostics{MultiXact: aged(21e8)}, "multixact IDs", ""},
+		{"a", pg.Diagnostics{WriteError: "no way"}, "rejects writes: no way", ""},
+		{"a", pg.Diagnostics{CommitWait: time.Minute}, "WRITES WAIT", "no confirmation for 1m"},
+		{"b", pg.Diagnostics{ChecksumFailures: 1, ChecksumDatabase: "shop"}, "ramctrl reinit b", ""},
+		{"b", pg.Diagnostics{LoggedFault: "an I/O error"}, "", "has logged an I/O error"},
+		{"b", pg.Diagnostics{Error: "timeout"}, "", "node b: timeout"},
+		{"a", setting("", "default_transaction_read_only", "on"), "read-only", ""},
+		{"a", setting("app", "synchronous_commit", "off"), "", "can lose acknowledged writes"},
+		{"a", setting("app", "work_mem", "55MB"), "", "overrides the spec"},
+	} {
+		obs := diagnosed(w.Observed(), c.node, c.found)
+		plan := reconcile.Diff(w.Record.Spec, w.Record, obs)
+		s := status.Of(w.Record, obs, plan, status.RaftStatus{HasQuorum: true})
+		for want, list := range map[*string][]string{&c.problem: s.Problems(), &c.warning: s.Warnings} {
+			if got := strings.Join(list, "\n"); (got == "") != (*want == "") || !strings.Contains(got, *want) {
+				t.Errorf("%+v on %s: got %q, want %q", c.found, c.node, got, *want)
+			}
+		}
+		if len(plan.Warnings) != len(c.found.RoleSettings) {
+			t.Errorf("%+v: the plan has the warnings %q", c.found, plan.Warnings)
+		}
+	}
+}
+
+func TestAConditionIsAnEventWhenItBeginsWorsensAndEnds(t *testing.T) {
+	w := reconciletest.SettledWorld(t, "a b c")
+	rec := w.Record
+	var got []state.Severity
+	for _, age := range []int64{1e8, 11e8, 12e8, 21e8, 21e8, 1e8, 1e8} {
+		events := status.EventsOf(rec, diagnosed(w.Observed(), "a", pg.Diagnostics{XID: aged(age)}))
+		isHealth := func(e state.Event) bool { return e.Kind == state.EventHealth }
+		if i := slices.IndexFunc(events, isHealth); i >= 0 {
+			got = append(got, events[i].Severity)
+			rec = reconciletest.Apply(t, rec, state.Command{Progress: &state.Progress{Events: events}})
+		}
+		if open := slices.ContainsFunc(status.OpenProblems(rec), isHealth); open != (age > 1e9) {
+			t.Errorf("at age %d the problem is open: %t", age, open)
+		}
+	}
+	if want := []state.Severity{state.Warning, state.Failure, state.Info}; !slices.Equal(got, want) {
+		t.Errorf("got events %q, want %q", got, want)
+	}
+}
+
+func TestASwitchoverAvoidsAStandbyWithAStorageFault(t *testing.T) {
+	w := reconciletest.SettledWorld(t, "a b c")
+	readOnly := w.Observed()
+	b := readOnly.Nodes["b"]
+	b.Report.FileSystems = []state.FileSystem{{Holds: []state.DiskUse{state.UseData}, Size: pg.GB, Free: pg.GB, ReadOnly: true}}
+	readOnly.Nodes["b"] = b
+	for _, c := range []struct {
+		obs  state.Observed
+		want string
+	}{
+		{w.Observed(), "b"},
+		{readOnly, "c"},
+		{diagnosed(w.Observed(), "b", pg.Diagnostics{ChecksumFailures: 1}), "c"},
+	} {
+		preview := failover.PreviewOf(w.Record, c.obs, state.KindSwitchover, "", failover.Consent{})
+		if preview.To != c.want || (len(preview.Warnings) > 0) != (c.want == "c") {
+			t.Errorf("want %s, got %+v", c.want, preview)
+		}
+	}
+}
