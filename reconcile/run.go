@@ -68,6 +68,7 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 			progress.Started = append(progress.Started, s.ID)
 		}
 	}
+	incomplete := map[string]string{}
 	for _, k := range known {
 		// A step that has begun and is deferred now has done the part that needs no window.
 		begun := k.State == state.StepRunning
@@ -83,8 +84,9 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 			}
 		case len(p.Steps) == 0:
 			progress.Dropped = append(progress.Dropped, k.ID)
-			if begun {
-				progress.Events = append(progress.Events, unfinished(k, obs))
+			if why := whyIncomplete(k, obs, p); begun && why != "" {
+				incomplete[k.ID] = why
+				progress.Incomplete = incomplete
 			}
 		}
 	}
@@ -180,14 +182,16 @@ func isConfigured(view state.NodeView, current state.Assignment) bool {
 	return r.WrittenSerial >= current.Serial && (r.Server.State != pg.ServerRunning || view.HasApplied(current))
 }
 
-// unfinished returns the event for a step that a run has begun and whose outcome nobody has seen
-// when the run ends.
-func unfinished(s state.RunStep, obs state.Observed) state.Event {
-	reason := "the cluster has changed in the meantime; what is left to do is planned again"
-	if s.Node != "" && !obs.Nodes[s.Node].Reachable {
-		reason = fmt.Sprintf("node %s does not answer; what is left to do is planned again when it does", s.Node)
+// whyIncomplete returns why a step that has begun was not seen to complete, given a plan without steps. It is empty if
+// the cluster has converged without it, for example because a failover has replaced the step.
+func whyIncomplete(s state.RunStep, obs state.Observed, p Plan) string {
+	switch {
+	case s.Node != "" && !obs.Nodes[s.Node].Reachable:
+		return fmt.Sprintf("node %s does not answer; what is left to do is planned again when it does", s.Node)
+	case len(p.Blocked) > 0:
+		return "the plan is blocked; what is left to do is planned again when that is resolved"
 	}
-	return state.Event{Kind: state.EventStep, Severity: state.Warning, Node: s.Node, Message: "not completed: " + s.Summary, Reason: reason}
+	return ""
 }
 
 // lastApplied returns the last run that began because a spec was applied. Others, such as that of ramctrl reload, say nothing of a

@@ -140,7 +140,27 @@ func TestARunThatEndsSaysWhatItHasNotCompleted(t *testing.T) {
 	if diff := cmp.Diff("dropped rewind/c restart/b; finish", progressLine(got)); diff != "" {
 		t.Error(diff)
 	}
-	if len(got.Events) != 1 || got.Events[0].Node != "c" || !strings.HasPrefix(got.Events[0].Reason, "node c does not answer") {
-		t.Errorf("events: %+v", got.Events)
+	after := reconciletest.Apply(t, &rec, state.Command{Progress: &got})
+	steps := after.Runs[len(after.Runs)-1].Steps
+	if !strings.HasPrefix(steps[0].Incomplete, "node c does not answer") || steps[1].Incomplete != "" {
+		t.Errorf("steps: %+v", steps)
+	}
+	if e := after.Events[len(after.Events)-2]; e.Node != "c" || e.Severity != state.Warning || e.Reason != steps[0].Incomplete {
+		t.Errorf("event: %+v", e)
+	}
+}
+
+// The sync step of a primary that a failover has replaced can never be seen to complete.
+func TestAStepIsNotIncompleteIfTheClusterHasConvergedWithoutIt(t *testing.T) {
+	w := reconciletest.SettledWorld(t, "a b c")
+	rec := *w.Record
+	rec.Run = run("sync/b:running")
+	got := reconcile.UpdateRun(&rec, w.Observed(), reconcile.Plan{})
+	if progressLine(got) != "dropped sync/b; finish" || len(got.Incomplete) > 0 {
+		t.Errorf("converged: %+v", got)
+	}
+	blocked := reconcile.Plan{Blocked: []reconcile.Obstacle{{Node: "b", Reason: "no space left"}}}
+	if got := reconcile.UpdateRun(&rec, w.Observed(), blocked); got.Incomplete["sync/b"] == "" {
+		t.Errorf("blocked: %+v", got)
 	}
 }

@@ -167,6 +167,8 @@ type Progress struct {
 	Dropped  []string  `json:"dropped,omitempty"`
 	Finish   bool      `json:"finish,omitempty"`
 	Events   []Event   `json:"events,omitempty"`
+	// Incomplete is RunStep.Incomplete for those of Dropped that were still needed, by step ID.
+	Incomplete map[string]string `json:"incomplete,omitempty"`
 	// Operations are changes by operations that belong to no step.
 	Operations []StateChange `json:"operations,omitempty"`
 	// AwaitApply are nodes to add to Record.AwaitingApply.

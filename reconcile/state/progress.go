@@ -87,6 +87,13 @@ func (r *Record) updateRun(at time.Time, p Progress) {
 	}
 	for _, id := range p.Dropped {
 		r.setStepState(at, id, StepDropped)
+		if i := run.Step(id); i >= 0 && p.Incomplete[id] != "" {
+			s := &run.Steps[i]
+			s.Incomplete = p.Incomplete[id]
+			r.addEvent(at, Event{
+				Kind: EventStep, Severity: Warning, Node: s.Node, Message: "not completed: " + s.Summary, Reason: s.Incomplete,
+			})
+		}
 	}
 	r.setWindowWait(at, p)
 }
@@ -101,7 +108,7 @@ func (r *Record) setStepState(at time.Time, id string, to StepState) {
 	if s.State == to {
 		return
 	}
-	s.State = to
+	s.State, s.Incomplete = to, ""
 	switch to {
 	case StepRunning:
 		s.Started, s.Finished = at, time.Time{}

@@ -81,8 +81,7 @@ const (
 	StepPending StepState = "pending"
 	StepRunning StepState = "running"
 	StepDone    StepState = "done"
-	// StepDropped steps became unnecessary before they began or, if they have begun, nobody has seen
-	// how they ended when the run did.
+	// StepDropped steps became unnecessary, or were not completed: see RunStep.Incomplete.
 	StepDropped StepState = "dropped"
 )
 
@@ -97,6 +96,8 @@ type RunStep struct {
 	State    StepState `json:"state"`
 	Started  time.Time `json:"started,omitzero"`
 	Finished time.Time `json:"finished,omitzero"`
+	// Incomplete is why a dropped step did not reach its goal. It is empty if the step became unnecessary.
+	Incomplete string `json:"incomplete,omitempty"`
 }
 
 // Step returns the index of a step in Steps, or -1.

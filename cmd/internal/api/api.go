@@ -76,6 +76,8 @@ type RunAnswer struct {
 	Blocked []reconcile.Obstacle `json:"blocked,omitempty"`
 	// Remains says what removed nodes have left on their hosts, and which commands delete it.
 	Remains []string `json:"remains,omitempty"`
+	// Failovers describes each failover and switchover that was completed during a run that has ended, oldest first.
+	Failovers []string `json:"failovers,omitempty"`
 }
 
 // ObservedFile is all input of a plan, for planning offline. It contains no secret.

@@ -298,7 +298,7 @@ type Task struct {
 	State state.StepState
 	// Text says what the task does, and once it is done, what it has done.
 	Text string
-	// Unfinished is set for a dropped task that had begun: nobody knows how it ended.
+	// Unfinished is set for a dropped task that was still needed.
 	Unfinished bool
 	// Waiting is the line about a pending task that waits for something; empty when
 	// there is nothing to say about it.

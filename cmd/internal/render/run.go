@@ -113,7 +113,7 @@ func Problems(answer api.RunAnswer) []Problem {
 	return slices.Concat(list, Blocked(answer.Blocked, reported), Unfinished(answer.Run))
 }
 
-// Unfinished are the steps that a run had begun and that were not completed when it ended. A removed node that did
+// Unfinished are the steps that a run needed and did not complete. A removed node that did
 // not answer has left the cluster without stopping its PostgreSQL: it does that when it is back, and nothing is left to do here.
 func Unfinished(run state.Run) []Problem {
 	left := map[string]bool{}
@@ -123,13 +123,13 @@ func Unfinished(run state.Run) []Problem {
 	var list []Problem
 	for _, s := range run.Steps {
 		if isUnfinished(s) && !(s.Kind == state.StepRetire && left[s.Node]) {
-			list = append(list, Problem{"unfinished " + s.ID, "not completed: " + oneLine(s.Summary)})
+			list = append(list, Problem{"unfinished " + s.ID, "not completed: " + oneLine(s.Summary+": "+s.Incomplete)})
 		}
 	}
 	return list
 }
 
-func isUnfinished(s state.RunStep) bool { return s.State == state.StepDropped && !s.Started.IsZero() }
+func isUnfinished(s state.RunStep) bool { return s.Incomplete != "" }
 
 // Blocked are the reasons why something cannot be done now, without those that were
 // reported already.

@@ -10,11 +10,11 @@ import (
 func TestASilentNodeThatWasRemovedLeavesNothingUnfinished(t *testing.T) {
 	begun := time.Unix(1, 0)
 	run := state.Run{Steps: []state.RunStep{
-		{ID: "retire/d", Kind: state.StepRetire, Node: "d", State: state.StepDropped, Started: begun, Summary: "stop d"},
+		{ID: "retire/d", Kind: state.StepRetire, Node: "d", State: state.StepDropped, Started: begun, Summary: "stop d", Incomplete: "silent"},
 		{ID: "leave/d", Kind: state.StepLeave, Node: "d", State: state.StepDone, Started: begun},
-		{ID: "retire/e", Kind: state.StepRetire, Node: "e", State: state.StepDropped, Started: begun, Summary: "stop e"},
+		{ID: "retire/e", Kind: state.StepRetire, Node: "e", State: state.StepDropped, Started: begun, Summary: "stop e", Incomplete: "silent"},
 	}}
-	if got := Unfinished(run); len(got) != 1 || got[0].Text != "not completed: stop e" {
+	if got := Unfinished(run); len(got) != 1 || got[0].Text != "not completed: stop e: silent" {
 		t.Errorf("%+v", got)
 	}
 }

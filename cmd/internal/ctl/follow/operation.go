@@ -132,7 +132,7 @@ func (w *operationWatcher) read(now time.Time, r api.OperationResponse) End {
 	case !isStuck(r.Progress):
 		w.stuck = Obstacle{}
 	case w.stuck.Lasts(now, op.Phase.Name, w.timing.Stuck):
-		return blocked(r.Progress)
+		return endWithProblems(Blocked, r.Progress)
 	}
 	return End{}
 }

@@ -23,7 +23,7 @@ const (
 	Blocked    = "blocked"    // it cannot go on now; the cluster keeps trying
 	Waiting    = "waiting"    // the rest is done in a maintenance window
 	Superseded = "superseded" // something later took its place
-	Failed     = "failed"     // a job has failed
+	Failed     = "failed"     // a job has failed, or a run has ended with an incomplete step
 	Cancelled  = "cancelled"  // an operator has cancelled it
 	Unknown    = "unknown"    // the cluster could not say
 )

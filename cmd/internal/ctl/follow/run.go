@@ -28,6 +28,8 @@ type RunResult struct {
 	Window *state.WindowWait `json:"window,omitempty"`
 	// Remains says what removed nodes have left on their hosts, and which commands delete it.
 	Remains []string `json:"remains,omitempty"`
+	// Failovers describes each change of the primary during the run.
+	Failovers []string `json:"failovers,omitempty"`
 }
 
 // Print writes the result when JSON is asked for.
@@ -65,6 +67,10 @@ func Watch(ctx context.Context, a *cli.App, client *api.Client, result RunResult
 	}
 	result.Run, result.Outcome, result.Reason = w.run, end.Outcome, end.Reason
 	result.Steps, result.ElapsedMS, result.Remains = w.last.Run.Steps, w.last.Elapsed.Milliseconds(), w.last.Remains
+	result.Failovers = w.last.Failovers
+	for _, failover := range result.Failovers {
+		a.Say("During this run, %s.", failover)
+	}
 	if end.Outcome == Waiting {
 		result.Window = w.last.Run.Window
 		a.Say("Waiting: %s.\nTo continue at once: ramctrl apply --now", end.Reason)
@@ -90,6 +96,8 @@ func runError(run uint64, end End) error {
 		return fmt.Errorf("run %d did not end before --timeout, and continues. %s", run, again)
 	case Superseded:
 		return fmt.Errorf("%s: see ramctrl history", end.Reason)
+	case Failed:
+		return fmt.Errorf("run %d has ended: %s\nSee what is left to do with: ramctrl plan", run, end.Reason)
 	case Blocked:
 		return fmt.Errorf("run %d is stuck: %s\nThe cluster keeps trying, and continues once this is resolved. %s", run, end.Reason, again)
 	}
@@ -116,8 +124,11 @@ func (w *runWatcher) read(now time.Time, answer api.RunAnswer) End {
 		w.stuck = time.Time{}
 		return End{}
 	case state.RunDone:
-		if len(answer.Blocked) > 0 || len(render.Unfinished(answer.Run)) > 0 {
-			return blocked(answer)
+		switch {
+		case len(answer.Blocked) > 0:
+			return endWithProblems(Blocked, answer)
+		case len(render.Unfinished(answer.Run)) > 0:
+			return endWithProblems(Failed, answer)
 		}
 		return End{Outcome: Done}
 	}
@@ -134,7 +145,7 @@ func (w *runWatcher) read(now time.Time, answer api.RunAnswer) End {
 	if now.Sub(w.stuck) < w.stuckAfter {
 		return End{}
 	}
-	return blocked(answer)
+	return endWithProblems(Blocked, answer)
 }
 
 // manyAttempts is the number of failed attempts from which on a step counts as stuck.
@@ -156,10 +167,10 @@ func isStuck(answer api.RunAnswer) bool {
 	return len(answer.Blocked) > 0
 }
 
-func blocked(answer api.RunAnswer) End {
+func endWithProblems(outcome string, answer api.RunAnswer) End {
 	var reasons []string
 	for _, p := range render.Problems(answer) {
 		reasons = append(reasons, p.Text)
 	}
-	return End{Outcome: Blocked, Reason: strings.Join(reasons, "; ")}
+	return End{Outcome: outcome, Reason: strings.Join(reasons, "; ")}
 }

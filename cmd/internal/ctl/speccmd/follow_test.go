@@ -59,6 +59,10 @@ func TestFollowOutcomes(t *testing.T) {
 	doneBlocked.Blocked = []reconcile.Obstacle{{Reason: "node c: occupied"}}
 	unfinished := ctltest.Run7(state.RunDone, state.StepDropped)
 	unfinished.Run.Steps[0].Started = time.Unix(1, 0)
+	unfinished.Run.Steps[0].Incomplete = "node b does not answer"
+	failedOver := ctltest.Run7(state.RunDone, state.StepDropped)
+	failedOver.Run.Steps[0].Started = time.Unix(1, 0)
+	failedOver.Failovers = []string{"node b became the primary: PostgreSQL on a has stopped"}
 	cases := map[string]struct {
 		script follows
 		args   []string
@@ -97,7 +101,11 @@ func TestFollowOutcomes(t *testing.T) {
 			script: follows{{0, running}, {2, unfinished}},
 			code:   1,
 			stdout: "left  node b: write and load the configuration of b (not completed in this run)",
-			stderr: "is stuck: not completed: write and load the configuration of b",
+			stderr: "run 7 has ended: not completed: write and load the configuration of b: node b does not answer",
+		},
+		"a run that converged through a failover is done, and reports the failover": {
+			script: follows{{0, running}, {2, failedOver}},
+			stdout: "During this run, node b became the primary: PostgreSQL on a has stopped.\nDone: run 7",
 		},
 		"a superseded run is followed into the next": {
 			script: follows{{0, superseded}},

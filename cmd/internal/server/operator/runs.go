@@ -34,6 +34,7 @@ func (b *Backend) Run(_ context.Context, id uint64) (api.RunAnswer, error) {
 	for _, r := range rec.Runs {
 		if r.ID == id {
 			answer := api.RunAnswer{Run: r, Elapsed: r.Finished.Sub(r.Started), StepElapsed: stepTimes(r, r.Finished), Remains: remainsOf(rec, id)}
+			answer.Failovers = failoversDuring(rec, r)
 			if id == rec.LastRun && rec.Spec != nil {
 				// The run has no steps left, but some differences may need an operator.
 				answer.Blocked = b.Leader.Plan(rec.Spec).Blocked
@@ -52,6 +53,23 @@ func remainsOf(rec *state.Record, run uint64) (remains []string) {
 		}
 	}
 	return remains
+}
+
+// failoversDuring describes the failovers that were completed during a run.
+func failoversDuring(rec *state.Record, run state.Run) (list []string) {
+	cause := ""
+	for _, e := range rec.Events {
+		switch {
+		case e.Kind == state.EventFailover:
+			cause = cmp.Or(cause, e.Reason)
+		case e.Kind == state.EventPrimary && cause != "":
+			if e.Run == run.ID {
+				list = append(list, fmt.Sprintf("node %s became the primary: %s", e.Node, cause))
+			}
+			cause = ""
+		}
+	}
+	return list
 }
 
 // progressOf returns a run in progress, with what the nodes are doing and waiting for.
