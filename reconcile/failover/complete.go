@@ -25,6 +25,10 @@ func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, dec
 		primary.Server.DataDir, primary.MovedFrom = *primary.MovedFrom, nil
 	}
 	primary.Generation = present
+	// Likewise, a restart that was assigned to the standby must not interrupt the primary.
+	if started := obs.Nodes[node].Report.StartedSerial; started != 0 {
+		primary.Restart = min(primary.Restart, started)
+	}
 	primary.Role, primary.Term, primary.Upstream = state.RolePrimary, rec.Term, nil
 	primary.ShutDownCleanly, primary.CatchUpTo, primary.Rewind, primary.StopReceiver = false, 0, false, false
 	primary.FinishReplay = false

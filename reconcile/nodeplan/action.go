@@ -288,7 +288,7 @@ func adjustServer(a state.Assignment, host HostState) Action {
 		return Action{Kind: ActReload, Step: state.StepConfigure, Reason: "the configuration files have changed"}
 	case awaitsPromotion(a, host):
 		return Action{Kind: ActPromote, Step: state.StepFailover, Reason: "this node is the new primary"}
-	case host.StartedSerial < a.Restart && host.Rejected == nil:
+	case host.StartedSerial < a.Restart && host.Rejected == nil && !a.Detached(): // a failover may need the server
 		return Action{Kind: ActStop, Step: state.StepRestart, Reason: "the server has to be restarted"}
 	case host.AppliedSerial < a.Serial:
 		return finish(a, host)

@@ -162,8 +162,12 @@ func (r *Record) completeFailover(at time.Time, cmd CompleteFailover) error {
 	oldPrimary, decision, planned := r.Failover.OldPrimary, cmd.Decision.Decision, r.Failover.Kind == KindSwitchover
 	r.Primary, r.Failover, r.Timeline = cmd.Node, nil, max(r.Timeline, cmd.Timeline)
 	r.replaceSyncSets(cmd, oldPrimary)
+	asStandby, requested := r.Assignments[cmd.Node], r.Requests[cmd.Node]
 	if err := r.assignAll(cmd.Assignments); err != nil {
 		return err
+	}
+	if cmd.Node != oldPrimary {
+		r.cancelStandbyWork(at, asStandby, requested, r.Requests[oldPrimary].Restart)
 	}
 	e := Event{
 		Kind: EventPrimary, Severity: Info, Node: cmd.Node, Reason: decision.Reason, Planned: planned,
@@ -177,6 +181,33 @@ func (r *Record) completeFailover(at time.Time, cmd CompleteFailover) error {
 	cmd.Decision.Event, cmd.Decision.At = r.LastEvent, at
 	r.Decisions = appendBounded(r.Decisions, maxDecisions, cmd.Decision)
 	return nil
+}
+
+// cancelStandbyWork cancels the restart and the clone that were queued for the new primary while it was a standby. The
+// restart stays requested if a restart of the primary was approved as well. Diff plans another one if settings need it.
+func (r *Record) cancelStandbyWork(at time.Time, asStandby Assignment, requested Request, mayRestart bool) {
+	node, now := r.Primary, r.Assignments[r.Primary]
+	restart := requested.Restart || now.Restart < asStandby.Restart
+	r.setRequest(node, Request{Restart: restart && mayRestart})
+	if restart && !mayRestart {
+		r.cancelStep(at, StepRestart, "restart PostgreSQL on "+node)
+	}
+	if requested.Reinit || now.Generation < asStandby.Generation {
+		r.cancelStep(at, StepClone, "clone "+node)
+	}
+}
+
+// cancelStep drops a step of the new primary from the current run, which need not contain it yet.
+func (r *Record) cancelStep(at time.Time, kind StepKind, summary string) {
+	if r.Run == nil {
+		return
+	}
+	id := string(kind) + "/" + r.Primary
+	p := Progress{Dropped: []string{id}, Incomplete: map[string]string{id: "cancelled, because the node has become the primary"}}
+	if r.Run.Step(id) < 0 {
+		p.AddSteps = []RunStep{{ID: id, Kind: kind, Node: r.Primary, Summary: summary}}
+	}
+	r.updateRun(at, p)
 }
 
 // replaceSyncSets puts the sync set of the new primary in force. The previous sets go on counting

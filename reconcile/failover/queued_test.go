@@ -1,0 +1,55 @@
+package failover_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/reconciletest"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+func TestWorkQueuedForAStandbyIsCancelledByItsPromotion(t *testing.T) {
+	for _, rule := range []struct {
+		name     string
+		trigger  state.Trigger
+		nodes    []string
+		assigned bool // the restart is in the assignment already
+		// cancelled is the step that the run reports as incomplete, and left what stays requested.
+		cancelled string
+		left      state.Request
+	}{
+		{"a requested restart", state.TriggerRestart, []string{"b"}, false, "restart/b", state.Request{}},
+		{"an assigned restart", state.TriggerRestart, []string{"b"}, true, "restart/b", state.Request{}},
+		{"a requested clone", state.TriggerReinit, []string{"b"}, false, "clone/b", state.Request{}},
+		{"unless the primary was to restart too", state.TriggerRestart, []string{"a", "b"}, true, "", state.Request{Restart: true}},
+	} {
+		t.Run(rule.name, func(t *testing.T) {
+			s := newCluster(t, "a b c", "c lsn 0/10", "a")
+			s.rec = reconciletest.Apply(t, s.rec, state.Command{RequestAction: &state.RequestAction{Trigger: rule.trigger, Nodes: rule.nodes}})
+			if rule.assigned {
+				restart := state.NodeAssignment{Node: "b", Assignment: withRestart(s.rec, "b").Assignments["b"]}
+				s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginStep: &state.BeginStep{
+					Change: state.StateChange{Revision: s.rec.Revision, Assignments: []state.NodeAssignment{restart}},
+				}})
+			}
+			s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginFailover: failover.BeginRequested(s.rec, state.KindFailover, "b", false)})
+			s.runAgents()
+			if line := s.next(); !strings.HasPrefix(line, "choose b") {
+				t.Fatal(line)
+			}
+			if restart, started := s.rec.Assignments["b"].Restart, s.obs.Nodes["b"].Report.StartedSerial; restart > started {
+				t.Errorf("the new primary is restarted: serial %d, started for %d", restart, started)
+			}
+			cancelled := ""
+			for _, step := range s.rec.Run.Steps {
+				if step.Incomplete != "" {
+					cancelled += step.ID
+				}
+			}
+			if left := s.rec.Requests["b"]; left != rule.left || cancelled != rule.cancelled {
+				t.Errorf("requested: %+v, cancelled: %q", left, cancelled)
+			}
+		})
+	}
+}
