@@ -3,6 +3,7 @@ package reconcile
 import (
 	"fmt"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -106,6 +107,7 @@ func (d *planner) planRetire(name string) {
 	if !view.Reported || view.Report.Data.State == pg.DirCluster {
 		s.Destroys = fmt.Sprintf("the copy of the data on %s (the renamed directory stays on the host)", name)
 	}
+	s.After = append(s.After, d.copiesBeforeRetiring(name)...)
 	switch {
 	case d.inSyncSet(name):
 		if len(s.After) == 0 {
@@ -119,6 +121,32 @@ func (d *planner) planRetire(name string) {
 		s.WaitingFor = fmt.Sprintf("ramd on %s to answer; after %s of silence the node is removed without it", name, RemovalTimeout)
 	}
 	d.addStep(s)
+}
+
+// copiesBeforeRetiring returns the IDs of the steps that give new nodes their first copy of the data. A removed standby
+// that works keeps running until then, so that a replacement never reduces the number of copies.
+func (d *planner) copiesBeforeRetiring(name string) (ids []string) {
+	view := d.obs.Nodes[name]
+	// If the primary needs a restart to get the new slots, that restart waits for the removal.
+	maxSlots, _ := strconv.Atoi(d.rec.Assignments[d.primary.Name].Settings["max_replication_slots"])
+	if d.rec.Assignments[name].Role != state.RoleStandby || !view.Running() || view.Report.Problem != nil ||
+		len(d.slots) > maxSlots {
+		return nil
+	}
+	for _, n := range d.nodes {
+		hasCopy := d.rec.Assignments[n.Name].Role != "" && d.obs.Nodes[n.Name].Report.Data.State == pg.DirCluster
+		if !hasCopy && !d.needsPlaceOf(n, name) {
+			ids = append(ids, d.planned(stepID(state.StepClone, n.Name), stepID(state.StepTakeOver, n.Name))...)
+		}
+	}
+	return ids
+}
+
+// needsPlaceOf reports whether n cannot run before a removed node has released one of its ports or its data directory.
+func (d *planner) needsPlaceOf(n spec.Node, removed string) bool {
+	m, server := d.rec.Members[removed], d.rec.Assignments[removed].Server
+	return m.Host == n.Host && (m.APIPort == n.Ports.API || m.RaftPort == n.Ports.Raft ||
+		server.Port == n.Ports.Postgres || n.DataDir != "" && server.DataDir == n.DataDir)
 }
 
 // planLeave plans to take a removed node out of the cluster's members.

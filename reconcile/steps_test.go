@@ -341,3 +341,33 @@ func TestARestartOfThePrimaryWaitsAfterOneWasGivenUp(t *testing.T) {
 		t.Errorf("later: begins %t, waits for %q", begins, waits)
 	}
 }
+
+func TestAReplacedStandbyIsRetiredAfterTheNewCopyExists(t *testing.T) {
+	for _, rule := range []struct {
+		name, seen  string
+		sameAddress bool
+		waits       bool
+	}{
+		{"if it works", "", false, true},
+		{"also while it cannot stream", "c idle", false, true},
+		{"not if it is broken", "c problem no space left on device", false, false},
+		{"not if it is down", "c stopped", false, false},
+		{"not if the new node needs its address", "", true, false},
+	} {
+		t.Run(rule.name, func(t *testing.T) {
+			w := reconciletest.SettledWorld(t, "a b c")
+			next := *w.Record.Spec
+			next.Nodes = slices.Clone(next.Nodes)
+			d := &next.Nodes[2]
+			d.Name, d.ID = "d", 4
+			if !rule.sameAddress {
+				d.Host = "10.9.9.9"
+			}
+			plan := reconcile.Diff(&next, w.Record, reconciletest.Observe(t, w, rule.seen))
+			i := slices.IndexFunc(plan.Steps, func(s reconcile.Step) bool { return s.ID == "retire/c" })
+			if i < 0 || slices.Contains(plan.Steps[i].After, "clone/d") != rule.waits {
+				t.Errorf("%+v", plan)
+			}
+		})
+	}
+}
