@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/rs/zerolog"
 
@@ -46,6 +47,8 @@ type Config struct {
 	// Env are further environment variables (name=value) for PostgreSQL's programs, and so for
 	// the commands of ramd that PostgreSQL runs.
 	Env []string
+	// StallTimeout is program.Runner.StallTimeout for PostgreSQL's programs.
+	StallTimeout time.Duration
 	// Version is the version of ramd, for the guard's status.
 	Version string
 	Logger  zerolog.Logger
@@ -99,7 +102,7 @@ func Open(cfg Config) (*Instance, error) {
 	if err := CheckStateDir(cfg.StateDir, cfg.Port); err != nil {
 		return nil, err
 	}
-	programs := program.Runner{Env: cfg.Env}
+	programs := program.Runner{Env: cfg.Env, StallTimeout: cfg.StallTimeout}
 	if programs.User, err = program.LookUpUser(cfg.User); err != nil {
 		return nil, err
 	}

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"time"
 
 	"github.com/ramhq/ram/pg/sysuser"
 )
@@ -44,6 +45,9 @@ func (c DebianCluster) StartsAtBoot(as sysuser.User) bool {
 	return err == nil && withStart(string(text), "auto", "disabled") != string(text)
 }
 
+// pgCtlClusterTimeout is longer than the minute for which pg_ctl waits for a start.
+const pgCtlClusterTimeout = 5 * time.Minute
+
 // Start starts the server as the host does at boot, and lets the host do so again: start.conf is auto, and what kept systemd from
 // stopping the server while ram had it is gone.
 func (c DebianCluster) Start(ctx context.Context, as sysuser.User) error {
@@ -53,6 +57,8 @@ func (c DebianCluster) Start(ctx context.Context, as sysuser.User) error {
 	if err := c.letSystemdStop(ctx); err != nil {
 		return err
 	}
+	ctx, cancel := context.WithTimeout(ctx, pgCtlClusterTimeout)
+	defer cancel()
 	start := exec.CommandContext(ctx, "pg_ctlcluster", c.Version, c.Name, "start")
 	start.Dir = "/"
 	if out, err := runToFile(start); err != nil {

@@ -21,7 +21,7 @@ import (
 )
 
 // Command is one run of one of PostgreSQL's programs, with a clean environment. The program is
-// killed when ramd dies or the context ends.
+// killed when ramd dies, when the context ends, and when it stalls (Runner.StallTimeout).
 type Command struct {
 	Program string
 	Args    []string
@@ -38,6 +38,8 @@ type Command struct {
 	// LeavesProcesses is set if processes that the program has started may go on when it has ended. Otherwise they are
 	// killed, as they are in any case if the context ends first.
 	LeavesProcesses bool
+	// MinStallTimeout raises Runner.StallTimeout for a program that legitimately waits for a long time.
+	MinStallTimeout time.Duration
 }
 
 // Runner runs the programs of one installation as one system user.
@@ -46,6 +48,9 @@ type Runner struct {
 	User     User
 	// Env are further variables, of the form name=value, for all programs.
 	Env []string
+	// StallTimeout is how long a program may be inactive before it is killed; zero is DefaultStallTimeout. It applies
+	// unless the context of Run has a deadline.
+	StallTimeout time.Duration
 }
 
 const (
@@ -70,7 +75,9 @@ func (r Runner) Run(ctx context.Context, c Command) error {
 		return err
 	}
 	defer complaints.Close()
-	cmd := exec.CommandContext(ctx, r.Binaries.Path(c.Program), c.Args...)
+	running, kill := context.WithCancelCause(ctx)
+	defer kill(nil)
+	cmd := exec.CommandContext(running, r.Binaries.Path(c.Program), c.Args...)
 	cmd.Dir = "/"
 	cmd.Env = append(r.Environment("PGAPPNAME=ramd"), c.Env...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = c.Stdin, c.Stdout, writer
@@ -89,6 +96,7 @@ func (r Runner) Run(ctx context.Context, c Command) error {
 		err := cmd.Start()
 		writer.Close()
 		if err == nil {
+			go r.watchProgress(running, c, cmd.Process.Pid, kill)
 			awaitEnd(cmd.Process.Pid)
 			_ = complaints.SetReadDeadline(time.Now().Add(outputDelay))
 			if !c.LeavesProcesses {
@@ -103,10 +111,7 @@ func (r Runner) Run(ctx context.Context, c Command) error {
 	}()
 	last := collect(complaints, c.Line)
 	if err := <-ended; err != nil {
-		if ctx.Err() != nil {
-			err = ctx.Err()
-		}
-		return fmt.Errorf("%s: %w%s", c.Program, err, last)
+		return fmt.Errorf("%s: %w%s", c.Program, cmp.Or(ctx.Err(), context.Cause(running), err), last)
 	}
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance/datadir"
@@ -113,6 +114,7 @@ func (d dir) baseBackup(ctx context.Context, data string, o CloneOptions, places
 	}
 	return d.Run(ctx, program.Command{
 		Program: "pg_basebackup", Args: args, Env: []string{"PGPASSFILE=" + passfile, pg.RequireSCRAMVariable},
+		MinStallTimeout: 30 * time.Minute, // it waits for a checkpoint at first, and for its WAL receiver at the end
 		Line: func(text string) bool {
 			return !reportProgress(text, o.Progress) && !strings.HasPrefix(text, "waiting for checkpoint")
 		},

@@ -175,6 +175,8 @@ func (b *bouncer) running() bool {
 
 // versionOf asks the program for its version.
 func versionOf(ctx context.Context, program string) (pooling.Version, error) {
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
 	out, err := exec.CommandContext(ctx, program, "--version").Output()
 	if err != nil {
 		return pooling.Version{}, fmt.Errorf("%s does not run: %w", program, err)
