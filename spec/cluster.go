@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ramhq/ram/pg"
 )
@@ -243,6 +244,19 @@ type Failover struct {
 	//
 	// Allowed: "500ms" or more, and longer than Detect
 	Lease Duration `json:"lease"`
+	// RestartTimeout is how long the shutdown, and then the startup, may take in a planned restart of the primary before
+	// it counts as failed. It is five minutes unless set. The loss of its host is still detected after Detect.
+	//
+	// Allowed: Lease or more
+	RestartTimeout Duration `json:"restart_timeout,omitempty"`
+}
+
+// RestartLimit returns RestartTimeout, or its default.
+func (f Failover) RestartLimit() time.Duration {
+	if f.RestartTimeout == 0 {
+		return max(5*time.Minute, f.Lease.Std())
+	}
+	return f.RestartTimeout.Std()
 }
 
 // Repository is a place for backups and archived WAL. The label is its name.

@@ -105,6 +105,10 @@ func (c *Cluster) validateFailover(p *problems) {
 		p.errorf("failover.lease", "make lease longer than detect; three to five times as long is usual",
 			"lease (%s) is not longer than detect (%s): a primary would stop itself before the others consider it failed", lease, detect)
 	}
+	if restart := c.Failover.RestartLimit(); restart < lease {
+		p.errorf("failover.restart_timeout", `make it at least as long as lease; the default is "5m"`,
+			"restart_timeout (%s) is shorter than lease (%s)", restart, lease)
+	}
 }
 
 func (c *Cluster) validateProtect(p *problems) {

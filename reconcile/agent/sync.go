@@ -252,6 +252,9 @@ func (a *Agent) execute(ctx context.Context, assignment state.Assignment, action
 	a.promoted = err == nil && action.Kind == nodeplan.ActPromote
 	a.startedPrimary = err == nil && action.Kind == nodeplan.ActStart && assignment.Role == state.RolePrimary &&
 		!a.hostState.Data.Standby
+	if a.startedPrimary {
+		a.lastProbeSuccess = a.activeTime() // probes that failed during a slow shutdown do not count against this server
+	}
 	a.mu.Unlock()
 	if err == nil {
 		a.clearFailureOf(action)

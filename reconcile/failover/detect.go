@@ -17,6 +17,7 @@ const maxStartAttempts = 3
 // behind may still be running.
 //
 //	evidence                                                         threshold          default
+//	the shutdown or startup of a planned restart has not ended       restart_timeout    5m
 //	the agent reports that the data directory is gone                none
 //	PostgreSQL has stopped, and the data directory is unreadable     none
 //	the agent reports that PostgreSQL has stopped                    none
@@ -30,7 +31,8 @@ const maxStartAttempts = 3
 //	no heartbeat since the primary was chosen, and no promotion      failover.lease     5s
 //
 // The agent's reports count only if it has the latest assignment. A stopped server counts only if
-// the permit to start it was used: otherwise the agent is about to start it.
+// the permit to start it was used: otherwise the agent is about to start it. During a planned
+// restart, a server that is slow or does not answer is no evidence, but a missing heartbeat is.
 func detectFailure(rec *state.Record, obs state.Observed) (reason string, dead bool) {
 	name, limits := rec.Primary, rec.Spec.Failover
 	view, assigned := obs.Nodes[name], rec.Assignments[name]
@@ -39,10 +41,13 @@ func detectFailure(rec *state.Record, obs state.Observed) (reason string, dead b
 	idle := upToDate && r.Activity == nil
 	stopped := r.Server.State == pg.ServerStopped
 	startFailed := r.Problem != nil && r.Problem.Attempts >= maxStartAttempts
-	starting := upToDate && r.Activity != nil && r.Activity.Step == state.StepStart
+	restarting := upToDate && inPlannedRestart(assigned, r)
+	starting := upToDate && !restarting && r.Activity != nil && r.Activity.Step == state.StepStart
 	unreadable := upToDate && r.Data.State == pg.DirUnknown
 	crash := crashFailure(rec, obs)
 	switch {
+	case restarting && r.Activity.For >= limits.RestartLimit():
+		return fmt.Sprintf("the planned restart of PostgreSQL on %s has exceeded failover.restart_timeout (%s)", name, limits.RestartLimit()), false
 	case idle && stopped && r.Data.State == pg.DirAbsent:
 		return fmt.Sprintf("the data directory of %s is gone", name), true
 	case idle && stopped && unreadable:
@@ -53,7 +58,7 @@ func detectFailure(rec *state.Record, obs state.Observed) (reason string, dead b
 		return fmt.Sprintf("PostgreSQL on %s has stopped", name), true
 	case upToDate && crash != "":
 		return crash, false
-	case upToDate && r.UnresponsiveFor >= limits.Lease.Std():
+	case upToDate && !restarting && r.UnresponsiveFor >= limits.Lease.Std():
 		return fmt.Sprintf("PostgreSQL on %s has not answered for %s", name, limits.Lease), false
 	case starting && r.Activity.For >= limits.Lease.Std() && syncQuorumInForce(rec.Sync.All()) && !restartedInTerm(rec, rec.Term):
 		return fmt.Sprintf("PostgreSQL on %s has been starting for more than %s", name, limits.Lease), false
@@ -69,6 +74,13 @@ func detectFailure(rec *state.Record, obs state.Observed) (reason string, dead b
 		return fmt.Sprintf("no heartbeat from %s since it was chosen, and its PostgreSQL has not been promoted", name), false
 	}
 	return "", false
+}
+
+// inPlannedRestart reports whether the primary's agent is stopping or starting its server for Assignment.Restart. Every
+// other start of a primary needs a later StartPermit.
+func inPlannedRestart(a state.Assignment, r state.Report) bool {
+	return a.Restart > max(a.StartPermit, r.StartedSerial) && r.Activity != nil &&
+		(r.Activity.Step == state.StepRestart || r.Activity.Step == state.StepStart)
 }
 
 // promotionUnseen reports whether other nodes run, and none of them has seen the timeline that the

@@ -84,3 +84,55 @@ func TestAPrimaryInCrashRecovery(t *testing.T) {
 		})
 	}
 }
+
+func TestAPlannedRestartHasItsOwnTimeout(t *testing.T) {
+	const timedOut = "the planned restart of PostgreSQL on a has exceeded failover.restart_timeout (5m0s)"
+	for _, rule := range []struct {
+		name, spec, seen string
+		step             state.StepKind
+		elapsed          time.Duration
+		unplanned, lost  bool
+		want             string
+	}{
+		{name: "a slow shutdown", spec: "a b c", step: state.StepRestart, elapsed: time.Minute},
+		{name: "a slow startup", spec: "a b c", seen: "a stopped", step: state.StepStart, elapsed: time.Minute},
+		{name: "a shutdown that hangs", spec: "a b c", step: state.StepRestart, elapsed: 5 * time.Minute, want: timedOut},
+		{name: "a startup that hangs", spec: "a b c", seen: "a stopped", step: state.StepStart, elapsed: 5 * time.Minute, want: timedOut},
+		{name: "also in async mode", spec: "a b; async", seen: "a stopped", step: state.StepStart, elapsed: 5 * time.Minute, want: timedOut},
+		{
+			name: "a later unplanned start gets a lease", spec: "a b c", seen: "a stopped", step: state.StepStart, elapsed: 5 * time.Second,
+			unplanned: true, want: "PostgreSQL on a has been starting for more than 5s",
+		},
+		{
+			name: "a lost host is detected as always", spec: "a b c", seen: "a stopped", step: state.StepStart, elapsed: time.Second,
+			lost: true, want: "no heartbeat from a for more than 1s, and no other node can reach its PostgreSQL",
+		},
+	} {
+		t.Run(rule.name, func(t *testing.T) {
+			w := reconciletest.SettledWorld(t, rule.spec)
+			rec, obs := withRestart(w.Record, "a"), reconciletest.Observe(t, w, rule.seen)
+			assigned, view := rec.Assignments["a"], obs.Nodes["a"]
+			if rule.unplanned {
+				assigned.Serial++
+				assigned.StartPermit = assigned.Serial
+			}
+			view.Report.Serial, view.Report.Activity = assigned.Serial, &state.Activity{Step: rule.step, For: rule.elapsed}
+			if rule.step == state.StepRestart {
+				view.Report.UnresponsiveFor = rule.elapsed
+			}
+			rec.Assignments["a"], obs.Nodes["a"] = assigned, view
+			obs.Primary.LSN = obs.Nodes["b"].Report.Server.LSN
+			if rule.lost {
+				obs.Primary.SinceContact, obs.Primary.ProbesFailed = 2*time.Second, true
+			}
+			next := failover.Decide(rec, obs)
+			got := next.WaitingFor
+			if next.Begin != nil {
+				got = next.Begin.Failover.Reason
+			}
+			if got != rule.want || next.Restart != nil {
+				t.Errorf("got %q, want %q", got, rule.want)
+			}
+		})
+	}
+}

@@ -246,6 +246,7 @@ func encodeFailover(w writer, f, defaults spec.Failover) {
 	w.booleanUnlessDefault("automatic", f.Automatic, defaults.Automatic)
 	w.textUnlessDefault("detect", f.Detect.String(), defaults.Detect.String())
 	w.textUnlessDefault("lease", f.Lease.String(), defaults.Lease.String())
+	w.textUnlessDefault("restart_timeout", f.RestartTimeout.String(), defaults.RestartTimeout.String())
 }
 
 func encodeAPI(w writer, a, defaults spec.API) {

@@ -158,6 +158,7 @@ func readFailover(b *block, f *spec.Failover) {
 	b.boolean("automatic", &f.Automatic)
 	b.duration("detect", &f.Detect)
 	b.duration("lease", &f.Lease)
+	b.duration("restart_timeout", &f.RestartTimeout)
 }
 
 func readAPI(b *block, a *spec.API) {

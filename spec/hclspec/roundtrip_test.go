@@ -57,6 +57,7 @@ func (d dice) cluster() *spec.Cluster {
 	c.Failover.Automatic = d.chance()
 	c.Failover.Detect = spec.Duration(time.Duration(100+d.IntN(2000)) * time.Millisecond)
 	c.Failover.Lease = c.Failover.Detect + spec.Duration(time.Second)
+	c.Failover.RestartTimeout = pick(d, 0, spec.Duration(time.Minute))
 	if d.chance() {
 		c.API = &spec.API{
 			Allow: pick(d, nil, []string{"10.0.0.0/8", "fd00::/8"}), Block: pick(d, nil, []string{"10.1.2.3"}),

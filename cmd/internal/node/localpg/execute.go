@@ -153,6 +153,9 @@ func (m *Manager) start(ctx context.Context, inst *instance.Instance, a state.As
 		// The agent has to see that state: the WAL may be in the archive, and another node may become the primary.
 		LeaveWaiting: a.Role == state.RoleStandby,
 	}
+	if cluster := m.repositories.Record().Spec; cluster != nil {
+		options.Timeout += cluster.Failover.RestartLimit() // the leader times a start only while this action lasts
+	}
 	if former, _, err := readFormerServer(inst); err == nil && former.PIDFile != "" {
 		options.Args["external_pid_file"] = former.PIDFile
 	}
