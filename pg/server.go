@@ -234,6 +234,9 @@ type WALSender struct {
 	ReplayLSN   LSN    `json:"replay_lsn,omitempty"`
 	// ReplayLag is how long the latest WAL took until the standby had replayed it. It is zero if there was none lately.
 	ReplayLag time.Duration `json:"replay_lag_ns,omitempty"`
+	// ClientAddr is the IP address from which the client has connected; empty for a Unix socket. It is not reported to
+	// other nodes.
+	ClientAddr string `json:"-"`
 }
 
 // SendsTo reports whether the standby of a node is connected to the server to get WAL.

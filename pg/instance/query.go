@@ -56,7 +56,7 @@ LEFT JOIN pg_stat_wal_receiver w ON true`
 	sendersQuery = `
 SELECT application_name, coalesce(state, ''), coalesce(sync_state, ''),
   coalesce(sent_lsn::text, ''), coalesce(flush_lsn::text, ''), coalesce(replay_lsn::text, ''),
-  coalesce(extract(epoch FROM replay_lag), 0)::float8
+  coalesce(extract(epoch FROM replay_lag), 0)::float8, coalesce(host(client_addr), '')
 FROM pg_stat_replication ORDER BY application_name, pid`
 
 	// Before version 17 there is no column synced.
@@ -190,7 +190,8 @@ func scanServer(row pgx.Row) (server pg.Server, receivedLSN pg.LSN, loadedAt tim
 func scanSender(row pgx.CollectableRow) (sender pg.WALSender, err error) {
 	var positions [3]string
 	var lag float64 // in seconds
-	err = row.Scan(&sender.Application, &sender.State, &sender.SyncState, &positions[0], &positions[1], &positions[2], &lag)
+	err = row.Scan(&sender.Application, &sender.State, &sender.SyncState, &positions[0], &positions[1], &positions[2], &lag,
+		&sender.ClientAddr)
 	sender.ReplayLag = time.Duration(lag * float64(time.Second))
 	for n, to := range []*pg.LSN{&sender.SentLSN, &sender.FlushLSN, &sender.ReplayLSN} {
 		if err == nil {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/reconcile/agent"
@@ -154,7 +155,8 @@ const (
 )
 
 // hold returns how the clients of a restarting primary wait. The other nodes do not: a standby has to be back
-// before the first commit.
+// before the first commit, and TCP retransmits a dropped SYN only after a second. A standby need not connect from its
+// node's address (several interfaces, NAT, loopback), so the address of its latest connection is exempt as well.
 func (m *Manager) hold(ctx context.Context) *guard.Hold {
 	h := &guard.Hold{Limit: holdLimit}
 	cluster := m.repositories.Record().Spec
@@ -164,6 +166,11 @@ func (m *Manager) hold(ctx context.Context) *guard.Hold {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	for _, n := range cluster.Nodes {
+		m.mu.Lock()
+		if address, known := m.senderAddrs[pg.ApplicationName(n.Name)]; known {
+			h.Except = append(h.Except, address)
+		}
+		m.mu.Unlock()
 		if address, err := netip.ParseAddr(n.Host); err == nil {
 			h.Except = append(h.Except, address)
 			continue
@@ -172,6 +179,18 @@ func (m *Manager) hold(ctx context.Context) *guard.Hold {
 		h.Except = append(h.Except, found...)
 	}
 	return h
+}
+
+// recordSenderAddrs updates senderAddrs, which outlives the server. The caller holds mu.
+func (m *Manager) recordSenderAddrs(senders []pg.WALSender) {
+	if m.senderAddrs == nil {
+		m.senderAddrs = map[string]netip.Addr{}
+	}
+	for _, s := range senders {
+		if address, err := netip.ParseAddr(s.ClientAddr); err == nil {
+			m.senderAddrs[s.Application] = address
+		}
+	}
 }
 
 // crashHold says what the guard of a server does after a crash.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math"
+	"net/netip"
 	"path/filepath"
 	"sync"
 	"time"
@@ -70,6 +71,8 @@ type Manager struct {
 	// then: the next action was decided from it.
 	assignment   state.Assignment
 	lastObserved nodeplan.HostState
+	// senderAddrs has, by application name, the address from which each replication client connected last.
+	senderAddrs map[string]netip.Addr
 	// stopping is set while the agent stops the server.
 	stopping bool
 	// appliedSerial is the assignment for which the replication role and the slots are in place.

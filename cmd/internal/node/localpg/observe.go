@@ -26,6 +26,7 @@ func (m *Manager) Observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.lastObserved = observed
+	m.recordSenderAddrs(observed.Server.Senders)
 	if m.inst != nil {
 		m.watchExit()
 	}

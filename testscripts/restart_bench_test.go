@@ -1,0 +1,114 @@
+package testscripts
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/testscripts/cluster"
+)
+
+// BenchmarkRestartPrimary measures, in turns, how long commits stop in ramctrl restart of the primary and in pg_ctl
+// restart. Both primaries wait for one of two standbys, which retry every 100 ms. It reports the medians and their
+// ratio, whose target is 1.3 or less.
+//
+// The client shares the standbys' loopback address, so the guard does not hold it. A client that is held waits for
+// TCP's retransmission after one second instead of getting errors; see pg/guard/DESIGN.md.
+func BenchmarkRestartPrimary(b *testing.B) {
+	const turns = 9
+	for b.Loop() {
+		c := cluster.New(b, cluster.Spec{Nodes: abc, Swift: true}.String())
+		c.Start(abc...)
+		c.Apply("")
+		primary := c.AwaitConverged().Primary
+		managed := c.Connect(primary).Config()
+		h, plain := synchronousByHand(b)
+		var ram, pgCtl []time.Duration
+		for range turns {
+			ram = append(ram, commitGap(b, managed, func() { c.CtlOK("restart", primary, "--auto-approve") }))
+			c.AwaitConverged()
+			pgCtl = append(pgCtl, commitGap(b, plain, func() {
+				h.run("pg_ctl", "-D", filepath.Join(h.dir, "a"), "-w", "-s", "-l", filepath.Join(h.dir, "a.log"), "restart")
+			}))
+		}
+		b.Logf("ram: %v\npg_ctl: %v", ram, pgCtl)
+		slices.Sort(ram)
+		slices.Sort(pgCtl)
+		b.ReportMetric(ram[turns/2].Seconds(), "s-ram")
+		b.ReportMetric(pgCtl[turns/2].Seconds(), "s-pg_ctl")
+		b.ReportMetric(ram[turns/2].Seconds()/pgCtl[turns/2].Seconds(), "ratio")
+		b.ReportMetric(0, "ns/op")
+	}
+}
+
+// synchronousByHand starts a primary "a" with two synchronous standbys, and returns how to connect to it.
+func synchronousByHand(b *testing.B) (byHand, *pgx.ConnConfig) {
+	h, ports := newByHand(b), freePorts(b, len(abc))
+	conninfo := fmt.Sprintf("host=127.0.0.1 port=%d user=postgres dbname=postgres", ports[0])
+	h.run("initdb", "-D", filepath.Join(h.dir, "a"), "--data-checksums", "-A", "trust", "-U", "postgres")
+	h.configure("a", "listen_addresses = '127.0.0.1'\nunix_socket_directories = ''\nshared_buffers = '16MB'\n"+
+		"wal_retrieve_retry_interval = '100ms'\nsynchronous_standby_names = 'ANY 1 (b, c)'\n")
+	for i, name := range abc {
+		dir := filepath.Join(h.dir, name)
+		if i > 0 {
+			h.run("pg_basebackup", "-D", dir, "-c", "fast", "-R", "-d", conninfo+" application_name="+name)
+		}
+		h.configure(name, fmt.Sprintf("port = %d\n", ports[i]))
+		h.start(name)
+		b.Cleanup(func() { h.run("pg_ctl", "-D", dir, "-m", "immediate", "-w", "-s", "stop") })
+	}
+	config, err := pgx.ParseConfig(conninfo)
+	if err != nil {
+		b.Fatal(err)
+	}
+	return h, config
+}
+
+// commitGap returns the longest time between two commits of a client that writes every 5 ms while restart runs.
+func commitGap(b *testing.B, config *pgx.ConnConfig, restart func()) (longest time.Duration) {
+	const pause, warmUp = 5 * time.Millisecond, 20
+	ctx, stop := context.WithTimeout(b.Context(), cluster.Patience)
+	var commits atomic.Int64
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		var last time.Time
+		for clock.Sleep(ctx, pause) {
+			conn, err := pgx.ConnectConfig(ctx, config)
+			if err != nil {
+				continue
+			}
+			for clock.Sleep(ctx, pause) {
+				if _, err := conn.Exec(ctx, "SELECT pg_logical_emit_message(true, 'bench', '')"); err != nil {
+					break
+				}
+				if commits.Add(1) > 1 {
+					longest = max(longest, time.Since(last).Round(time.Millisecond))
+				}
+				last = time.Now()
+			}
+			conn.Close(b.Context())
+		}
+	}()
+	defer func() { stop(); <-done }()
+	awaitCommits := func() {
+		for want := commits.Load() + warmUp; commits.Load() < want; {
+			if !clock.Sleep(ctx, pause) {
+				b.Fatal("the client cannot commit")
+			}
+		}
+	}
+	awaitCommits()
+	restart()
+	awaitCommits()
+	stop()
+	<-done
+	return longest
+}
