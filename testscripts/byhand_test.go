@@ -73,10 +73,10 @@ func promotedByHand(c *cluster.Cluster) func(t *testing.T) {
 				}
 				return nil
 			})
-			if r := c.Ctl("resume"); r.Code != 1 || !strings.Contains(r.Stdout, "it was promoted by hand") || !strings.Contains(r.Stderr, "--auto-approve") {
-				t.Errorf("resume does not ask: %s", r)
+			if err := failedWith(c.Ctl("resume"), "Node b was promoted by hand"); err != nil {
+				t.Error(err)
 			}
-			c.CtlOK("resume", "--auto-approve")
+			c.CtlOK("resume", "--primary", "a")
 			c.Await("b is stopped, and says what there is to choose", func(s status.Status) error {
 				n, says := node(s, "b"), func(o reconcile.Obstacle) bool { return strings.Contains(o.Reason, "ramctrl reinit b") }
 				if n.State != status.NodeStopped || !strings.Contains(n.Reason, "it was promoted by hand") || !slices.ContainsFunc(s.Blocked, says) {

@@ -31,7 +31,7 @@ func nobodyIsToldAPassword(c *cluster.Cluster) func(t *testing.T) {
 		if len(told) > 0 || connected[pgtest.Distrusted] == 0 {
 			t.Error("a stranger was taken for the primary")
 		}
-		c.CtlOK("resume", "--auto-approve")
+		c.CtlOK("resume")
 		c.Await("a primary", func(s status.Status) error {
 			if s.Primary == "" {
 				return fmt.Errorf("none")

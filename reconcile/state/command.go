@@ -184,6 +184,8 @@ type Progress struct {
 type SetPause struct {
 	Paused bool   `json:"paused"`
 	Reason string `json:"reason,omitempty"`
+	// Failover begins atomically with the end of the pause; nil for none.
+	Failover *BeginFailover `json:"failover,omitempty"`
 }
 
 // SetReplication stops the replication to a standby, or starts it again.

@@ -49,6 +49,9 @@ func Transition(rec *Record, cmd Command) (*Record, error) {
 		err = next.recordProgress(cmd.At, *cmd.Progress)
 	case cmd.Pause != nil:
 		next.setPause(cmd.At, cmd.By, *cmd.Pause)
+		if begin := cmd.Pause.Failover; begin != nil {
+			err = next.beginFailover(cmd.At, cmd.By, *begin)
+		}
 	case cmd.SetReplication != nil:
 		err = next.setReplication(cmd.At, cmd.By, *cmd.SetReplication)
 	case cmd.RequestAction != nil:

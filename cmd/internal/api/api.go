@@ -155,7 +155,18 @@ type RotationStarted struct {
 	AdminToken string `json:"admin_token"`
 }
 
-// PauseRequest pauses the cluster's decisions, or resumes them.
+// ResumeRequest ends a pause.
+type ResumeRequest struct {
+	// Primary is the node whose data the cluster continues with. It is required if a manually promoted standby has
+	// commits that the primary lacks. Naming that standby begins a failover, and accepts the loss of the commits that
+	// only the primary has.
+	Primary string `json:"primary,omitempty"`
+	// OldPrimaryStopped confirms, for such a failover, that PostgreSQL does not run on an unreachable primary.
+	OldPrimaryStopped bool   `json:"old_primary_stopped,omitempty"`
+	By                string `json:"by,omitempty"`
+}
+
+// PauseRequest pauses the cluster's decisions.
 type PauseRequest struct {
 	Reason string `json:"reason,omitempty"`
 	By     string `json:"by,omitempty"`

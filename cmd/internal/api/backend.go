@@ -48,7 +48,8 @@ type Backend interface {
 	Admit(ctx context.Context, r AdmitRequest) error
 	// RotateSecrets begins to replace the cluster's tokens and passwords.
 	RotateSecrets(ctx context.Context, r RotateSecretsRequest) (RotationStarted, error)
-	Pause(ctx context.Context, paused bool, r PauseRequest) error
+	Pause(ctx context.Context, r PauseRequest) error
+	Resume(ctx context.Context, r ResumeRequest) error
 	Credentials(ctx context.Context) (Credentials, error)
 
 	// Preflight returns what Failover would do now.

@@ -150,10 +150,6 @@ func onNodes(cause state.Trigger) func(Backend, context.Context, NodesRequest) (
 	return func(b Backend, ctx context.Context, r NodesRequest) (RunStarted, error) { return b.Ask(ctx, cause, r) }
 }
 
-func pause(paused bool) func(Backend, context.Context, PauseRequest) error {
-	return func(b Backend, ctx context.Context, r PauseRequest) error { return b.Pause(ctx, paused, r) }
-}
-
 func changePrimary(kind state.FailoverKind) func(Backend, context.Context, FailoverRequest) (FailoverAnswer, error) {
 	return func(b Backend, ctx context.Context, r FailoverRequest) (FailoverAnswer, error) {
 		if err := r.check(kind); err != nil {

@@ -264,7 +264,7 @@ func (c *Client) Pause(ctx context.Context, request PauseRequest) error {
 }
 
 // Resume ends a pause.
-func (c *Client) Resume(ctx context.Context, request PauseRequest) error {
+func (c *Client) Resume(ctx context.Context, request ResumeRequest) error {
 	_, err := post[struct{}](ctx, c, "/resume", request)
 	return err
 }

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/reconcile/failover"
-	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )
 
@@ -43,20 +42,4 @@ func RestartQuestion(s status.Status, nodes []string) string {
 		question += fmt.Sprintf("\nClients of the primary %s are disconnected, and writes stop until it is back.", s.Primary)
 	}
 	return question
-}
-
-// ResumeQuestions asks whether to end a pause, for each node that somebody has promoted by hand meanwhile: first what it
-// has, then what becomes of it.
-func ResumeQuestions(s status.Status) [][2]string {
-	var questions [][2]string
-	for _, n := range s.Nodes {
-		if n.PromotedByHand == nil || !s.Paused {
-			continue
-		}
-		questions = append(questions, [2]string{
-			fmt.Sprintf("Node %s: %s.", n.Name, state.DescribePromotedByHand(n.Name, s.Primary, *n.PromotedByHand)),
-			fmt.Sprintf("PostgreSQL on %s is stopped when the cluster is resumed, and its data stays as it is until you choose. Resume?", n.Name),
-		})
-	}
-	return questions
 }

@@ -22,54 +22,51 @@ func (a app) pauseCommand() *cobra.Command {
 	}
 	cmd.Flags().StringVar(&reason, "reason", "", "`TEXT` that tells others why")
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
-		return a.setPause(ctx, (*api.Client).Pause, reason, true)
+		client, err := a.Client()
+		if err != nil {
+			return err
+		}
+		if err := client.Pause(ctx, api.PauseRequest{Reason: reason, By: a.Sys.User}); err != nil {
+			return err
+		}
+		return a.printPause(true, "Paused. The cluster changes nothing by itself until: ramctrl resume")
 	})
 	return cmd
 }
 
 func (a app) resumeCommand() *cobra.Command {
-	var approve bool
+	var request api.ResumeRequest
 	cmd := &cobra.Command{
 		Use:   "resume",
 		Short: "End a pause",
 		Long: `End a pause. The cluster then compares itself with its spec and corrects the
-differences; ramctrl plan shows them beforehand. A standby that was promoted by hand
-meanwhile is stopped. If something was written to it, its data stays as it is until you
-choose between its writes and those of the primary.`,
+differences; ramctrl plan shows them beforehand.
+
+If a standby was promoted by hand and has commits that the primary lacks, the cluster
+stays paused until --primary names the node to continue with. The commits that only
+the other node has are then lost to the cluster, but stay on that node's disk.`,
 		Example: `  ramctrl plan
-  ramctrl resume`,
+  ramctrl resume
+  ramctrl resume --primary b`,
 		Args: cobra.NoArgs,
 	}
+	cmd.Flags().StringVar(&request.Primary, "primary", "", "continue with the data of `NODE` after a manual promotion")
+	cmd.Flags().BoolVar(&request.OldPrimaryStopped, "old-primary-stopped", false, "confirm that PostgreSQL does not run on an unreachable primary")
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
-		if err := a.confirmResume(ctx, approve); err != nil {
+		client, err := a.Client()
+		if err != nil {
 			return err
 		}
-		return a.setPause(ctx, (*api.Client).Resume, "", false)
+		request.By = a.Sys.User
+		if err := client.Resume(ctx, request); err != nil {
+			return err
+		}
+		if request.Primary == "" {
+			return a.printPause(false, "Resumed.")
+		}
+		return a.printPause(false, fmt.Sprintf("Resumed with the data of node %s. Follow it with: ramctrl status --watch", request.Primary))
 	})
-	cmd.Flags().BoolVar(&approve, "auto-approve", false, "do not ask, even if a node was promoted by hand")
 	return cmd
-}
-
-// confirmResume asks the operator if a node was promoted by hand and has writes that the primary lacks.
-func (a app) confirmResume(ctx context.Context, approve bool) error {
-	client, err := a.Client()
-	if err != nil {
-		return err
-	}
-	status, err := client.Status(ctx)
-	if err != nil {
-		return err
-	}
-	if approve {
-		return nil
-	}
-	for _, question := range render.ResumeQuestions(status) {
-		fmt.Fprintln(a.HumanOut(), question[0])
-		if err := a.Confirm(ctx, question[1], approve); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // pauseOutput is pause -o json and resume -o json.
@@ -78,23 +75,10 @@ type pauseOutput struct {
 	Paused bool `json:"paused"`
 }
 
-type pauseRequest = func(*api.Client, context.Context, api.PauseRequest) error
-
-func (a app) setPause(ctx context.Context, request pauseRequest, reason string, paused bool) error {
-	client, err := a.Client()
-	if err != nil {
-		return err
-	}
-	if err := request(client, ctx, api.PauseRequest{Reason: reason, By: a.Sys.User}); err != nil {
-		return err
-	}
-	switch {
-	case a.JSON():
+func (a app) printPause(paused bool, message string) error {
+	if a.JSON() {
 		return a.PrintJSON(pauseOutput{cli.OutputFormat, paused})
-	case paused:
-		a.Say("Paused. The cluster changes nothing by itself until: ramctrl resume")
-	default:
-		a.Say("Resumed.")
 	}
+	a.Say("%s", message)
 	return nil
 }

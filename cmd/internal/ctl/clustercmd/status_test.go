@@ -229,32 +229,17 @@ func TestPauseAndResume(t *testing.T) {
 	}
 }
 
-func TestResumeAsksWhenANodeWasPromotedByHand(t *testing.T) {
-	paused := ctltest.Status()
-	paused.Paused = true
-	paused.Nodes[1].PromotedByHand = &pg.DivergedWAL{Timeline: 3, Transactions: 500}
-	for name, c := range map[string]struct {
-		answers *string
-		flags   []string
-		resumed int
-	}{
-		"without a terminal it changes nothing":  {nil, nil, 0},
-		"unless it was told not to ask":          {nil, []string{"--auto-approve"}, 1},
-		"an operator at a terminal can think":    {new("no\n"), nil, 0},
-		"and can go on, knowing what is to come": {new("yes\n"), nil, 1},
-	} {
-		t.Run(name, func(t *testing.T) {
-			f := newCluster(t)
-			f.Always("GET /status", paused)
-			f.Always("POST /resume", nil)
-			got := ctltest.Operator{Cluster: f, Answers: c.answers}.Run(t.Context(), append([]string{"resume"}, c.flags...)...)
-			if f.Made("POST /resume") != c.resumed || (got.Code == 0) != (c.resumed == 1) {
-				t.Errorf("resumed %d times: %+v", f.Made("POST /resume"), got)
-			}
-			if c.flags == nil && !strings.Contains(got.Stdout, "500 transactions") {
-				t.Errorf("it does not say why it asks: %+v", got)
-			}
-		})
+func TestResumeSendsTheChoiceOfAPrimary(t *testing.T) {
+	f := newCluster(t)
+	f.Always("POST /resume", nil)
+	got := ctltest.Operator{Cluster: f}.Run(t.Context(), "resume", "--primary", "b", "--old-primary-stopped")
+	if got.Code != 0 || !strings.Contains(got.Stdout, "Resumed with the data of node b") {
+		t.Errorf("%+v", got)
+	}
+	var request api.ResumeRequest
+	f.Sent("POST /resume", &request)
+	if diff := cmp.Diff(api.ResumeRequest{Primary: "b", OldPrimaryStopped: true, By: "ann@desk"}, request); diff != "" {
+		t.Error(diff)
 	}
 }
 

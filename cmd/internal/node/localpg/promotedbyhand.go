@@ -51,7 +51,9 @@ func (m *Manager) promotedByHand(ctx context.Context, inst *instance.Instance, a
 	if w.dump.Timeline != history.Timeline || w.dump.From != history.Begin() {
 		*w = writtenByHand{dump: pg.WALDump{DivergedWAL: pg.DivergedWAL{Timeline: history.Timeline, From: history.Begin()}}}
 	}
-	if w.at.IsZero() || w.pid != server.PID || server.PID != 0 && time.Since(w.at) > byHandInterval {
+	// The first commit has to be noticed at once: ramctrl resume decides by it.
+	due := w.dump.Transactions == 0 || time.Since(w.at) > byHandInterval
+	if w.at.IsZero() || w.pid != server.PID || server.PID != 0 && due {
 		ctx, cancel := context.WithTimeout(ctx, byHandTimeout)
 		defer cancel()
 		if err = inst.DumpWAL(ctx, pg.Switchpoint{Timeline: history.Timeline, LSN: max(w.dump.From, w.dump.To)}, &w.dump); err == nil {

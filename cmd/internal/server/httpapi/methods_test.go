@@ -124,7 +124,12 @@ func (m *methods) RotateSecrets(_ context.Context, _ api.RotateSecretsRequest) (
 	return noted[api.RotationStarted](m, "RotateSecrets")
 }
 
-func (m *methods) Pause(_ context.Context, _ bool, _ api.PauseRequest) error {
+func (m *methods) Resume(_ context.Context, _ api.ResumeRequest) error {
+	_, err := noted[struct{}](m, "Resume")
+	return err
+}
+
+func (m *methods) Pause(_ context.Context, _ api.PauseRequest) error {
 	_, err := noted[struct{}](m, "Pause")
 	return err
 }

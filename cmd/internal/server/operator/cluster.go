@@ -10,6 +10,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -151,17 +152,48 @@ func eventsAfter(rec *state.Record, after uint64, limit int) []state.Event {
 
 // Pause implements api.Backend. It returns when all agents know, so that whoever paused the
 // cluster can begin to work on it.
-func (b *Backend) Pause(ctx context.Context, paused bool, r api.PauseRequest) error {
-	if rec := b.Store.Record(); paused && rec.Assignments[rec.Primary].MakesWay() { // there would be no primary until the end of the pause
+func (b *Backend) Pause(ctx context.Context, r api.PauseRequest) error {
+	if rec := b.Store.Record(); rec.Assignments[rec.Primary].MakesWay() { // there would be no primary until the end of the pause
 		return api.Errorf(http.StatusConflict, "a standby is about to take the place of %s: pause when ramctrl status shows the new primary, or apply the spec without switchover_to first", rec.Primary)
 	}
 	err := b.Store.Propose(ctx, state.Command{
-		At: time.Now().UTC(), By: r.By, Pause: &state.SetPause{Paused: paused, Reason: r.Reason},
+		At: time.Now().UTC(), By: r.By, Pause: &state.SetPause{Paused: true, Reason: r.Reason},
 	})
 	if err == nil {
 		b.PushPause(ctx)
 	}
 	return err
+}
+
+// Resume implements api.Backend. It decides from reports that arrive after the request, because the operator may have
+// promoted a standby a moment ago.
+func (b *Backend) Resume(ctx context.Context, r api.ResumeRequest) error {
+	asked := time.Now()
+	b.await(ctx, state.FirstReportLimit, func(obs state.Observed) bool {
+		for _, v := range obs.Nodes {
+			if v.Reachable && v.SinceReport > time.Since(asked) {
+				return false
+			}
+		}
+		return b.Leader.ReadyToDecide()
+	})
+	if !b.Leader.ReadyToDecide() {
+		return errNewLeader
+	}
+	cmd, err := failover.Resume(b.Store.Record(), b.Leader.Observed(), r.Primary, r.OldPrimaryStopped)
+	if err != nil {
+		return api.Errorf(http.StatusConflict, "%s", err)
+	}
+	if err := b.Store.Propose(ctx, state.Command{At: time.Now().UTC(), By: r.By, Pause: cmd}); err != nil {
+		return err
+	}
+	if cmd.Failover != nil {
+		for _, a := range cmd.Failover.Assignments {
+			b.Push(a.Node, a.Assignment)
+		}
+	}
+	b.PushPause(ctx)
+	return nil
 }
 
 // Credentials implements api.Backend. The role is that of initdb, or ramd's own once somebody has changed

@@ -1,7 +1,6 @@
 package operator
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -14,6 +13,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/render"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/access"
+	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -90,14 +90,13 @@ func (b *Backend) previewSwitchover(ctx context.Context, to string) (api.Preview
 
 // previewResume shows what the cluster will do once it is no longer paused.
 func (b *Backend) previewResume() (api.PreviewAnswer, error) {
+	if _, err := failover.Resume(b.Store.Record(), b.Leader.Observed(), "", false); err != nil {
+		return api.PreviewAnswer{Text: render.Capital(err.Error())}, nil
+	}
 	desired, _ := b.desired(nil)
 	var text strings.Builder
 	err := render.Plan(&text, reconcile.Diff(desired, b.Store.Record(), b.Leader.Observed()), previewStyle)
-	var questions []string
-	for _, q := range render.ResumeQuestions(b.statusNow()) {
-		questions = append(questions, q[0]+"\n"+q[1])
-	}
-	return api.PreviewAnswer{Text: text.String(), Question: cmp.Or(strings.Join(questions, "\n\n"), "End the pause?")}, err
+	return api.PreviewAnswer{Text: text.String(), Question: "End the pause?"}, err
 }
 
 func (b *Backend) previewBackup(ctx context.Context, from string) (api.PreviewAnswer, error) {

@@ -93,7 +93,7 @@ func TestOnlyOperatorsAreOfferedActions(t *testing.T) {
 	}
 }
 
-func TestResumeAsksForEveryServerThatWasPromotedByHand(t *testing.T) {
+func TestResumeShowsEveryServerThatWasPromotedByHand(t *testing.T) {
 	b, server := settled(t, func(rec *state.Record) { rec.Pause = &state.Pause{By: "ann"} })
 	obs := b.Leader.Observed()
 	for _, name := range []string{"b", "c"} {
@@ -102,9 +102,17 @@ func TestResumeAsksForEveryServerThatWasPromotedByHand(t *testing.T) {
 		obs.Nodes[name] = node
 	}
 	b.Leader = fixedLeader{obs}
-	p, err := clientOf(t, server, access.Operator).Preview(t.Context(), api.ActionResume, "")
-	if err != nil || !strings.Contains(p.Question, "PostgreSQL on b is stopped") || !strings.Contains(p.Question, "PostgreSQL on c is stopped") {
-		t.Errorf("%q, %v", p.Question, err)
+	client := clientOf(t, server, access.Operator)
+	p, err := client.Preview(t.Context(), api.ActionResume, "")
+	// There is no Raft group, so that proposing a change would panic.
+	refusal := client.Resume(t.Context(), api.ResumeRequest{})
+	if err != nil || p.Question != "" || refusal == nil {
+		t.Fatalf("preview: %+v, %v; resume: %v", p, err, refusal)
+	}
+	for _, choice := range []string{"--primary a", "--primary b", "--primary c"} {
+		if !strings.Contains(p.Text, choice) || !strings.Contains(refusal.Error(), choice) {
+			t.Errorf("%s is missing:\n%s\n%s", choice, p.Text, refusal)
+		}
 	}
 }
 

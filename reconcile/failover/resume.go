@@ -1,0 +1,66 @@
+package failover
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// Resume returns the command that ends a pause. If a standby was promoted manually and has commits that the primary
+// lacks, the operator must name the node to continue with; otherwise keep may be empty. The error then lists the
+// choices.
+//
+// Naming the promoted node begins a failover in the same command, so that a stopped primary is not started in between.
+// oldPrimaryStopped is as in Consent.
+func Resume(rec *state.Record, obs state.Observed, keep string, oldPrimaryStopped bool) (*state.SetPause, error) {
+	primary, target := rec.Primary, ""
+	if f := rec.Failover; f != nil {
+		primary, target = f.OldPrimary, f.Target
+	}
+	promoted := promotedByHand(rec, obs)
+	switch {
+	case keep == "" && (len(promoted) == 0 || rec.Pause == nil), keep != "" && (keep == primary || keep == target):
+		return &state.SetPause{}, nil
+	case keep == "":
+		return nil, errors.New(describeChoices(obs, primary, promoted))
+	case rec.Pause == nil:
+		return nil, errors.New("the cluster is not paused: choose another primary with ramctrl failover")
+	case obs.Nodes[keep].Report.PromotedByHand == nil:
+		return nil, fmt.Errorf("node %s is not the primary, and has no commits from a manual promotion: see ramctrl status", keep)
+	}
+	resumed := *rec
+	resumed.Pause = nil
+	p := PreviewOf(&resumed, obs, state.KindFailover, keep, Consent{Loss: true, OldPrimaryStopped: oldPrimaryStopped})
+	if p.Refused() {
+		return nil, errors.New("the cluster stays paused: " + strings.Join(p.Refusals, "; "))
+	}
+	return &state.SetPause{Failover: BeginRequested(&resumed, state.KindFailover, keep, true)}, nil
+}
+
+// promotedByHand returns the standbys with commits from a manual promotion that no operator has given up. The last
+// report of an unreachable node counts too.
+func promotedByHand(rec *state.Record, obs state.Observed) (names []string) {
+	for _, n := range dataNodes(rec) {
+		r := obs.Nodes[n.Name].Report
+		replaced := rec.Requests[n.Name].Reinit || r.Data.Generation < rec.Assignments[n.Name].Generation
+		if r.PromotedByHand != nil && !replaced {
+			names = append(names, n.Name)
+		}
+	}
+	return names
+}
+
+func describeChoices(obs state.Observed, primary string, promoted []string) string {
+	var facts, choices strings.Builder
+	for _, name := range promoted {
+		fmt.Fprintf(&facts, "Node %s was promoted by hand, and the primary %s lacks its commits: %s.\n",
+			name, primary, obs.Nodes[name].Report.PromotedByHand)
+		fmt.Fprintf(&choices, "  ramctrl resume --primary %[1]s   fail over to %[1]s; commits that only %[2]s has are lost, and their WAL is kept\n",
+			name, primary)
+	}
+	return fmt.Sprintf("the cluster stays paused.\n%[1]sChoose the data to continue with:\n%[2]s"+
+		"  ramctrl resume --primary %[3]s   continue with %[3]s, without those commits; stop %[4]s and keep the data there",
+		&facts, &choices, primary, strings.Join(promoted, ", "))
+}

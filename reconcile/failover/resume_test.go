@@ -1,0 +1,50 @@
+package failover_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/reconciletest"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+func TestResumeAfterAManualPromotion(t *testing.T) {
+	for _, rule := range []struct {
+		name, seen, keep string
+		promoted         bool
+		// refusal is a part of the error. Otherwise primary is the record's after the command; empty in a failover.
+		refusal, primary string
+	}{
+		{name: "needs no choice if there was none", seen: "a stopped", primary: "a"},
+		{name: "offers the promoted node", seen: "a stopped", promoted: true, refusal: "ramctrl resume --primary b"},
+		{name: "offers the primary", promoted: true, refusal: "ramctrl resume --primary a"},
+		{name: "also if the promoted node is silent", seen: "b silent", promoted: true, refusal: "stays paused"},
+		{name: "continues with the primary", seen: "a stopped", keep: "a", promoted: true, primary: "a"},
+		{name: "never starts the primary that was not chosen", seen: "a stopped", keep: "b", promoted: true},
+		{name: "rejects another node", keep: "c", promoted: true, refusal: "node c is not the primary"},
+		{name: "rejects a failover that cannot succeed", seen: "b silent", keep: "b", promoted: true, refusal: "does not answer"},
+	} {
+		t.Run(rule.name, func(t *testing.T) {
+			w := reconciletest.SettledWorld(t, "a b c")
+			rec := reconciletest.Apply(t, w.Record, state.Command{Pause: &state.SetPause{Paused: true}})
+			obs := reconciletest.Observe(t, w, rule.seen)
+			if b := obs.Nodes["b"]; rule.promoted {
+				b.Report.PromotedByHand, b.Report.Server.Recovery = &pg.DivergedWAL{Timeline: 2, Transactions: 5}, false
+				obs.Nodes["b"] = b
+			}
+			cmd, err := failover.Resume(rec, obs, rule.keep, false)
+			if rule.refusal != "" || err != nil {
+				if err == nil || rule.refusal == "" || !strings.Contains(err.Error(), rule.refusal) {
+					t.Errorf("got %v, want %q", err, rule.refusal)
+				}
+				return
+			}
+			after := reconciletest.Apply(t, rec, state.Command{Pause: cmd})
+			if f := after.Failover; after.Pause != nil || after.Primary != rule.primary || f != nil && (f.Target != "b" || !f.AcceptLoss) {
+				t.Errorf("pause %v, primary %q, failover %+v", after.Pause, after.Primary, f)
+			}
+		})
+	}
+}
