@@ -147,3 +147,20 @@ func TestRewindDuringWhichRamdIsKilled(t *testing.T) {
 		})
 	}
 }
+
+func TestAHungRewindIsKilled(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	a, b := pgtest.Pair(t)
+	failOver(t, a, b, func() { a.SQL(t, "INSERT INTO public.t VALUES (66)"); a.MustStop(t) })
+	o := rewindOptions(t, a, b)
+	o.Source["port"] = stall(t, b, 4<<20)
+	config := a.Config
+	config.StallTimeout = 3 * time.Second
+	err := pgtest.Open(t, config).Rewind(t.Context(), o)
+	pgtest.WantError(t, err, standby.ErrRewindImpossible, "pg_rewind: killed, because it made no progress for 3s")
+	if pid := pgRewind(a); pid != 0 {
+		t.Errorf("pg_rewind still runs as process %d", pid)
+	}
+}
