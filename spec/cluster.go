@@ -245,9 +245,11 @@ type Failover struct {
 	// Allowed: "500ms" or more, and longer than Detect
 	Lease Duration `json:"lease"`
 	// RestartTimeout is how long the shutdown, and then the startup, may take in a planned restart of the primary before
-	// it counts as failed. It is five minutes unless set. The loss of its host is still detected after Detect.
+	// it counts as failed. The loss of its host is still detected after Detect.
 	//
 	// Allowed: Lease or more
+	//
+	// Default: "5m"
 	RestartTimeout Duration `json:"restart_timeout,omitempty"`
 }
 

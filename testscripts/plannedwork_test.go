@@ -36,7 +36,7 @@ func plannedSpec(nodes []string, connections int, restartTimeout time.Duration) 
 func blockStartup(t *testing.T, c *cluster.Cluster, name string) (release func()) {
 	t.Helper()
 	path := filepath.Join(c.DataDir(name), "postmaster.opts")
-	if err := errors.Join(os.Remove(path), syscall.Mkfifo(path, 0o600)); err != nil {
+	if err := errors.Join(os.RemoveAll(path), syscall.Mkfifo(path, 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	c.GiveToOwner(name, path)

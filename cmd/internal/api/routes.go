@@ -96,7 +96,7 @@ var Routes = []Route{
 	{"POST", "/clean", Admin, Leader, body(Backend.Clean), "Delete files that a node keeps and does not use."},
 	{"POST", "/admit", Admin, Leader, command(Backend.Admit), "Let a ramd that has lost its disk take its node's place in the cluster again."},
 	{"POST", "/pause", Operator, Leader, command(Backend.Pause).repeatable(), "Pause the cluster's decisions."},
-	{"POST", "/resume", Operator, Leader, command(Backend.Resume).repeatable(), "End a pause. The status is 409 if the request has to name a primary."},
+	{"POST", "/resume", Operator, Leader, command(Backend.Resume).repeatable(), "End a pause, unless the request has to name the primary to continue with."},
 
 	{"POST", "/notify/test", Operator, Leader, body(Backend.TestNotify), "Send a test message to the receivers of the spec's notify blocks."},
 
