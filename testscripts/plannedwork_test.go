@@ -139,6 +139,10 @@ func losesHostDuringRestart(t *testing.T, c *cluster.Cluster) {
 func cancelsQueuedRestart(t *testing.T, c *cluster.Cluster) {
 	standbys := others(abc, c.AwaitConverged().Primary)
 	first, queued := standbys[0], standbys[1]
+	// The switchover does not need a standby of priority 0, whose restart then holds up the other one.
+	spec := plannedSpec(abc, 34, time.Hour)
+	spec.Node[first] += "\npriority = 0"
+	c.Apply(spec.String())
 	postmaster, seq := c.Postmaster(queued), c.LastEvent()
 	release := blockStartup(t, c, first)
 	c.CtlOK("restart", first, queued, "--auto-approve", "--detach")
@@ -153,6 +157,7 @@ func cancelsQueuedRestart(t *testing.T, c *cluster.Cluster) {
 	if c.Postmaster(queued) != postmaster {
 		t.Error("the new primary was restarted")
 	}
+	c.Apply(plannedSpec(abc, 34, time.Hour).String())
 }
 
 func resumesAfterManualPromotion(t *testing.T, c *cluster.Cluster) {
