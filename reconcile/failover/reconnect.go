@@ -10,9 +10,9 @@ import (
 const ReconnectTimeout = 10 * time.Second
 
 // AwaitsReconnect reports whether a switchover should be delayed because a restart has just interrupted replication to
-// the target. An empty target stands for every promotable standby. The caller waits for at most ReconnectTimeout, and
-// then lets PreviewOf decide.
-func AwaitsReconnect(rec *state.Record, obs state.Observed, target string) bool {
+// a promotable standby. Not only the target counts, because the other members of the sync set have to take part. The
+// caller waits for at most ReconnectTimeout, and then lets PreviewOf decide.
+func AwaitsReconnect(rec *state.Record, obs state.Observed) bool {
 	if rec.Spec == nil || rec.Primary == "" || rec.Pause != nil {
 		return false
 	}
@@ -23,7 +23,7 @@ func AwaitsReconnect(rec *state.Record, obs state.Observed, target string) bool 
 		return false
 	}
 	for _, n := range rec.Spec.Nodes {
-		if n.Name == rec.Primary || !n.Promotable() || target != "" && n.Name != target {
+		if n.Name == rec.Primary || !n.Promotable() {
 			continue
 		}
 		view := obs.Nodes[n.Name]

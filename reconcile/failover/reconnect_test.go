@@ -34,27 +34,25 @@ func sendersFor(rec *state.Record) (senders []pg.WALSender) {
 func TestASwitchoverWaitsForReplicationAfterARestart(t *testing.T) {
 	w := reconciletest.SettledWorld(t, "a b c")
 	for _, rule := range []struct {
-		name, seen, restarts, target string
-		waits                        bool
+		name, seen, restarts string
+		waits                bool
 	}{
-		{"not in a healthy cluster", "", "", "b", false},
-		{"while the primary has no WAL sender for the target", "a without-sender b", "", "b", true},
-		{"while the target reports no stream", "b idle", "", "b", true},
-		{"for any standby if there is no target", "a without-sender c", "", "", true},
-		{"not for another standby than the target", "a without-sender c", "", "b", false},
-		{"while the primary has yet to stop", "", "a", "b", true},
-		{"while the primary starts", "a starting", "a", "b", true},
-		{"while the target restarts", "b stopped", "b", "b", true},
-		{"not for a primary that has failed", "a stopped", "", "b", false},
-		{"not for a target that is down", "b stopped", "", "b", false},
-		{"not for a target that disconnected long ago", "b idle, unsent 1m", "", "b", false},
+		{"not in a healthy cluster", "", "", false},
+		{"while the primary has no WAL sender for a standby", "a without-sender b", "", true},
+		{"while a standby reports no stream", "b idle", "", true},
+		{"while the primary has yet to stop", "", "a", true},
+		{"while the primary starts", "a starting", "a", true},
+		{"while a standby restarts", "b stopped", "b", true},
+		{"not for a primary that has failed", "a stopped", "", false},
+		{"not for a standby that is down", "b stopped", "", false},
+		{"not for a standby that disconnected long ago", "b idle, unsent 1m", "", false},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			rec := w.Record
 			if rule.restarts != "" {
 				rec = withRestart(rec, rule.restarts)
 			}
-			if got := failover.AwaitsReconnect(rec, reconciletest.Observe(t, w, rule.seen), rule.target); got != rule.waits {
+			if got := failover.AwaitsReconnect(rec, reconciletest.Observe(t, w, rule.seen)); got != rule.waits {
 				t.Errorf("waits: %t", got)
 			}
 		})

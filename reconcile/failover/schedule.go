@@ -32,7 +32,7 @@ func DecideScheduled(rec *state.Record, obs state.Observed, now time.Time) Sched
 		return ScheduledAction{Cancel: s.Cancel(fmt.Sprintf("the cluster had no leader at that time, nor in the %s after it", state.ScheduleGrace))}
 	case s.To == "" && rec.Failover == nil && rec.Primary != s.From:
 		return ScheduledAction{Cancel: s.Cancel(fmt.Sprintf("the primary has changed from %s to %s since", s.From, rec.Primary))}
-	case now.Sub(s.At) < ReconnectTimeout && AwaitsReconnect(rec, obs, s.To):
+	case now.Sub(s.At) < ReconnectTimeout && AwaitsReconnect(rec, obs):
 		return ScheduledAction{}
 	}
 	p := PreviewOf(rec, obs, state.KindSwitchover, s.To, Consent{})

@@ -29,7 +29,7 @@ func (b *Backend) Preflight(ctx context.Context, kind state.FailoverKind, r api.
 func (b *Backend) awaitReconnect(ctx context.Context, kind state.FailoverKind, r api.FailoverRequest) {
 	if kind == state.KindSwitchover && r.At.IsZero() {
 		b.await(ctx, failover.ReconnectTimeout, func(obs state.Observed) bool {
-			return !failover.AwaitsReconnect(b.Store.Record(), obs, r.To)
+			return !failover.AwaitsReconnect(b.Store.Record(), obs)
 		})
 	}
 }
