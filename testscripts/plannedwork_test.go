@@ -166,7 +166,7 @@ func resumesAfterManualPromotion(t *testing.T, c *cluster.Cluster) {
 	c.CtlOK("pause")
 	c.PgCtl(stale, "stop", "-m", "fast")
 	c.PgCtl(promoted, "promote")
-	c.Exec(promoted, "SET synchronous_commit = local; CREATE TABLE after_promotion AS SELECT 1 AS n")
+	c.Exec(promoted, "DO $$ BEGIN SET synchronous_commit = local; CREATE TABLE after_promotion AS SELECT 1 AS n; END $$")
 	err := c.AskAs(c.Token(), stale, http.MethodPost, "/resume", struct{}{}, nil)
 	if err == nil || !strings.Contains(err.Error(), "stays paused") {
 		t.Fatalf("POST /resume: %v", err)
