@@ -165,8 +165,8 @@ func TestAScheduledSwitchoverBeginsOrIsDropped(t *testing.T) {
 		{name: "the cluster is paused", prepare: reconciletest.PauseRecord, dropped: "the cluster is paused by ann"},
 		{name: "a failover is in progress", prepare: reconciletest.BeginFailover, dropped: "a failover is already in progress"},
 		{name: "another node is the primary", prepare: primaryIsB, dropped: "the primary has changed from a to b since"},
-		{name: "the target is the primary already", to: "b", prepare: primaryIsB, dropped: "node b is the primary already"},
-		{name: "it begins from another primary", to: "c", prepare: primaryIsB},
+		{name: "the target is the primary already", to: "b", seen: "a stopped", prepare: primaryIsB, dropped: "node b is the primary already"},
+		{name: "it begins from another primary", to: "c", seen: "a stopped", prepare: primaryIsB},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			w := reconciletest.SettledWorld(t, "a b c")
