@@ -1,14 +1,11 @@
 package speccmd
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
-	"strconv"
 
 	"github.com/google/renameio/v2"
 	"github.com/spf13/cobra"
@@ -37,19 +34,22 @@ func (a app) pullCommand() *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
 		Use:   "pull [SPEC]",
-		Short: "Write the spec in force into a spec file",
-		Long: `Write the spec in force into a spec file, after it was changed in another way: over
-REST, in SQL, by ramctrl rollback, or from another copy of the file.
+		Short: "Write the cluster's current spec into your spec files",
+		Long: `Write the cluster's current spec into your spec files, after it was changed in another
+way: over REST, in SQL, by ramctrl rollback, or from another copy of the files.
 
-If nodes were added or removed, only their blocks change, and comments and expressions
-stay. After other changes, the file gets the text of the revision in force, and the
-former text is kept beside it, in a file whose name ends in ~.
+Only the attributes and blocks that differ are changed; comments and other expressions
+are kept. Modules and variable files are never changed: if a differing block comes from
+a module or from for_each, the command names it and writes nothing. If a single file
+cannot be edited for another reason, it gets the text of the current revision, and the
+former text is kept in a file whose name ends in ~.
 
-SPEC is a file. Without it, ramctrl takes --spec, RAM_SPEC or ./cluster.hcl. A file with
-changes that were never applied stays as it is, unless --force is given. Sensitive
-values are neither compared nor written.`,
-		Example: `  ramctrl spec pull cluster.hcl`,
-		Args:    cobra.MaximumNArgs(1),
+SPEC is a file or a directory. Without it, ramctrl takes --spec, RAM_SPEC or
+./cluster.hcl. A spec with changes that were never applied stays as it is, unless
+--force is given. Sensitive values are neither compared nor written.`,
+		Example: `  ramctrl spec pull cluster.hcl
+  ramctrl spec pull clusters/orders && git diff`,
+		Args: cobra.MaximumNArgs(1),
 	}
 	f.add(cmd)
 	cmd.Flags().BoolVar(&force, "force", false, "replace changes that were never applied, too")
@@ -58,8 +58,8 @@ values are neither compared nor written.`,
 		if err != nil {
 			return err
 		}
-		if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
-			return cli.Usagef("ramctrl spec pull needs the name of a spec file, and %q is none: ramctrl history shows the revisions", path)
+		if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() && !info.IsDir() {
+			return cli.Usagef("ramctrl spec pull needs a spec file or directory, and %q is neither: ramctrl history shows the revisions", path)
 		}
 		return a.pull(ctx, path, f, force)
 	})
@@ -100,67 +100,59 @@ func (a app) pull(ctx context.Context, path string, f specFlags, force bool) err
 	return a.write(ctx, path, f, loaded, inForce)
 }
 
-// write puts the spec in force into a file, with as little change of the text as possible.
-func (a app) write(ctx context.Context, path string, f specFlags, loaded specfile.Loaded, inForce api.SpecAnswer) error {
-	before := loaded.Sources[0].Text
-	candidates := [][]byte{
-		hclspec.EditNodes(before, inForce.Spec),
-		hclspec.WithSensitiveDefaults([]byte(inForce.Source), before),
-		hclspec.Encode(withLiterals(inForce.Spec, loaded)),
+// write puts the current spec into the files, and changes as little of their text as possible.
+func (a app) write(ctx context.Context, path string, f specFlags, loaded specfile.Loaded, current api.SpecAnswer) error {
+	evaluate := func(sources []hclspec.Source) (*spec.Cluster, error) {
+		opts := a.specOptions(path, f)
+		opts.Overlay = map[string][]byte{}
+		for _, source := range sources {
+			opts.Overlay[source.Name] = source.Text
+		}
+		edited, diagnostics, err := specfile.Load(ctx, []string{path}, opts)
+		if err == nil && edited.Spec == nil {
+			err = fmt.Errorf("the result would be invalid: %s", diagnostics.First())
+		}
+		return edited.Spec, err
 	}
-	for i, text := range candidates {
-		if !a.means(ctx, path, f, text, inForce.Spec.PublicDigest()) {
-			continue
-		}
-		if i > 0 {
+	sources, err := editSources(loaded, current.Spec, evaluate)
+	if err != nil && !errors.Is(err, hclspec.ErrGenerated) && len(loaded.Sources) == 1 && len(loaded.Modules) == 0 {
+		only := loaded.Sources[0]
+		sources = []hclspec.Source{{Name: only.Name, Text: hclspec.WithSensitiveDefaults([]byte(current.Source), only.Text)}}
+		if c, _ := evaluate(sources); c != nil && c.PublicDigest() == current.Spec.PublicDigest() {
 			// This replaces a link that another user of the directory has made, and does not follow it.
-			if err := renameio.WriteFile(path+"~", before, 0o600); err != nil {
-				return fmt.Errorf("keep the former text: %w", err)
+			if err = renameio.WriteFile(only.Name+"~", only.Text, 0o600); err == nil {
+				a.Warn("The former text of %s is in %[1]s~.", only.Name)
 			}
-			a.Warn("The former text of %s is in %s~.", path, path)
 		}
-		if err := (specfile.Formatted{Path: path, Before: before, After: text}).Save(); err != nil {
+	}
+	if err != nil {
+		return fmt.Errorf("revision %d cannot be written into %s: %w. Edit the files yourself; ramctrl plan %[2]s shows the differences",
+			current.Revision, path, err)
+	}
+	for i, source := range sources {
+		file := specfile.Formatted{Path: source.Name, Before: loaded.Sources[i].Text, After: source.Text}
+		if err := file.Save(); err != nil {
 			return err
 		}
-		a.Say("Wrote revision %d into %s.", inForce.Revision, path)
-		return nil
-	}
-	return fmt.Errorf("revision %d cannot be written into %s: see ramctrl history %d", inForce.Revision, path, inForce.Revision)
-}
-
-// withLiterals returns a spec in which each value that is sealed only because it looks like a secret has the text from
-// the same place in the file. A value that is not a literal there, such as one from env(), must not be written into the
-// file, and stays sealed.
-func withLiterals(sealed *spec.Cluster, file specfile.Loaded) *spec.Cluster {
-	literals := map[string]string{} // by path
-	for _, v := range file.Spec.Values() {
-		if !v.Marked && bytes.Contains(file.Sources[0].Text, []byte(strconv.Quote(v.Text))) {
-			literals[v.Path] = v.Text
+		if file.Changed() {
+			a.Say("Wrote revision %d into %s.", current.Revision, source.Name)
 		}
 	}
-	return sealed.MapValues(func(v spec.Value) spec.Value {
-		if text, found := literals[v.Path]; found && !v.Marked && spec.IsPlaceholder(v.Text) {
-			v.Text = text
-		}
-		return v
-	})
+	return nil
 }
 
-// means reports whether a text in the place of a spec file is the spec with a digest.
-func (a app) means(ctx context.Context, path string, f specFlags, text []byte, digest string) bool {
-	if len(text) == 0 {
-		return false
+// editSources returns the files of a spec, edited so that they evaluate to want.
+func editSources(
+	loaded specfile.Loaded, want *spec.Cluster, evaluate func([]hclspec.Source) (*spec.Cluster, error),
+) (sources []hclspec.Source, err error) {
+	sources, have := loaded.Sources, loaded.Spec
+	for range 2 { // see hclspec.Edit
+		if sources, err = hclspec.Edit(sources, have, want); err != nil {
+			return nil, err
+		}
+		if have, err = evaluate(sources); err != nil || have.PublicDigest() == want.PublicDigest() {
+			return sources, err
+		}
 	}
-	// It is beside the file, because the text can name other files by their place.
-	try, err := os.CreateTemp(filepath.Dir(path), ".ramctrl-*")
-	if err != nil {
-		return false
-	}
-	defer os.Remove(try.Name())
-	_, err = try.Write(text)
-	if err := errors.Join(err, try.Close()); err != nil {
-		return false
-	}
-	read, findings, err := specfile.Load(ctx, []string{try.Name()}, a.specOptions(path, f))
-	return err == nil && !findings.HasErrors() && read.Spec.PublicDigest() == digest
+	return nil, errors.New("editing does not produce the same spec")
 }

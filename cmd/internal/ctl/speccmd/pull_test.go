@@ -13,6 +13,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/hclspec"
+	"github.com/ramhq/ram/spec/specfile"
 )
 
 func TestPullChangesAsLittleAsPossible(t *testing.T) {
@@ -41,6 +42,10 @@ variable "version" { default = 15 }
 		t.Fatal(err)
 	}
 	const memory = "# By hand.\ncluster \"demo\" {\n  postgres {\n    version    = 15\n    parameters = { work_mem = \"8MB\" }\n  }\n  node \"a\" { host = \"10.0.0.1\" }\n}\n"
+	withMemory := strings.Replace(file, "{ version = var.version }",
+		"{\n    version = var.version\n    parameters = {\n      work_mem = \"8MB\"\n    }\n  }", 1)
+	forced := strings.NewReplacer("= var.version", "= 15", "default = 15", "default = 16").Replace(withMemory)
+	withSecret := strings.Replace(memory, "work_mem", "ssl_passphrase_command", 1)
 	for name, c := range map[string]struct {
 		file    string
 		inForce *spec.Cluster
@@ -52,9 +57,11 @@ variable "version" { default = 15 }
 	}{
 		"nothing":                 {file, first, file, nil, file, "says the same as revision 2", false},
 		"a node":                  {file, more, "", nil, strings.Replace(file, "\n  }\n}", "\n  }\n\n  node \"node2\" {\n    host = \"10.0.0.2\"\n  }\n}", 1), "Wrote revision 2", false},
-		"everything":              {file, parse(memory), memory, nil, memory, "Wrote revision 2", true},
+		"a parameter":             {file, parse(memory), memory, nil, withMemory, "Wrote revision 2", false},
+		"a new sensitive value":   {file, parse(withSecret).Redacted(), withSecret, nil, withSecret, "Wrote revision 2", true},
+		"one without a source":    {file, parse(withSecret).Redacted(), "", nil, file, "postgres.parameters differs, but it has a new sensitive", false},
 		"what nobody has applied": {strings.Replace(file, "15", "16", 1), more, "", nil, strings.Replace(file, "15", "16", 1), "never applied", false},
-		"that too, if it is said": {strings.Replace(file, "15", "16", 1), parse(memory), memory, []string{"--force"}, memory, "Wrote revision 2", true},
+		"that too, if it is said": {strings.Replace(file, "15", "16", 1), parse(memory), memory, []string{"--force"}, forced, "Wrote revision 2", false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newCluster(t)
@@ -87,11 +94,11 @@ func TestPullKeepsTheSensitiveValuesOfTheFile(t *testing.T) {
 	for name, c := range map[string]struct {
 		variables, value string
 		withSource       bool
-		want             string // in the new file; empty if the file cannot be written
+		want             string // in the new file
 	}{
 		"a literal that looks like a secret":  {"", `"/usr/bin/x"`, false, `"/usr/bin/x"`},
 		"the default of a sensitive variable": {variable, "var.key", true, variable},
-		"a computed value is not written":     {"", `upper("marker")`, false, ""},
+		"a computed value is not written":     {"", `upper("marker")`, false, `upper("marker")`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			file := c.variables + "cluster \"demo\" {\n  postgres {\n    version    = 15\n" +
@@ -115,7 +122,7 @@ func TestPullKeepsTheSensitiveValuesOfTheFile(t *testing.T) {
 			}
 			got := ctltest.Operator{Cluster: f}.Run(t.Context(), "spec", "pull", path, "--force")
 			text, err := os.ReadFile(path)
-			if err != nil || strings.Contains(string(text), "8MB") != (c.want != "") || !strings.Contains(string(text), c.want) {
+			if err != nil || !strings.Contains(string(text), "8MB") || !strings.Contains(string(text), c.want) {
 				t.Errorf("%+v, %v, the file is now\n%s", got, err, text)
 			}
 		})
@@ -134,4 +141,45 @@ func TestPullLeavesAFileOfTheOlderRamd(t *testing.T) {
 	if text, err := os.ReadFile(path); err != nil || string(text) != file || !strings.Contains(got.Stderr, "ramctrl config import") {
 		t.Errorf("%+v, %v, the file is now\n%s", got, err, text)
 	}
+}
+
+func TestPullEditsTheFilesOfADirectoryButNoModule(t *testing.T) {
+	t.Chdir(t.TempDir())
+	files := map[string]string{
+		"db/base/main.hcl": "cluster {\n  postgres { version = 15 }\n}\n",
+		"db/cluster.hcl":   "module \"base\" { source = \"./base\" }\ncluster \"demo\"   {}\n",
+		"db/nodes.hcl":     "cluster \"demo\" {\n  node \"a\" {\n    host = \"10.0.0.1\"\n    zone = \"north\" # old\n  }\n}\n",
+	}
+	if err := os.MkdirAll("db/base", 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for path, text := range files {
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	loaded, diagnostics, err := specfile.Load(t.Context(), []string{"db"}, specfile.Options{})
+	if loaded.Spec == nil {
+		t.Fatal(err, diagnostics)
+	}
+	check := func(code int, says string) {
+		t.Helper()
+		f := newCluster(t)
+		f.Always("GET /spec", api.SpecAnswer{Revision: 2, Spec: loaded.Spec})
+		f.Always("GET /history", []state.Revision{})
+		got := ctltest.Operator{Cluster: f}.Run(t.Context(), "spec", "pull", "db", "--force")
+		if got.Code != code || !strings.Contains(got.Stdout+got.Stderr, says) {
+			t.Errorf("%+v", got)
+		}
+		for path, want := range files {
+			if text, err := os.ReadFile(path); err != nil || string(text) != want {
+				t.Errorf("%s is %q, %v", path, text, err)
+			}
+		}
+	}
+	loaded.Spec.Nodes[0].Zone, loaded.Spec.Postgres.HBAFirst = "south", true
+	check(1, "postgres.hba_first differs, but it comes from a module")
+	loaded.Spec.Postgres.HBAFirst = false
+	files["db/nodes.hcl"] = strings.Replace(files["db/nodes.hcl"], "north", "south", 1)
+	check(0, "Wrote revision 2 into db/nodes.hcl.")
 }

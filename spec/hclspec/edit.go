@@ -1,0 +1,327 @@
+package hclspec
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/hashicorp/hcl/v2/hclsyntax"
+	"github.com/hashicorp/hcl/v2/hclwrite"
+
+	"github.com/ramhq/ram/spec"
+)
+
+// ErrGenerated is wrapped by the error of [Edit] for a block that a module or for_each declares.
+var ErrGenerated = errors.New("it comes from a module or from for_each")
+
+// Edit returns the sources of the spec have, changed so that they describe want. It compares the encodings of both
+// specs, and changes only the attributes, elements and blocks that differ; comments and other expressions are kept.
+// Sensitive values are neither compared nor written: it is an error if one is new.
+//
+// The caller must evaluate the result. It can differ from want if a default depends on what was changed, in which case
+// a second Edit completes it, or if a changed value is set outside of the sources.
+func Edit(sources []Source, have, want *spec.Cluster) ([]Source, error) {
+	e := editor{files: map[string]*file{}, edits: map[string][]edit{}, expanded: map[*hclsyntax.Block]bool{}}
+	var cluster []*hclsyntax.Block
+	for _, source := range sources {
+		f := newFile(source)
+		if diags := f.parse(); diags.HasErrors() {
+			return nil, diags
+		}
+		e.files[source.Name] = f
+		cluster = append(cluster, blocksOfType(f.body.Blocks, "cluster")...)
+	}
+	if len(cluster) == 0 {
+		return nil, errors.New("there is no cluster block")
+	}
+	// Default IDs are positions, so want must be encoded with its nodes in the order that the sources will have.
+	ordered := *want
+	ordered.Nodes = slices.Clone(want.Nodes)
+	position := func(n spec.Node) int {
+		if i := slices.IndexFunc(have.Nodes, func(old spec.Node) bool { return old.Name == n.Name }); i >= 0 {
+			return i
+		}
+		return len(have.Nodes)
+	}
+	slices.SortStableFunc(ordered.Nodes, func(a, b spec.Node) int { return position(a) - position(b) })
+	if err := e.body(cluster, "", e.encode("<have>", have), e.encode("<want>", &ordered)); err != nil {
+		return nil, err
+	}
+	edited := slices.Clone(sources)
+	for i, source := range edited {
+		if edits := e.edits[source.Name]; len(edits) > 0 {
+			edited[i].Text = applyEdits(source.Text, edits)
+		}
+	}
+	return edited, nil
+}
+
+// editor collects the edits of one call of Edit.
+type editor struct {
+	files    map[string]*file // the sources and both encodings, by name
+	edits    map[string][]edit
+	expanded map[*hclsyntax.Block]bool
+}
+
+// edit replaces the bytes between two offsets.
+type edit struct {
+	from, to int
+	text     string
+}
+
+// applyEdits returns the edited text. If text is formatted, so is the result; otherwise only its new lines are.
+func applyEdits(text []byte, edits []edit) []byte {
+	slices.SortStableFunc(edits, func(a, b edit) int { return a.from - b.from })
+	var out []byte
+	written := map[int]bool{} // by line of out, from 0
+	done := 0
+	for _, e := range edits {
+		out = append(out, text[done:max(done, e.from)]...)
+		first, lines := bytes.Count(out, []byte("\n")), strings.Count(e.text, "\n")
+		if e.text != "" && (e.text == "\n" || !strings.HasSuffix(e.text, "\n")) {
+			lines++ // the rest of the last line follows it
+		}
+		for i := range lines {
+			written[first+i] = true
+		}
+		out, done = append(out, e.text...), max(done, e.to)
+	}
+	out = append(out, text[done:]...)
+	if bytes.Equal(hclwrite.Format(text), text) {
+		return hclwrite.Format(out)
+	}
+	lines := slices.Collect(bytes.Lines(out))
+	for i, line := range slices.Collect(bytes.Lines(hclwrite.Format(out))) { // it changes only spaces within lines
+		if written[i] && i < len(lines) {
+			lines[i] = line
+		}
+	}
+	return bytes.Join(lines, nil)
+}
+
+// encode returns the body of the cluster block that Encode writes.
+func (e *editor) encode(name string, c *spec.Cluster) *hclsyntax.Body {
+	f := newFile(Source{Name: name, Text: Encode(c.Redacted())})
+	if diags := f.parse(); diags.HasErrors() {
+		panic("hclspec: an encoded spec always parses: " + diags.Error())
+	}
+	e.files[name] = f
+	return blocksOfType(f.body.Blocks, "cluster")[0].Body
+}
+
+func (e *editor) text(n hclsyntax.Node) string {
+	return string(n.Range().SliceBytes(e.files[n.Range().Filename].Text))
+}
+
+// implicitBlocks exist even if they are not written. Encode omits them while all their attributes have their defaults.
+var implicitBlocks = []string{"replication", "failover", "ports", "keep"}
+
+// body edits the blocks that together are written for one object, whose encoding changes from have to want. There are
+// several only for the cluster, and none if the object is generated.
+func (e *editor) body(written []*hclsyntax.Block, path string, have, want *hclsyntax.Body) error {
+	for _, attr := range inTextOrder(want.Attributes) {
+		if err := e.attribute(written, path, attr.Name, have.Attributes[attr.Name], attr); err != nil {
+			return err
+		}
+	}
+	for _, attr := range inTextOrder(have.Attributes) {
+		if want.Attributes[attr.Name] == nil {
+			if err := e.attribute(written, path, attr.Name, attr, nil); err != nil {
+				return err
+			}
+		}
+	}
+	for _, b := range want.Blocks {
+		if err := e.block(written, path, b, findBlock(have.Blocks, b), b); err != nil {
+			return err
+		}
+	}
+	for _, b := range have.Blocks {
+		if findBlock(want.Blocks, b) == nil {
+			if err := e.block(written, path, b, b, nil); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// block edits the inner block with the type and label of like. Have is nil for a new block, want for a removed one.
+func (e *editor) block(parents []*hclsyntax.Block, path string, like, have, want *hclsyntax.Block) error {
+	path += strings.Join(append([]string{like.Type}, like.Labels...), ".") + "."
+	var written []*hclsyntax.Block
+	for _, parent := range parents {
+		if b := findBlock(parent.Body.Blocks, like); b != nil {
+			written = append(written, b)
+		}
+	}
+	switch {
+	case have == nil && len(written) == 0:
+		if len(parents) == 0 {
+			return cannotEdit(path, ErrGenerated)
+		}
+		if hasReferences(want.Body) {
+			return cannotEdit(path, errSensitive)
+		}
+		e.appendBlock(parents, want)
+		return nil
+	case want == nil && len(written) == 0:
+		return cannotEdit(path, ErrGenerated)
+	case want == nil && !slices.Contains(implicitBlocks, like.Type):
+		e.remove(written[0], true)
+		return nil
+	}
+	bodyOf := func(b *hclsyntax.Block) *hclsyntax.Body {
+		if b == nil {
+			return &hclsyntax.Body{}
+		}
+		return b.Body
+	}
+	return e.body(written, path, bodyOf(have), bodyOf(want))
+}
+
+// attribute edits one attribute. Have and want are nil where it has its default.
+func (e *editor) attribute(blocks []*hclsyntax.Block, path, name string, have, want *hclsyntax.Attribute) error {
+	if have != nil && want != nil && e.equal(have.Expr, want.Expr) {
+		return nil
+	}
+	i := slices.IndexFunc(blocks, func(b *hclsyntax.Block) bool { return b.Body.Attributes[name] != nil })
+	if len(blocks) == 0 || i < 0 && have != nil && name != "id" && name != "sync_standbys" {
+		return cannotEdit(path+name, ErrGenerated)
+	}
+	var written *hclsyntax.Attribute
+	if i >= 0 {
+		written = blocks[i].Body.Attributes[name]
+	}
+	if want == nil {
+		if written != nil {
+			e.expand(blocks[i])
+			e.remove(written, false)
+		}
+		return nil
+	}
+	text, err := e.expression(written, have, want)
+	switch {
+	case err != nil:
+		return cannotEdit(path+name, err)
+	case written != nil:
+		at := written.Expr.Range()
+		e.add(at.Filename, edit{at.Start.Byte, at.End.Byte, text})
+	default:
+		e.appendAttribute(blocks[0], name+" = "+text)
+	}
+	return nil
+}
+
+var errSensitive = errors.New("it has a new sensitive value")
+
+func cannotEdit(path string, reason error) error {
+	return fmt.Errorf("%s differs, but %w", strings.TrimSuffix(path, "."), reason)
+}
+
+func (e *editor) add(file string, change edit) { e.edits[file] = append(e.edits[file], change) }
+
+// expand spreads a block that is written on one line, which can hold only one attribute, over several lines. It returns
+// the offset at which lines can be appended.
+func (e *editor) expand(b *hclsyntax.Block) (end int) {
+	name, start, end := b.Range().Filename, b.OpenBraceRange.End.Byte, b.CloseBraceRange.Start.Byte
+	text := e.files[name].Text
+	if rest := bytes.TrimSpace(text[start:lineEnd(text, start)]); len(rest) == 0 || isComment(rest) {
+		return end
+	}
+	if !e.expanded[b] {
+		e.expanded[b] = true
+		e.add(name, edit{start, start, "\n"})
+		if len(b.Body.Attributes) > 0 {
+			e.add(name, edit{end, end, "\n"})
+		}
+	}
+	return end
+}
+
+// appendAttribute adds a line after the last attribute of a block.
+func (e *editor) appendAttribute(b *hclsyntax.Block, line string) {
+	name, at := b.Range().Filename, e.expand(b)
+	if !e.expanded[b] {
+		at = b.OpenBraceRange.End.Byte
+		for _, attr := range b.Body.Attributes {
+			at = max(at, attr.Range().End.Byte)
+		}
+		at = lineEnd(e.files[name].Text, at)
+	}
+	e.add(name, edit{at, at, line + "\n"})
+}
+
+// appendBlock adds a block after the last one of its type, or else at the end of the first parent.
+func (e *editor) appendBlock(parents []*hclsyntax.Block, b *hclsyntax.Block) {
+	text := "\n" + e.text(b) + "\n"
+	for _, parent := range slices.Backward(parents) {
+		if siblings := blocksOfType(parent.Body.Blocks, b.Type); len(siblings) > 0 {
+			last := siblings[len(siblings)-1].Range()
+			at := lineEnd(e.files[last.Filename].Text, last.End.Byte)
+			e.add(last.Filename, edit{at, at, text})
+			return
+		}
+	}
+	at := e.expand(parents[0])
+	e.add(parents[0].Range().Filename, edit{at, at, text})
+}
+
+// remove deletes the lines of an attribute or block, the comment above them, and optionally one empty line before.
+func (e *editor) remove(n hclsyntax.Node, withEmptyLine bool) {
+	at := n.Range()
+	text := e.files[at.Filename].Text
+	from := lineStart(text, at.Start.Byte)
+	if len(bytes.TrimSpace(text[from:at.Start.Byte])) > 0 { // inside a block of one line
+		e.add(at.Filename, edit{at.Start.Byte, at.End.Byte, ""})
+		return
+	}
+	above := func() []byte { return bytes.TrimSpace(text[lineStart(text, from-1):from]) }
+	for from > 0 && isComment(above()) {
+		from = lineStart(text, from-1)
+	}
+	if withEmptyLine && from > 0 && len(above()) == 0 {
+		from = lineStart(text, from-1)
+	}
+	e.add(at.Filename, edit{from, lineEnd(text, at.End.Byte), ""})
+}
+
+func isComment(line []byte) bool {
+	return bytes.HasPrefix(line, []byte("#")) || bytes.HasPrefix(line, []byte("//"))
+}
+
+// lineStart returns the offset of the line that contains an offset, and lineEnd that of the next line.
+func lineStart(text []byte, at int) int { return bytes.LastIndexByte(text[:at], '\n') + 1 }
+
+func lineEnd(text []byte, at int) int {
+	if rest := bytes.IndexByte(text[at:], '\n'); rest >= 0 {
+		return at + rest + 1
+	}
+	return len(text)
+}
+
+func blocksOfType(blocks []*hclsyntax.Block, kind string) []*hclsyntax.Block {
+	return slices.DeleteFunc(slices.Clone(blocks), func(b *hclsyntax.Block) bool { return b.Type != kind })
+}
+
+// findBlock returns the block with the type and labels of like, or nil.
+func findBlock(blocks []*hclsyntax.Block, like *hclsyntax.Block) *hclsyntax.Block {
+	for _, b := range blocks {
+		if b.Type == like.Type && slices.Equal(b.Labels, like.Labels) {
+			return b
+		}
+	}
+	return nil
+}
+
+// hasReferences reports whether an encoded body contains a sensitive value, which Encode writes as a variable.
+func hasReferences(body *hclsyntax.Body) bool {
+	for _, attr := range body.Attributes {
+		if len(attr.Expr.Variables()) > 0 {
+			return true
+		}
+	}
+	return slices.ContainsFunc(body.Blocks, func(b *hclsyntax.Block) bool { return hasReferences(b.Body) })
+}

@@ -1,0 +1,240 @@
+package hclspec_test
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ramhq/ram/reconcile/sim"
+	"github.com/ramhq/ram/spec"
+	"github.com/ramhq/ram/spec/hclspec"
+)
+
+func TestNodesAreEditedInATextWithComments(t *testing.T) {
+	parse := func(text []byte) *spec.Cluster {
+		t.Helper()
+		c, diagnostics := hclspec.Parse([]hclspec.Source{{Name: "x.hcl", Text: text}}, hclspec.Options{})
+		if diagnostics.HasErrors() {
+			t.Fatalf("%v\n%s", diagnostics, text)
+		}
+		return c
+	}
+	edit := func(text []byte, want *spec.Cluster) []byte {
+		t.Helper()
+		edited, err := hclspec.Edit([]hclspec.Source{{Name: "x.hcl", Text: text}}, parse(text), want)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return edited[0].Text
+	}
+	const before = `# Our shop.
+cluster "shop" {
+  postgres {
+    version = 15 # until spring
+  }
+
+  node "a" { host = "10.0.0.1" }
+  # The one under the stairs.
+  node "b" {
+    host = "10.0.0.2"
+  }
+  node "c" {
+    host = "10.0.0.3" # new disks
+  }
+
+  failover {
+    detect = "3s"
+  }
+}
+`
+	const after = `# Our shop.
+cluster "shop" {
+  postgres {
+    version = 15 # until spring
+  }
+
+  node "a" { host = "10.0.0.1" }
+  node "c" {
+    host = "10.0.0.3" # new disks
+    id   = 3
+  }
+
+  node "db7" {
+    id   = 7
+    host = "10.0.0.7"
+
+    ports {
+      postgres = 5433
+    }
+  }
+
+  failover {
+    detect = "3s"
+  }
+}
+`
+	want, _, err := parse([]byte(before)).RemoveNode(2)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if want, err = want.AddNode("db7", 7, "10.0.0.7", 5433); err != nil {
+		t.Fatal(err)
+	}
+	got := edit([]byte(before), want)
+	if diff := cmp.Diff(after, string(got)); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+	if parse(got).Digest() != want.Digest() {
+		t.Errorf("it means %+v, want %+v", parse(got), want)
+	}
+	want, _, err = want.RemoveNode(7)
+	if err != nil {
+		t.Fatal(err)
+	}
+	last := edit(got, want)
+	if parse(last).Digest() != want.Digest() || strings.Contains(string(last), "\n\n\n") {
+		t.Errorf("without the new node it is\n%s", last)
+	}
+	if want, _, err = want.RemoveNode(1); err != nil {
+		t.Fatal(err)
+	}
+	const oneLine = "cluster \"shop\" {\n  postgres { version = 15 }\n  node \"a\" { host = \"10.0.0.1\" }\n  node \"x\" { host = \"10.0.0.2\" }\n  node \"c\" { host = \"10.0.0.3\" }\n  failover { detect = \"3s\" }\n}\n"
+	const unaligned = "cluster \"shop\" {\n  postgres {version=15}\n"
+	text := strings.Replace(oneLine, "cluster \"shop\" {\n  postgres { version = 15 }\n", unaligned, 1)
+	if got := edit([]byte(text), want); !strings.HasPrefix(string(got), unaligned) {
+		t.Errorf("lines that do not change were formatted:\n%s", got)
+	}
+	if last := edit([]byte(oneLine), want); parse(last).Digest() != want.Digest() {
+		t.Errorf("blocks of one line become\n%s", last)
+	}
+	for _, text := range []string{"", "cluster {", "x = 1"} {
+		if got, err := hclspec.Edit([]hclspec.Source{{Text: []byte(text)}}, want, want); err == nil {
+			t.Errorf("%q becomes %q", text, got)
+		}
+	}
+}
+
+func parseSources(t *testing.T, sources ...hclspec.Source) *spec.Cluster {
+	t.Helper()
+	c, diagnostics := hclspec.Parse(sources, hclspec.Options{Env: func(string) (string, bool) { return "x", true }})
+	if c == nil {
+		t.Fatalf("%v\n%s", diagnostics, sources)
+	}
+	return c
+}
+
+func TestEditKeepsCommentsAndExpressions(t *testing.T) {
+	const before = `locals { network = "10.0.0.0/8" }
+cluster "shop" {
+  postgres {
+    version = 15
+    parameters = {
+      # For reports.
+      Work_Mem = "4MB" # measured
+      # No longer needed.
+      jit            = false
+      "app.password" = env("KEY")
+    }
+    hba = [
+      # Applications.
+      "host all all ${local.network} scram-sha-256",
+      "host all old 10.1.0.0/16 scram-sha-256" # retired
+    ]
+  }
+  node "a" {
+    host = "10.0.0.1"
+    tags = zipmap(["rack", "row"], ["r1", "2"])
+  }
+  failover { detect = "3s" } # slow network
+}
+`
+	const after = `locals { network = "10.0.0.0/8" }
+cluster "shop" {
+  postgres {
+    version = 15
+    parameters = {
+      # For reports.
+      Work_Mem        = "8MB" # measured
+      "app.password"  = env("KEY")
+      max_connections = 200
+    }
+    hba = [
+      "host all new 10.2.0.0/16 scram-sha-256",
+      # Applications.
+      "host all all ${local.network} scram-sha-256",
+    ]
+  }
+  node "a" {
+    host = "10.0.0.1"
+    tags = merge(zipmap(["rack", "row"], ["r1", "2"]), { rack = "r2", "row" = null })
+  }
+  failover {
+    detect    = "3s"
+    automatic = false
+  } # slow network
+
+  slot "feed" {
+  }
+}
+`
+	source := hclspec.Source{Name: "x.hcl", Text: []byte(before)}
+	want := parseSources(t, hclspec.Source{Name: "x.hcl", Text: []byte(after)})
+	edited, err := hclspec.Edit([]hclspec.Source{source}, parseSources(t, source), want.Redacted())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if diff := cmp.Diff(after, string(edited[0].Text)); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+}
+
+func TestEditReachesEveryGeneratedChange(t *testing.T) {
+	for seed := range uint64(200) {
+		g := sim.NewGenerator(seed)
+		have := g.Spec(1 + int(seed%5))
+		sources := []hclspec.Source{{Name: "x.hcl", Text: hclspec.Encode(have)}}
+		for range 4 {
+			keep := have.Nodes[slices.IndexFunc(have.Nodes, spec.Node.Promotable)].Name
+			want := g.Change(have, keep)
+			edited, err := hclspec.Edit(sources, have, want)
+			if err != nil {
+				t.Fatalf("seed %d: %v", seed, err)
+			}
+			got, _ := hclspec.ReadWithoutRules(edited[0])
+			if got == nil || got.Digest() != want.Digest() {
+				t.Fatalf("seed %d: from\n%s\ngot\n%s\nwant\n%s", seed, sources[0].Text, edited[0].Text, hclspec.Encode(want))
+			}
+			sources, have = edited, got
+		}
+	}
+}
+
+func TestEditLeavesGeneratedBlocksAlone(t *testing.T) {
+	source := hclspec.Source{Name: "x.hcl", Text: []byte(`cluster "shop" {
+  postgres { version = 15 }
+  node {
+    for_each = { a = "10.0.0.1", b = "10.0.0.2" }
+    host     = each.value
+  }
+}
+`)}
+	have := parseSources(t, source)
+	more, err := have.AddNode("c", 3, "10.0.0.3", 5432)
+	if err != nil {
+		t.Fatal(err)
+	}
+	edited, err := hclspec.Edit([]hclspec.Source{source}, have, more)
+	if err != nil || parseSources(t, edited...).Digest() != more.Digest() {
+		t.Errorf("with another node: %s, %v", edited, err)
+	}
+	fewer, _, err := have.RemoveNode(2)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := hclspec.Edit([]hclspec.Source{source}, have, fewer); !errors.Is(err, hclspec.ErrGenerated) {
+		t.Errorf("without a generated node: %v", err)
+	}
+}

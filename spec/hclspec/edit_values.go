@@ -1,0 +1,194 @@
+package hclspec
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/hashicorp/hcl/v2"
+	"github.com/hashicorp/hcl/v2/hclsyntax"
+)
+
+// element is an element of a literal list or map.
+type element struct {
+	key   string // in a map, in lower case; PostgreSQL ignores the case of parameters
+	at    hcl.Range
+	value hclsyntax.Expression
+}
+
+// elementsOf returns the elements of a literal list or map. Ok is false for other expressions.
+func elementsOf(expr hclsyntax.Expression) (list []element, isMap, ok bool) {
+	switch expr := expr.(type) {
+	case *hclsyntax.TupleConsExpr:
+		for _, value := range expr.Exprs {
+			list = append(list, element{at: value.Range(), value: value})
+		}
+		return list, false, true
+	case *hclsyntax.ObjectConsExpr:
+		for _, item := range expr.Items {
+			key, diags := item.KeyExpr.Value(nil)
+			if diags.HasErrors() {
+				return nil, false, false
+			}
+			at := hcl.RangeBetween(item.KeyExpr.Range(), item.ValueExpr.Range())
+			list = append(list, element{key: strings.ToLower(textOf(key)), at: at, value: item.ValueExpr})
+		}
+		return list, true, true
+	}
+	return nil, false, false
+}
+
+// equal compares two encoded values. All sensitive values are equal.
+func (e *editor) equal(a, b hclsyntax.Expression) bool {
+	as, _, isCollection := elementsOf(a)
+	if bs, _, ok := elementsOf(b); ok && isCollection {
+		return slices.EqualFunc(as, bs, func(a, b element) bool { return a.key == b.key && e.equal(a.value, b.value) })
+	}
+	return e.text(a) == e.text(b) || len(a.Variables()) > 0 && len(b.Variables()) > 0
+}
+
+// piece is an element of an edited list or map.
+type piece struct {
+	written *element // nil for a new element
+	wanted  *element // nil if the written element stays as it is
+}
+
+// expression returns the new text of a value. Written and have are nil if the attribute is absent there.
+func (e *editor) expression(written, have, want *hclsyntax.Attribute) (string, error) {
+	wanted, isMap, isCollection := elementsOf(want.Expr)
+	if isCollection && written != nil && have != nil {
+		old, _, _ := elementsOf(have.Expr)
+		literal, _, isLiteral := elementsOf(written.Expr)
+		switch {
+		case isMap && isLiteral:
+			return e.rewrite(written.Expr, literal, e.mapPieces(literal, old, wanted), isMap)
+		case isMap:
+			return e.merged(written.Expr, old, wanted)
+		case isLiteral && len(literal) == len(old):
+			return e.rewrite(written.Expr, literal, e.listPieces(literal, old, wanted), isMap)
+		}
+	}
+	if len(want.Expr.Variables()) > 0 {
+		return "", errSensitive
+	}
+	return e.text(want.Expr), nil
+}
+
+func findKey(elements []element, key string) *element {
+	if i := slices.IndexFunc(elements, func(el element) bool { return el.key == key }); i >= 0 {
+		return &elements[i]
+	}
+	return nil
+}
+
+func (e *editor) mapPieces(written, have, want []element) (pieces []piece) {
+	for i, el := range written {
+		old, next := findKey(have, el.key), findKey(want, el.key)
+		switch {
+		case old == nil && next == nil, old != nil && next != nil && e.equal(old.value, next.value):
+			pieces = append(pieces, piece{written: &written[i]})
+		case next != nil:
+			pieces = append(pieces, piece{written: &written[i], wanted: next})
+		}
+	}
+	for i, el := range want {
+		if findKey(written, el.key) == nil {
+			pieces = append(pieces, piece{wanted: &want[i]})
+		}
+	}
+	return pieces
+}
+
+// listPieces keeps each written element whose value is still wanted in this order.
+func (e *editor) listPieces(written, have, want []element) (pieces []piece) {
+	next := 0
+	for i, old := range have {
+		skip := slices.IndexFunc(want[next:], func(el element) bool { return e.equal(old.value, el.value) })
+		if skip < 0 {
+			continue
+		}
+		for j := range skip {
+			pieces = append(pieces, piece{wanted: &want[next+j]})
+		}
+		pieces, next = append(pieces, piece{written: &written[i]}), next+skip+1
+	}
+	for ; next < len(want); next++ {
+		pieces = append(pieces, piece{wanted: &want[next]})
+	}
+	return pieces
+}
+
+// merged overrides elements of a map that an expression computes. Null removes one.
+func (e *editor) merged(written hclsyntax.Expression, have, want []element) (string, error) {
+	var changes []string
+	for _, p := range e.mapPieces(have, have, want) {
+		if p.wanted != nil && len(p.wanted.value.Variables()) > 0 {
+			return "", errSensitive
+		} else if p.wanted != nil {
+			changes = append(changes, string(p.wanted.at.SliceBytes(e.files[p.wanted.at.Filename].Text)))
+		}
+	}
+	for _, old := range have {
+		if findKey(want, old.key) == nil {
+			changes = append(changes, fmt.Sprintf("%q = null", old.key))
+		}
+	}
+	return fmt.Sprintf("merge(%s, { %s })", e.text(written), strings.Join(changes, ", ")), nil
+}
+
+// rewrite returns the text of a literal list or map with other elements. If each element has lines of its own, it keeps
+// the comments above it and at the end of its line.
+func (e *editor) rewrite(literal hclsyntax.Expression, written []element, pieces []piece, isMap bool) (string, error) {
+	whole := literal.Range()
+	text := e.files[whole.Filename].Text
+	starts := map[hcl.Range]int{} // where the lines that belong to each element begin
+	head := lineEnd(text, whole.Start.Byte)
+	tail, ownLines := head, true
+	for _, el := range written {
+		ownLines = ownLines && tail <= el.at.Start.Byte
+		starts[el.at], tail = tail, lineEnd(text, el.at.End.Byte)
+	}
+	ownLines = ownLines && tail < whole.End.Byte
+	var parts []string
+	for _, p := range pieces {
+		code, err := e.pieceText(p)
+		if err != nil {
+			return "", err
+		}
+		before, after := []byte(nil), []byte("\n")
+		if ownLines && p.written != nil {
+			at := p.written.at
+			before, after = text[starts[at]:at.Start.Byte], text[at.End.Byte:lineEnd(text, at.End.Byte)]
+		}
+		if ownLines && !isMap && !bytes.HasPrefix(bytes.TrimSpace(after), []byte(",")) {
+			code += ","
+		}
+		if ownLines {
+			code = string(before) + code + string(after)
+		}
+		parts = append(parts, code)
+	}
+	switch {
+	case ownLines:
+		return string(text[whole.Start.Byte:head]) + strings.Join(parts, "") + string(text[tail:whole.End.Byte]), nil
+	case isMap:
+		return "{ " + strings.Join(parts, ", ") + " }", nil
+	}
+	return "[" + strings.Join(parts, ", ") + "]", nil
+}
+
+func (e *editor) pieceText(p piece) (string, error) {
+	slice := func(at hcl.Range) string { return string(at.SliceBytes(e.files[at.Filename].Text)) }
+	switch {
+	case p.wanted == nil:
+		return slice(p.written.at), nil
+	case len(p.wanted.value.Variables()) > 0:
+		return "", errSensitive
+	case p.written == nil:
+		return slice(p.wanted.at), nil
+	}
+	key := p.written.at
+	key.End = p.written.value.Range().Start
+	return slice(key) + e.text(p.wanted.value), nil
+}
