@@ -10,8 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
-
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
@@ -189,8 +187,8 @@ func (w *watched) steady(t *testing.T, want uint64) {
 	}
 }
 
-// checkHistory checks who made the last revisions, oldest first.
-func (w *watched) checkHistory(t *testing.T, want ...string) {
+// checkAuthor checks that one of several authors made the last revision.
+func (w *watched) checkAuthor(t *testing.T, want ...string) {
 	t.Helper()
 	var got struct {
 		Revisions []state.Revision `json:"revisions"`
@@ -198,12 +196,8 @@ func (w *watched) checkHistory(t *testing.T, want ...string) {
 	if err := json.Unmarshal([]byte(w.CtlOK("history", "-o", "json")), &got); err != nil {
 		t.Fatal(err)
 	}
-	by := []string{}
-	for _, r := range got.Revisions[max(0, len(got.Revisions)-len(want)):] {
-		by = append(by, r.By)
-	}
-	if diff := cmp.Diff(want, by); diff != "" {
-		t.Errorf("who made the last revisions (-want +got):\n%s", diff)
+	if by := got.Revisions[len(got.Revisions)-1].By; !slices.Contains(want, by) {
+		t.Errorf("the last revision is by %q, want one of %q", by, want)
 	}
 }
 
@@ -234,22 +228,21 @@ func TestWatch(t *testing.T) {
 		{"a link to a directory, as git-sync swaps it", func(t *testing.T, spec string) { t.Helper(); w.write(t, spec, "b") }, "b"},
 		{"a link to a link, as Kubernetes swaps it", func(t *testing.T, spec string) { t.Helper(); w.write(t, spec, "c") }, "c"},
 	} {
-		w.Part(first.name+" is applied, the other hosts' copies follow", func(t *testing.T) {
+		w.Part(first.name+" is applied when a second copy has the edit", func(t *testing.T) {
 			revision, spec := w.revision(), memory(10+n)
+			others := slices.DeleteFunc(slices.Clone(abc), func(node string) bool { return node == first.node })
 			first.edit(t, spec)
+			w.awaitWatch("node "+first.node, "a majority of the watched copies", strings.Join(others, ", "))
+			if got := w.revision(); got != revision {
+				t.Fatalf("one copy has made revision %d", got)
+			}
+			w.write(t, spec, others[0])
 			w.awaitRevision(revision + 1)
 			checkShown(t, w.Cluster, "work_mem", everywhere(fmt.Sprint(10+n, "MB")))
-			others := slices.DeleteFunc(slices.Clone(abc), func(node string) bool { return node == first.node })
-			for _, node := range others {
-				w.awaitWatch("node "+node, "stale copy")
-			}
-			w.steady(t, revision+1)
-			for _, node := range others {
-				w.write(t, spec, node)
-			}
+			w.awaitWatch("node "+others[1], "stale copy")
+			w.write(t, spec, others[1])
 			w.awaitAgreement()
 			w.steady(t, revision+1)
-			w.checkHistory(t, "watch on "+first.node)
 		})
 	}
 
@@ -291,11 +284,25 @@ func TestWatch(t *testing.T) {
 
 	w.Part("a revert by an edit is a new revision", func(t *testing.T) {
 		revision := w.revision()
-		w.write(t, memory(21), "a")
+		w.write(t, memory(21), abc...)
 		w.awaitRevision(revision + 1)
-		w.write(t, memory(21), "b", "c")
 		w.awaitAgreement()
 		checkShown(t, w.Cluster, "work_mem", everywhere("21MB"))
+	})
+
+	w.Part("a late host does not apply a reverted version again", func(t *testing.T) {
+		revision := w.revision()
+		w.write(t, memory(23), "a", "b")
+		w.awaitRevision(revision + 1)
+		w.awaitWatch("node c", "stale copy")
+		w.write(t, memory(21), "a", "b")
+		w.awaitRevision(revision + 2)
+		w.awaitAgreement()
+		w.write(t, memory(23), "c")
+		w.awaitWatch("node c", "a majority of the watched copies")
+		w.write(t, memory(21), "c")
+		w.awaitAgreement()
+		w.awaitRevision(revision + 2)
 	})
 
 	w.Part("a copy that stayed behind while its ramd was down is stale", func(t *testing.T) {
@@ -316,18 +323,18 @@ func TestWatch(t *testing.T) {
 		w.awaitRevision(revision + 1)
 	})
 
-	w.Part("an edit made while ramd was down is applied when it was made to what is in force", func(t *testing.T) {
+	w.Part("an edit made while ramd was down counts when ramd is back", func(t *testing.T) {
 		revision := w.revision()
 		w.Stop("c")
-		w.write(t, memory(31), "c")
+		w.write(t, memory(31), "a", "c")
 		w.start("c")
 		w.awaitRevision(revision + 1)
-		w.checkHistory(t, "watch on c")
-		w.write(t, memory(31), "a", "b")
+		w.checkAuthor(t, "watch on a", "watch on c")
+		w.write(t, memory(31), "b")
 		w.awaitAgreement()
 	})
 
-	w.Part("an edit of what is no longer in force is not applied", func(t *testing.T) {
+	w.Part("an edit of one outdated copy is not applied", func(t *testing.T) {
 		revision := w.revision()
 		w.Stop("c")
 		w.write(t, memory(32), "a", "b")
@@ -339,22 +346,25 @@ func TestWatch(t *testing.T) {
 		})
 		w.write(t, memory(33), "c")
 		w.start("c")
-		w.awaitWatch("node c", fmt.Sprintf("not changed from revision %d", revision+1))
+		w.awaitWatch("node c", "a majority of the watched copies")
 		w.steady(t, revision+1)
 		w.write(t, memory(32), "c")
 		w.awaitAgreement()
 	})
 
-	w.Part("after a rollback the copies are reported as stale", func(t *testing.T) {
+	w.Part("a rollback is reported, and lasts until the next edit", func(t *testing.T) {
 		revision := w.revision()
 		w.CtlOK("rollback", fmt.Sprint(revision-1), "--auto-approve")
 		for _, node := range abc {
 			w.awaitWatch("node "+node, "stale copy")
 		}
 		w.steady(t, revision+1)
-		w.write(t, memory(31), abc...)
+		w.write(t, memory(34), abc...)
+		w.awaitRevision(revision + 2)
 		w.awaitAgreement()
-		w.steady(t, revision+1)
+		w.write(t, memory(31), abc...)
+		w.awaitRevision(revision + 3)
+		w.awaitAgreement()
 	})
 
 	w.Part("nodes that come and go over REST are brought into the files by ramctrl spec pull", w.followREST)

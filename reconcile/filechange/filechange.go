@@ -1,54 +1,70 @@
-// Package filechange decides what an edited spec file means when ramd watches it (ramd start --watch).
+// Package filechange decides when a spec file that ramd watches (ramd start --watch) is applied.
+//
+// Several hosts can watch copies of the file, and each is updated at its own time. A version is applied when it is a new
+// edit ([Decide]) on a majority of the watching hosts ([Majority]). So a single copy that is late, or on another branch,
+// changes nothing, and a manual change of the spec lasts until the next edit.
 package filechange
 
 import (
+	"maps"
+	"slices"
+
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Decision says what a changed spec file is, and so whether its content is proposed.
+// Decision classifies the content of one host's spec file.
 type Decision string
 
+// The decisions.
 const (
-	InForce Decision = "same"    // the spec in force: nothing to do
-	Edited  Decision = "propose" // an edit of the spec in force: propose it
-	Stale   Decision = "stale"   // an old copy that nobody edited: do not propose it
-	Unknown Decision = "unknown" // an edit of a spec that is no longer in force: do not propose it
+	InForce Decision = "current" // it is the current spec
+	Edited  Decision = "edited"  // it has changed since the Baseline, and is proposed
+	Stale   Decision = "stale"   // a later revision has replaced it, so it is not proposed
 )
 
-// LastApplied is what a host's spec file held when it was last equal to the spec in force. The
-// zero LastApplied means that this is not known.
-type LastApplied struct {
+// Baseline is the last content of a host's spec file that was not a pending edit. The zero Baseline is unknown.
+type Baseline struct {
 	Digest string `json:"digest,omitempty"`
-	// Revision is the revision that was in force then, as far as the host knew. Two revisions
-	// can have the same content, so the digest alone does not say which one it was.
+	// Revision is the last revision at which the file was the current spec, or at which it was first read.
 	Revision uint64 `json:"revision,omitempty"`
 }
 
-// Decide decides about a spec file that has the digest now. An edit of the spec in
-// force is proposed, also when it goes back to older content, as after a git revert. A copy
-// that was only not updated is not proposed. If the file holds a revision that came into force
-// after lastApplied and has been replaced since, it is such a copy.
-func Decide(rec *state.Record, lastApplied LastApplied, now string) Decision {
-	if rec.Spec == nil {
-		return Edited
+// Decide classifies a spec file that has the digest now, and returns the next baseline. A return to earlier content, as
+// by git revert, is an edit too, unless that content was applied and replaced after the baseline's revision: the file is
+// then only catching up.
+func Decide(rec *state.Record, base Baseline, now string) (Decision, Baseline) {
+	switch {
+	case rec.Spec == nil:
+		return Edited, base
+	case now == rec.Spec.Digest():
+		return InForce, Baseline{now, rec.Revision}
+	case base.Digest == "":
+		return Stale, Baseline{now, rec.Revision}
 	}
-	inForce := rec.Spec.Digest()
-	if now == inForce {
-		return InForce
+	replaced := slices.ContainsFunc(rec.History, func(r state.Revision) bool {
+		return r.Digest == now && r.Number > base.Revision
+	})
+	if now == base.Digest || replaced {
+		return Stale, Baseline{now, base.Revision}
 	}
-	edited := lastApplied.Digest == inForce
-	known := false
-	for _, revision := range rec.History {
-		if revision.Digest == now {
-			known = true
-			edited = edited && revision.Number <= lastApplied.Revision
+	return Edited, base
+}
+
+// Majority reports whether more than half of the watching members have the edit that a node proposes, identified as in
+// [state.Report.SpecFileEdit]. Missing are the sorted names of the others. An unreachable member that is known to watch
+// counts against the edit, and so does any member whose first report a new leader still expects. The first spec needs no
+// majority.
+func Majority(rec *state.Record, obs state.Observed, proposer, edit string) (agreed bool, missing []string) {
+	agreeing := 1
+	for _, name := range slices.Sorted(maps.Keys(rec.Members)) {
+		view := obs.Nodes[name]
+		switch {
+		case name == proposer:
+		case view.Reachable && view.Report.WatchesSpec && view.Report.SpecFileEdit == edit:
+			agreeing++
+		case view.Report.WatchesSpec, !view.Reported && view.SinceReport < state.FirstReportLimit:
+			missing = append(missing, name)
 		}
 	}
-	switch {
-	case edited:
-		return Edited
-	case known:
-		return Stale
-	}
-	return Unknown
+	return rec.Spec == nil || agreeing > len(missing), missing
 }

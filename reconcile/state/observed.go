@@ -99,6 +99,9 @@ type Report struct {
 
 	// WatchesSpec is set if the ramd watches a spec file (ramd start --watch).
 	WatchesSpec bool `json:"watches_spec,omitempty"`
+	// SpecFileEdit is the [spec.Cluster.PublicDigest] of the watched spec file while it has an edit that is not applied
+	// yet; empty otherwise.
+	SpecFileEdit string `json:"spec_file_edit,omitempty"`
 	// SpecFileProblem is why the watched spec file is not applied; empty if it is, and if no file is
 	// watched.
 	SpecFileProblem string `json:"spec_file_problem,omitempty"`

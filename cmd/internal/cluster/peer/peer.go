@@ -91,9 +91,9 @@ type BootstrapRequest struct {
 // the change waits for; it is empty when the change was applied.
 type SpecFileChange struct {
 	Node string `json:"node"`
-	// LastApplied is what the file held when it was last the version in force.
-	LastApplied filechange.LastApplied `json:"last_applied"`
-	Apply       api.ApplyRequest       `json:"apply"`
+	// Baseline is what the file held when it was last the version in force.
+	Baseline filechange.Baseline `json:"baseline"`
+	Apply    api.ApplyRequest    `json:"apply"`
 }
 
 // ProbeRequest asks a node whether a PostgreSQL server answers. The answer is a bool.

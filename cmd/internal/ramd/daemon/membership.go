@@ -41,7 +41,9 @@ type membership struct {
 	audit   httpapi.Auditor
 	// auditedChange is the latest change of a watched spec file in the audit log, for each node.
 	auditedChange sync.Map
-	sensitive     sensitiveCache
+	// specFileEdit holds the string for Report.SpecFileEdit.
+	specFileEdit atomic.Value
+	sensitive    sensitiveCache
 
 	identity    *peer.IdentityFile
 	credentials *transport.Credentials // for the calls between members

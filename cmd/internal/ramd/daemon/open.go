@@ -256,6 +256,10 @@ func (m *membership) specWatch() specwatch.Config {
 	return specwatch.Config{
 		Path: m.opts.SpecPath, Load: m.opts.load, Node: m.start.Node.Name, DataDir: m.dataDir,
 		Store: m.store, IsMember: m.raft.IsMember, Propose: m.proposeFileChange, ShowProblem: m.agent.SetSpecFileProblem, Logger: m.log,
+		ReportEdit: func(edit string) {
+			m.specFileEdit.Store(edit)
+			m.agent.ReportNow()
+		},
 	}
 }
 

@@ -24,6 +24,7 @@ var errNoLeader = errors.New("no leader is known")
 func (m *membership) Report(ctx context.Context, r state.Report) (agent.Instructions, error) {
 	n := m.start.Node
 	r.WatchesSpec = m.opts.Watch
+	r.SpecFileEdit, _ = m.specFileEdit.Load().(string)
 	r.Listens = state.RamdAddress{Host: n.Host, APIPort: n.Ports.API, RaftPort: n.Ports.Raft}
 	answer, err := m.sendReport(ctx, r)
 	if err == nil && m.host != nil {

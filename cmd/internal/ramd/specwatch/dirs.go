@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/ramhq/ram/spec/specfile"
 )
@@ -44,4 +45,30 @@ func linkDirs(path string) []string {
 		}
 	}
 	return dirs
+}
+
+// checkoutLock returns the path of index.lock if the Git work tree that contains path has one, or else "". Git holds
+// this lock while it writes the files of a checkout, and leaves it behind if it is killed meanwhile.
+//
+// See https://git-scm.com/docs/gitrepository-layout.
+func checkoutLock(path string) string {
+	if real, err := filepath.EvalSymlinks(path); err == nil {
+		path = real
+	}
+	top := specfile.WorkTree(path)
+	if top == "" {
+		return ""
+	}
+	gitDir := filepath.Join(top, ".git")
+	if info, err := os.Lstat(gitDir); err == nil && info.Mode().IsRegular() && info.Size() < 4096 { // a linked work tree
+		text, _ := os.ReadFile(gitDir)
+		if gitDir = strings.TrimSpace(strings.TrimPrefix(string(text), "gitdir:")); !filepath.IsAbs(gitDir) {
+			gitDir = filepath.Join(top, gitDir)
+		}
+	}
+	lock := filepath.Join(gitDir, "index.lock")
+	if _, err := os.Lstat(lock); err != nil {
+		return ""
+	}
+	return lock
 }

@@ -1,6 +1,6 @@
 // Package specwatch makes a spec file the source of truth: it reads the file whenever it
-// changes, and proposes each edit of the version in force to the Raft leader. The file may lie on
-// several hosts. A copy that was not edited but is out of date is only reported.
+// changes, and proposes each complete edit to the Raft leader. Several hosts may have copies of
+// the file; package filechange decides which version is applied.
 package specwatch
 
 import (
@@ -23,6 +23,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/reconcile/filechange"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/hclspec"
 	"github.com/ramhq/ram/spec/specfile"
 )
@@ -31,6 +32,9 @@ const (
 	// quietTime is how long a file must have been left alone before it is read: editors
 	// write in several steps.
 	quietTime = 200 * time.Millisecond
+	// settleTime is how long an edit must stay the same before it is proposed. A spec can have several files, and be
+	// valid while only some of them are written.
+	settleTime = time.Second
 	// maxDelay is how long other changes in the same directory can delay reading the file.
 	maxDelay = 2 * time.Second
 	// pollInterval is how often the file is read without a signal: some file systems send
@@ -65,7 +69,9 @@ type Config struct {
 	Propose func(context.Context, peer.SpecFileChange) (waitsFor string, err error)
 	// ShowProblem shows in the cluster's status why the file is not applied; empty if it is.
 	ShowProblem func(string)
-	Logger      zerolog.Logger
+	// ReportEdit sets [state.Report.SpecFileEdit].
+	ReportEdit func(string)
+	Logger     zerolog.Logger
 }
 
 // Run watches the file until ctx ends.
@@ -83,7 +89,7 @@ func Run(ctx context.Context, cfg Config) error {
 
 // run reads the file whenever signals has an event. The zero Watcher has none.
 func run(ctx context.Context, cfg Config, signals *fsnotify.Watcher) error {
-	w := watcher{Config: cfg, lastApplied: loadLastApplied(cfg.DataDir)}
+	w := watcher{Config: cfg, baseline: loadBaseline(cfg.DataDir)}
 	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()
 	next := time.NewTimer(0)
@@ -122,11 +128,16 @@ func run(ctx context.Context, cfg Config, signals *fsnotify.Watcher) error {
 // watcher is the state between two looks at the file.
 type watcher struct {
 	Config
-	lastApplied filechange.LastApplied
-	lastProblem string // was logged last
-	held        string // digest of the content that waits for an operator
-	dirs        []string
-	revision    uint64 // was in force when the record was last read
+	baseline    filechange.Baseline
+	lastProblem string    // was logged last
+	edit        string    // digest of the edit that is not applied yet; empty for none
+	editedAt    time.Time // when edit was first read
+	// awaiting is set if the current check has called await, and awaitingSince is when consecutive checks began to.
+	awaiting      bool
+	awaitingSince time.Time
+	held          string // digest of the content that waits for an operator
+	dirs          []string
+	revision      uint64 // was in force when the record was last read
 	// firstSignal is the time of the first signal since the file was read; zero if there was
 	// none.
 	firstSignal time.Time
@@ -165,30 +176,53 @@ func (w *watcher) check(ctx context.Context) time.Duration {
 	if !w.IsMember() || !w.Store.Record().Formed() {
 		return retryDelay
 	}
+	if !w.awaiting {
+		w.awaitingSince = time.Time{}
+	}
+	w.awaiting = false
 	loaded, diagnostics, err := w.Load(ctx)
 	w.dirs = dirsOf(w.Path, loaded)
+	if lock := checkoutLock(w.Path); lock != "" {
+		w.setEdit(nil)
+		return w.await("spec file %s on node %s is not read while Git changes the work tree; if no git runs, remove %s",
+			w.Path, w.Node, lock)
+	}
 	switch {
 	case err != nil:
+		w.setEdit(nil)
 		w.problem("spec file %s on node %s cannot be read, nothing changes: %s", w.Path, w.Node, err)
 		return 0
 	case diagnostics.HasErrors():
+		w.setEdit(nil)
 		w.problem("spec file %s on node %s is not valid, nothing changes: %s", w.Path, w.Node, diagnostics.First())
 		return 0
 	}
+	return w.decide(ctx, loaded)
+}
+
+// decide acts on a valid file. It returns the same as check.
+func (w *watcher) decide(ctx context.Context, loaded specfile.Loaded) time.Duration {
 	rec, digest := w.Store.Record(), loaded.Spec.Digest()
-	switch filechange.Decide(rec, w.lastApplied, digest) {
-	case filechange.InForce:
-		if pending := rec.PendingSpec; pending != nil && pending.By == w.by() {
+	decision, baseline := filechange.Decide(rec, w.baseline, digest)
+	w.setBaseline(baseline)
+	if decision != filechange.Edited {
+		w.setEdit(nil)
+		if pending := rec.PendingSpec; decision == filechange.InForce && pending != nil && pending.By == w.by() {
 			return w.propose(ctx, loaded, digest) // withdraws the edit that waits for approval
 		}
+	}
+	switch decision {
+	case filechange.InForce:
 		w.applied(digest)
 		return 0
 	case filechange.Stale:
-		w.problem("%s on node %s is a stale copy: it holds an older revision than %d, which is in force; bring it up to date, for example with ramctrl spec pull", w.Path, w.Node, rec.Revision)
+		w.problem("%s on node %s is a stale copy: it differs from revision %d, which an edit of the watched copies would "+
+			"replace; bring it up to date, for example with ramctrl spec pull", w.Path, w.Node, rec.Revision)
 		return 0
-	case filechange.Unknown:
-		w.problem("%s on node %s was not changed from revision %d, which is in force: bring it up to date, or ramctrl apply it", w.Path, w.Node, rec.Revision)
-		return 0
+	}
+	w.setEdit(loaded.Spec)
+	if wait := settleTime - time.Since(w.editedAt); wait > 0 {
+		return wait
 	}
 	if digest == w.held && rec.PendingSpec != nil {
 		return 0 // Proposed once is enough: differing copies would replace each other forever.
@@ -196,17 +230,45 @@ func (w *watcher) check(ctx context.Context) time.Duration {
 	return w.propose(ctx, loaded, digest)
 }
 
+// setEdit records and reports the edit that the file has; nil for none.
+func (w *watcher) setEdit(edit *spec.Cluster) {
+	var digest, public string
+	if edit != nil {
+		digest, public = edit.Digest(), edit.PublicDigest()
+	}
+	if digest != w.edit {
+		w.edit, w.editedAt = digest, time.Now()
+		w.ReportEdit(public)
+	}
+}
+
+// await handles an obstacle that is normal while the copies are being updated. It becomes a problem if it lasts. The
+// result is that of check.
+func (w *watcher) await(format string, args ...any) time.Duration {
+	if w.awaitingSince.IsZero() {
+		w.awaitingSince = time.Now()
+	}
+	w.awaiting = true
+	if time.Since(w.awaitingSince) < revisionDelay {
+		return retryDelay
+	}
+	w.problem(format, args...)
+	return 0
+}
+
 // by says who proposes the edits of this file.
 func (w *watcher) by() string { return "watch on " + w.Node }
 
-// propose hands an edit of the version in force to the leader. It returns the same as check.
+// propose hands an edit to the leader. It returns the same as check.
 func (w *watcher) propose(ctx context.Context, loaded specfile.Loaded, digest string) time.Duration {
-	waitsFor, err := w.Propose(ctx, peer.SpecFileChange{Node: w.Node, LastApplied: w.lastApplied, Apply: api.ApplyRequest{
+	waitsFor, err := w.Propose(ctx, peer.SpecFileChange{Node: w.Node, Baseline: w.baseline, Apply: api.ApplyRequest{
 		Spec: loaded.Spec, Source: loaded.Text(), Cause: state.TriggerWatch, By: w.by(),
 	}})
 	switch {
 	case peer.HasStatus(err, http.StatusServiceUnavailable), peer.HasStatus(err, http.StatusMisdirectedRequest):
 		return retryDelay
+	case peer.HasStatus(err, http.StatusTooEarly):
+		return w.await("spec file %s on node %s is not applied yet: %s", w.Path, w.Node, err)
 	case peer.HasStatus(err, http.StatusConflict):
 		w.problem("spec file %s on node %s was not applied: %s", w.Path, w.Node, err)
 		return 0
@@ -226,12 +288,16 @@ func (w *watcher) propose(ctx context.Context, loaded specfile.Loaded, digest st
 func (w *watcher) applied(digest string) {
 	w.ShowProblem("")
 	w.lastProblem, w.held = "", ""
-	now := filechange.LastApplied{Digest: digest, Revision: w.Store.Record().Revision}
-	if w.lastApplied == now {
+	w.setEdit(nil)
+	w.setBaseline(filechange.Baseline{Digest: digest, Revision: w.Store.Record().Revision})
+}
+
+func (w *watcher) setBaseline(now filechange.Baseline) {
+	if w.baseline == now {
 		return
 	}
-	w.lastApplied = now
-	if err := saveLastApplied(w.DataDir, now); err != nil {
+	w.baseline = now
+	if err := saveBaseline(w.DataDir, now); err != nil {
 		w.Logger.Warn().Err(err).Msg("could not save which version the spec file holds; after a restart of ramd its next edit may need ramctrl apply")
 	}
 }
@@ -247,22 +313,22 @@ func (w *watcher) problem(format string, args ...any) {
 	w.Logger.Warn().Msg(message)
 }
 
-func lastAppliedPath(dataDir string) string { return filepath.Join(dataDir, "watched.json") }
+func baselinePath(dataDir string) string { return filepath.Join(dataDir, "watched.json") }
 
-// loadLastApplied returns the zero value if it is not known what the file held.
-func loadLastApplied(dataDir string) filechange.LastApplied {
-	var last filechange.LastApplied
-	b, err := os.ReadFile(lastAppliedPath(dataDir))
+// loadBaseline returns the zero value if it is not known what the file held.
+func loadBaseline(dataDir string) filechange.Baseline {
+	var last filechange.Baseline
+	b, err := os.ReadFile(baselinePath(dataDir))
 	if err != nil || json.Unmarshal(b, &last) != nil || !strings.HasPrefix(last.Digest, "sha256:") {
-		return filechange.LastApplied{}
+		return filechange.Baseline{}
 	}
 	return last
 }
 
-func saveLastApplied(dataDir string, last filechange.LastApplied) error {
+func saveBaseline(dataDir string, last filechange.Baseline) error {
 	b, err := json.Marshal(last)
 	if err != nil {
 		return err
 	}
-	return renameio.WriteFile(lastAppliedPath(dataDir), b, 0o600)
+	return renameio.WriteFile(baselinePath(dataDir), b, 0o600)
 }

@@ -3,14 +3,19 @@ package specwatch
 import (
 	"context"
 	"errors"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/fsnotify/fsnotify"
 	"github.com/rs/zerolog"
 
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/hclspec"
 	"github.com/ramhq/ram/spec/specfile"
 )
@@ -45,6 +50,49 @@ func TestSpecFileIsReadWithoutSignals(t *testing.T) {
 		cancel()
 		if err := <-ended; err != nil {
 			t.Error(err)
+		}
+	})
+}
+
+func TestAHalfWrittenSpecIsNotProposed(t *testing.T) {
+	dir := t.TempDir()
+	lock := filepath.Join(dir, ".git", "index.lock")
+	if err := errors.Join(os.Mkdir(filepath.Dir(lock), 0o700), os.WriteFile(lock, nil, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		var content, proposed, problem string
+		w := watcher{Config: Config{
+			Path: filepath.Join(dir, "cluster.hcl"), DataDir: dir, Store: formed{}, Logger: zerolog.Nop(),
+			IsMember: func() bool { return true },
+			Load: func(context.Context) (specfile.Loaded, hclspec.Diagnostics, error) {
+				return specfile.Loaded{Spec: spec.NewCluster(content)}, nil, nil
+			},
+			Propose: func(_ context.Context, change peer.SpecFileChange) (string, error) {
+				proposed += change.Apply.Spec.Name
+				return "", nil
+			},
+			ShowProblem: func(text string) { problem = text }, ReportEdit: func(string) {},
+		}}
+		read := func(text string, pause time.Duration) {
+			content = text
+			w.check(t.Context())
+			time.Sleep(pause)
+		}
+		read("locked", pollInterval)
+		read("locked", pollInterval)
+		if !strings.Contains(problem, lock) {
+			t.Errorf("the problem is %q", problem)
+		}
+		if err := os.Remove(lock); err != nil {
+			t.Fatal(err)
+		}
+		read("half", settleTime/2)
+		read("half", settleTime)
+		read("whole", settleTime)
+		read("whole", 0)
+		if proposed != "whole" || problem != "" {
+			t.Errorf("proposed %q, with the problem %q", proposed, problem)
 		}
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
@@ -15,8 +16,9 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// ApplyFileChange applies an edit of a watched spec file. A change that would destroy something
-// is kept in the record until an operator approves it; the answer then says what it waits for.
+// ApplyFileChange applies an edit of a watched spec file. It fails with status 425 until a majority of the watched
+// copies have the edit. A change that would destroy something is
+// kept in the record until an operator approves it; the answer then says what it waits for.
 func (b *Backend) ApplyFileChange(ctx context.Context, change peer.SpecFileChange) (waitsFor string, err error) {
 	if !b.Leader.Leads() {
 		return "", peer.ErrStarting
@@ -25,13 +27,17 @@ func (b *Backend) ApplyFileChange(ctx context.Context, change peer.SpecFileChang
 		return "", err
 	}
 	rec := b.Store.Record()
-	switch filechange.Decide(rec, change.LastApplied, change.Apply.Spec.Digest()) {
-	case filechange.Edited:
-		return b.applyOrHold(ctx, change.Apply)
+	switch decision, _ := filechange.Decide(rec, change.Baseline, change.Apply.Spec.Digest()); decision {
 	case filechange.InForce:
 		return "", b.withdraw(ctx, change.Apply.By)
+	case filechange.Stale:
+		return "", api.Errorf(http.StatusConflict, "revision %d has replaced this version: run ramctrl spec pull", rec.Revision)
 	}
-	return "", api.Errorf(http.StatusConflict, "the spec file on node %s was not changed from revision %d, which is in force: bring the file up to date, or ramctrl apply it", change.Node, rec.Revision)
+	if agreed, missing := filechange.Majority(rec, b.Leader.Observed(), change.Node, change.Apply.Spec.PublicDigest()); !agreed {
+		return "", api.Errorf(http.StatusTooEarly, "a majority of the watched copies must have the same edit, "+
+			"and those on %s do not: update them, or run ramctrl apply", strings.Join(missing, ", "))
+	}
+	return b.applyOrHold(ctx, change.Apply)
 }
 
 // withdraw removes the spec that waits for approval if it came from the same file, which now
