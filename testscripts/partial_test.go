@@ -46,6 +46,21 @@ func TestPartialFailures(t *testing.T) {
 		c.CheckHealthy()
 	})
 
+	c.Part("health checks fail during a slow shutdown", func(t *testing.T) {
+		node := "a"
+		if node == primaryOf(c) {
+			node = "b"
+		}
+		checkpointer := c.FindProcess(node, "checkpointer").PID
+		signalProcess(t, checkpointer, syscall.SIGSTOP)
+		c.CtlOK("restart", node, "--auto-approve", "--detach")
+		c.Until("/replica fails", cluster.Patience, func() bool {
+			return healthCheckStatus(t, c, node, "/replica") == http.StatusServiceUnavailable
+		})
+		signalProcess(t, checkpointer, syscall.SIGCONT) // fails unless the server is still shutting down
+		c.CheckHealthy()
+	})
+
 	c.Part("a damaged control file causes a failover, and reinit repairs the node", func(t *testing.T) {
 		old := primaryOf(c)
 		postmaster := c.Postmaster(old)
