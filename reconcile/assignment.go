@@ -9,6 +9,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/operation/adopt"
 	"github.com/ramhq/ram/reconcile/operation/tlsrollout"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
@@ -25,7 +26,11 @@ func (d *planner) targetAssignment(n spec.Node) state.Assignment {
 		Server:   state.ServerOf(d.desired, n),
 		Settings: d.settingsFor(n),
 		Ident:    d.desired.Postgres.Ident, DriftPolicy: d.desired.Drift,
-		MovedFrom: current.MovedFrom, TakeOver: d.takenOver(n, current), TLSCAFile: tlsrollout.CAFile(d.desired),
+		MovedFrom: current.MovedFrom, TLSCAFile: tlsrollout.CAFile(d.desired),
+	}
+	if current.TakeOver != nil {
+		ownSlot := d.readyToClone(n.Name) && !d.catchesUpInCascade(n.Name)
+		a.TakeOver = adopt.Remaining(d.operationInput(), n, current, ownSlot)
 	}
 	d.setTLS(&a, d.tls.Next)
 	d.assignSlots(&a, n, current)
@@ -115,11 +120,6 @@ func (d *planner) nextSerial(node string) uint64 {
 	}
 	r := d.obs.Nodes[node].Report
 	return max(r.Serial, r.WrittenSerial, r.LoadedSerial, r.StartedSerial, r.AppliedSerial) + 1
-}
-
-func reissue(node string, a state.Assignment) *state.StateChange {
-	a.Serial++
-	return &state.StateChange{Assignments: []state.NodeAssignment{{Node: node, Assignment: a}}}
 }
 
 func (d *planner) major() int { return d.desired.Postgres.Version }
@@ -321,12 +321,4 @@ func (d *planner) catchesUpInCascade(name string) bool {
 	return slices.ContainsFunc(d.obs.Nodes[d.primary.Name].Report.Server.Slots, func(slot pg.Slot) bool {
 		return slot.Name == pg.SlotName(name) && s.LSN < slot.RestartLSN
 	})
-}
-
-// slotOf returns the replication slot of a standby. One whose upstream was just restarted has no WAL receiver for some seconds.
-func slotOf(s pg.Server) string {
-	if s.Receiver != nil && s.Receiver.Slot != "" {
-		return s.Receiver.Slot
-	}
-	return s.Settings[pgconf.SlotSetting]
 }

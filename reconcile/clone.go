@@ -73,7 +73,7 @@ func (d *planner) cloneReason(n spec.Node, view state.NodeView, current state.As
 	case current.Generation == 0 || current.Role != state.RoleStandby:
 		return "it has no data yet"
 	case current.Server.DataDir != n.DataDir:
-		return "its data directory moves to " + dataDirName(n)
+		return "its data directory moves to " + state.DataDirName(n)
 	case !view.Reported:
 		return ""
 	case data.State == pg.DirUnknown && data.Generation == 0:

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/operation"
 	"github.com/ramhq/ram/reconcile/operation/tlsrollout"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
@@ -53,11 +54,11 @@ func (d *planner) planConfigure(n spec.Node, view state.NodeView, current, targe
 	case len(drift) > 0:
 		d.addDrift(n, drift)
 		s.Reason = "changed by hand: " + state.DescribeDrift(drift)
-		s.change = reissue(n.Name, current)
+		s.change = operation.Reissue(n.Name, current)
 		s.change.Assignments[0].Reverts = drift
 	case d.rec.Requests[n.Name].Reload:
 		s.Reason = "an operator requested a reload"
-		s.change = reissue(n.Name, current)
+		s.change = operation.Reissue(n.Name, current)
 	case !current.Equal(inWindow):
 		s.Reason, s.Disruption, s.elective = d.describeChanges(current, inWindow), d.disruptionBy(n), true
 	case !current.Equal(target) && current.Equal(next) && d.differsInTLS(next, target):

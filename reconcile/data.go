@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/operation/adopt"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -41,7 +42,7 @@ func (d *planner) planData() {
 		d.planExisting(d.primary)
 	}
 	for _, n := range d.nodes {
-		if !n.Witness && n.Name != d.primary.Name && !d.isExisting(n) {
+		if !n.Witness && n.Name != d.primary.Name && !adopt.Covers(d.rec, d.desired, n, d.obs.Nodes[n.Name].Report.Data) {
 			d.planStandby(n)
 		}
 	}
@@ -53,8 +54,8 @@ func (d *planner) planData() {
 // planInit plans the first data directory of the cluster, made by initdb or restored from a
 // backup.
 func (d *planner) planInit() {
-	if existing := d.existing(); existing != nil {
-		d.planTakeOver(*existing)
+	if adopt.Pending(d.rec, d.desired) { // planned here, because the clones of other nodes depend on its steps
+		d.planOperations(func(op activeOperation) bool { return op.Kind == adopt.Name })
 		return
 	}
 	name := d.primary.Name
@@ -119,16 +120,9 @@ func (d *planner) continueInit(view state.NodeView, current state.Assignment, so
 // (S6).
 func foreignData(n spec.Node, r state.Report) string {
 	if r.Data.State == pg.DirForeign {
-		return fmt.Sprintf("%s on node %s is not empty and is not a PostgreSQL data directory: empty it, or choose another data_dir, and run ramctrl apply", dataDirName(n), n.Name)
+		return fmt.Sprintf("%s on node %s is not empty and is not a PostgreSQL data directory: empty it, or choose another data_dir, and run ramctrl apply", state.DataDirName(n), n.Name)
 	}
-	return fmt.Sprintf("%s on node %s already holds a PostgreSQL cluster (system identifier %s): move it away, or choose another data_dir, and run ramctrl apply", dataDirName(n), n.Name, r.Data.SystemID)
-}
-
-func dataDirName(n spec.Node) string {
-	if n.DataDir == "" {
-		return "the data directory"
-	}
-	return n.DataDir
+	return fmt.Sprintf("%s on node %s already holds a PostgreSQL cluster (system identifier %s): move it away, or choose another data_dir, and run ramctrl apply", state.DataDirName(n), n.Name, r.Data.SystemID)
 }
 
 // wrongData returns the reason why ramd must not touch a node's data directory (S6), or an
@@ -156,7 +150,7 @@ func (d *planner) planExisting(n spec.Node) {
 		return
 	}
 	if n.Name == d.primary.Name && current.Server.DataDir != n.DataDir {
-		d.block(n.Name, "the data directory of node %s moves to %s when another node is the primary: run ramctrl switchover", n.Name, dataDirName(n))
+		d.block(n.Name, "the data directory of node %s moves to %s when another node is the primary: run ramctrl switchover", n.Name, state.DataDirName(n))
 	}
 	if !view.Reachable {
 		d.blockUnreachable(n, view)

@@ -2,9 +2,11 @@ package reconcile
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/operation/adopt"
 	"github.com/ramhq/ram/reconcile/operation/tlsrollout"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -44,8 +46,8 @@ func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 	switch {
 	case len(refused) > 0:
 		d.plan.Blocked = refused
-	case desired.ReleaseTo != "":
-		d.planRelease()
+	case desired.ReleaseTo != "": // the warnings are about a cluster that ram goes on managing
+		d.planSteps()
 	default:
 		d.addWarnings()
 		d.planSteps()
@@ -65,14 +67,15 @@ func (d *planner) planSteps() {
 	d.operations = d.activeOperations()
 	if d.rec.Failover != nil {
 		d.planFailover()
-		d.planOperations(func(op activeOperation) bool { return op.kind.DuringFailover })
+		d.planOperations(func(op activeOperation) bool { return op.kind.NeverSuspended })
 		return
 	}
 	d.includeRemovedPrimary()
 	d.planMoves()
-	d.primary, _ = d.firstPrimary()
+	d.primary = d.firstPrimary()
 	d.tls = tlsrollout.Choose(d.desired, d.rec, d.obs)
-	if d.planOperations(func(op activeOperation) bool { return op.exclusive }) {
+	if slices.ContainsFunc(d.operations, func(op activeOperation) bool { return op.exclusive }) {
+		d.planOperations(func(op activeOperation) bool { return op.exclusive || op.kind.NeverSuspended })
 		return
 	}
 	d.planMembers()
@@ -155,6 +158,20 @@ const inProgress = "in progress"
 
 // memberSlot is the replication slot through which a node streams, or one of another program, without a node.
 type memberSlot struct{ node, slot string }
+
+// firstPrimary is primaryNode, except during an adoption that has no primary in the spec yet: then it is the node
+// whose existing server is a primary.
+func (d *planner) firstPrimary() spec.Node {
+	if _, stays := d.desired.Node(d.rec.Primary); stays || !adopt.Pending(d.rec, d.desired) {
+		return primaryNode(d.rec, d.desired)
+	}
+	for _, n := range d.nodes {
+		if data := d.obs.Nodes[n.Name].Report.Data; adopt.Covers(d.rec, d.desired, n, data) && !data.Standby {
+			return n
+		}
+	}
+	return primaryNode(&state.Record{}, d.desired)
+}
 
 // primaryNode returns the current primary. For a cluster that never had one, it returns the
 // node that is to become the first: the one with the highest priority, and of several the

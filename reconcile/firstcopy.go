@@ -3,9 +3,10 @@ package reconcile
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/operation"
+	"github.com/ramhq/ram/reconcile/operation/adopt"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -38,8 +39,8 @@ func (d *planner) inTheWay(n spec.Node) string {
 	if data.State == "" || data.State == pg.DirAbsent {
 		return ""
 	}
-	if existing := d.existing(); existing != nil {
-		return notExisting(n, data, *existing)
+	if existing := adopt.Existing(d.rec, d.desired); existing != nil {
+		return adopt.Mismatch(n, data, *existing)
 	}
 	if d.rec.SystemID == 0 || data.SystemID != d.rec.SystemID {
 		return foreignData(n, d.obs.Nodes[n.Name].Report)
@@ -47,9 +48,9 @@ func (d *planner) inTheWay(n spec.Node) string {
 	switch reason := d.unusableCopy(data); {
 	case reason == "", d.isOutsideStandby(d.obs.Nodes[n.Name].Report):
 	case reason == noMarker && state.ExistingData(d.desired) != nil:
-		return fmt.Sprintf("%s on node %s is of a standby that ramd did not make, and that does not replicate from a node of this cluster now: start it as you did before, with host and port of %s in primary_conninfo as the spec has them, and ram takes it over without a copy; or move it away, and run ramctrl apply", dataDirName(n), n.Name, d.rec.Primary)
+		return fmt.Sprintf("%s on node %s is of a standby that ramd did not make, and that does not replicate from a node of this cluster now: start it as you did before, with host and port of %s in primary_conninfo as the spec has them, and ram takes it over without a copy; or move it away, and run ramctrl apply", state.DataDirName(n), n.Name, d.rec.Primary)
 	default:
-		return fmt.Sprintf("%s on node %s holds a copy of this cluster's data that ramd did not make and cannot use, because %s: move it away, and run ramctrl apply", dataDirName(n), n.Name, reason)
+		return fmt.Sprintf("%s on node %s holds a copy of this cluster's data that ramd did not make and cannot use, because %s: move it away, and run ramctrl apply", state.DataDirName(n), n.Name, reason)
 	}
 	return ""
 }
@@ -129,7 +130,9 @@ func (d *planner) planTakeOverOfLatecomer(n spec.Node, view state.NodeView, curr
 		a.TakeOver.FormerSlot = view.Report.Server.Receiver.Slot
 		a.Generation = max(view.Report.Data.Generation+1, d.rec.MinGeneration)
 	}
-	s.Details = d.describeTakeOver(n.Name, a)
+	details, settings := adopt.Describe(d.obs, a)
+	s.Details = details
+	d.addSettingChanges(n.Name, settings)
 	switch {
 	case len(s.After) > 0:
 	case !view.Reachable:
@@ -140,7 +143,7 @@ func (d *planner) planTakeOverOfLatecomer(n spec.Node, view state.NodeView, curr
 		a.Serial = d.nextSerial(n.Name)
 		s.change = &state.StateChange{Assignments: []state.NodeAssignment{{Node: n.Name, Assignment: a}}}
 	case !current.Equal(a):
-		s.change = reissue(n.Name, a)
+		s.change = operation.Reissue(n.Name, a)
 	}
 	d.addStep(s)
 	if p := view.Report.Problem; view.Reachable && p != nil {
@@ -171,7 +174,7 @@ func (d *planner) planUseOfCopy(n spec.Node, view state.NodeView, current state.
 		a.Serial = d.nextSerial(n.Name)
 		s.change = &state.StateChange{Assignments: []state.NodeAssignment{{Node: n.Name, Assignment: a}}}
 	case !current.Equal(a):
-		s.change = reissue(n.Name, a)
+		s.change = operation.Reissue(n.Name, a)
 	}
 	d.addStep(s)
 	if p := view.Report.Problem; view.Reachable && p != nil && p.Impossible {
@@ -194,42 +197,4 @@ func (d *planner) describeCopy(data pg.DataDirectory) (details []string) {
 		details = append(details, fmt.Sprintf("it is a copy of a primary: ramd first compares its WAL with that of %s, and leaves it alone if it has writes of its own", d.primary.Name))
 	}
 	return details
-}
-
-// warnOfOtherStandbys tells an operator, before a cluster is taken over, of standbys that are not in the spec. What else receives WAL,
-// such as pg_receivewal, cannot be told from them.
-func (d *planner) warnOfOtherStandbys() {
-	var standbys []string // by their names in pg_stat_replication
-	unnamed := 0
-	for _, n := range d.nodes {
-		found := d.obs.HostChecks[n.Name].Existing
-		switch {
-		case n.Witness, n.Name == d.primary.Name, d.obs.Nodes[n.Name].Report.Data.State == pg.DirAbsent:
-		case found != nil && found.Application != "":
-			standbys = append(standbys, found.Application)
-		default:
-			unnamed++
-		}
-	}
-	var others, awaited []string
-	for _, n := range d.nodes {
-		for _, s := range d.obs.Nodes[n.Name].Report.Server.Senders {
-			if i := slices.Index(standbys, s.Application); i >= 0 {
-				standbys = slices.Delete(standbys, i, i+1)
-			} else if s.State == "streaming" {
-				others = append(others, fmt.Sprintf("%s (from %s)", s.Application, n.Name))
-				if s.SyncState == "sync" || s.SyncState == "quorum" {
-					awaited = append(awaited, s.Application)
-				}
-			}
-		}
-	}
-	if len(others) <= unnamed {
-		return
-	}
-	d.plan.Warnings = append(d.plan.Warnings, fmt.Sprintf("the spec has no node for %s of WAL among %s: such a receiver stays as it is. ram never makes it the primary, nor has it follow another one, and after a failover its replication slot is gone unless the spec has a slot block for it. Add the node of a standby now or later, and it is taken over without a copy",
-		state.Count(len(others)-unnamed, "receiver"), strings.Join(others, ", ")))
-	if len(awaited) > 0 && unnamed == 0 {
-		d.plan.Warnings = append(d.plan.Warnings, fmt.Sprintf("commits wait for %s now, and with ram only for nodes of the spec: if a standby has to have every commit, add its node", strings.Join(awaited, ", ")))
-	}
 }

@@ -3,7 +3,6 @@ package reconcile
 import (
 	"fmt"
 
-	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -29,28 +28,4 @@ func (d *planner) planFailover() {
 			d.block(n.Name, "node %s: %s", n.Name, state.DescribePromotedByHand(n.Name, f.OldPrimary, *written))
 		}
 	}
-}
-
-// OtherPrimary returns a node that has a primary of an existing cluster besides the one that is taken over on this node, or an empty
-// string. Somebody may have promoted it because this node was lost. Until they have decided, no other primary may start: there are
-// no leases between them. certain is false if the node may have one, and its ramd does not answer.
-func OtherPrimary(rec *state.Record, obs state.Observed, node string) (other string, certain bool) {
-	if rec.Assignments[node].Role != state.RolePrimary || !hasNoPrimaryYet(rec, rec.Spec) {
-		return "", false
-	}
-	existing := state.ExistingData(rec.Spec)
-	for _, n := range rec.Spec.Nodes {
-		switch view := obs.Nodes[n.Name]; {
-		case n.Name == node || n.Witness:
-		case isPrimaryOf(existing, view.Report.Data):
-			return n.Name, true
-		case !view.Reachable && !obs.Nodes[node].Running():
-			other = n.Name
-		}
-	}
-	return other, false
-}
-
-func isPrimaryOf(existing *state.TakeOver, data pg.DataDirectory) bool {
-	return data.State == pg.DirCluster && data.SystemID == existing.SystemID && !data.Standby
 }

@@ -5,7 +5,9 @@ import (
 	"slices"
 
 	"github.com/ramhq/ram/reconcile/operation"
+	"github.com/ramhq/ram/reconcile/operation/adopt"
 	"github.com/ramhq/ram/reconcile/operation/minorupgrade"
+	"github.com/ramhq/ram/reconcile/operation/release"
 	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/operation/secrets"
 	"github.com/ramhq/ram/reconcile/operation/tlsrollout"
@@ -13,7 +15,9 @@ import (
 )
 
 // OperationKinds lists every kind of operation, in the order in which they are planned. It must not be modified.
-var OperationKinds = []*operation.Kind{&restore.Kind, &tlsrollout.Kind, &secrets.Kind, &minorupgrade.Kind}
+var OperationKinds = []*operation.Kind{
+	&restore.Kind, &release.Kind, &adopt.Kind, &tlsrollout.Kind, &secrets.Kind, &minorupgrade.Kind,
+}
 
 // CancelOperation returns the change that cancels an operation, or the reason why it cannot be cancelled.
 func CancelOperation(rec *state.Record, obs state.Observed, op state.Operation, by string) (state.StateChange, error) {
@@ -42,9 +46,10 @@ func (d *planner) activeOperations() (active []activeOperation) {
 	for _, kind := range OperationKinds {
 		op, summary := d.rec.ActiveOperation(kind.Name), ""
 		if kind.Implied != nil {
-			summary = kind.Implied(d.operationInput(state.Operation{}))
+			summary = kind.Implied(operation.Input{Spec: d.desired, Record: d.rec, Observed: d.obs})
 		}
-		if op == nil && summary != "" {
+		suspended := slices.ContainsFunc(active, func(op activeOperation) bool { return op.exclusive })
+		if op == nil && summary != "" && !suspended {
 			op = &state.Operation{Kind: kind.Name, Summary: summary, Phase: kind.Phases[0]}
 		}
 		if op != nil {
@@ -55,27 +60,37 @@ func (d *planner) activeOperations() (active []activeOperation) {
 	return active
 }
 
-func (d *planner) operationInput(op state.Operation) operation.Input {
+// operationInput returns the input of an operation, without Operation and Busy.
+func (d *planner) operationInput() operation.Input {
+	return operation.Input{
+		Spec: d.desired, Record: d.rec, Observed: d.obs, Preview: d.plan.Revision > d.rec.Revision, Primary: d.primary,
+		Planner: operation.Planner{
+			TargetAssignment: d.targetAssignment, NextSerial: d.nextSerial, StreamLost: d.streamLost, StandbyLost: d.standbyLost,
+			SettingValue: d.settingValue, NoRoomForSlots: d.noRoomForSlots, ArchivesByOther: d.archivesByOther,
+		},
+	}
+}
+
+// planOperations plans the operations that match and have not been planned yet.
+func (d *planner) planOperations(match func(activeOperation) bool) {
 	busy := slices.ContainsFunc(d.plan.Steps, func(s Step) bool {
 		return len(s.After) == 0 && s.WaitingFor == "" && d.obs.Nodes[s.Node].Report.Problem == nil
 	})
-	return operation.Input{Operation: op, Spec: d.desired, Record: d.rec, Observed: d.obs, Busy: busy}
-}
-
-// planOperations adds the steps of the operations that match, and reports whether there are any such operations.
-func (d *planner) planOperations(match func(activeOperation) bool) (found bool) {
 	for _, op := range d.operations {
 		if match(op) {
-			found = true
-			d.planOperation(op)
+			in := d.operationInput()
+			in.Operation, in.Busy = op.Operation, busy
+			d.addResult(op.Operation, op.kind.Next(in))
 		}
 	}
-	return found
+	d.operations = slices.DeleteFunc(d.operations, match)
 }
 
-func (d *planner) planOperation(op activeOperation) {
-	r := op.kind.Next(d.operationInput(op.Operation))
+func (d *planner) addResult(op state.Operation, r operation.Result) {
 	for _, s := range r.Steps {
+		if len(s.Settings) > 0 {
+			d.addSettingChanges(s.Node, s.Settings)
+		}
 		d.addStep(Step{
 			ID: s.ID, Kind: s.Kind, Node: s.Node, From: s.From, Summary: s.Summary, Reason: s.Reason,
 			Interrupts: s.Interrupts, Details: s.Details, After: d.planned(s.After...), WaitingFor: s.WaitingFor,
@@ -91,7 +106,10 @@ func (d *planner) planOperation(op activeOperation) {
 	}
 	if op.ID == 0 { // the first update of an implied operation starts it
 		u := r.Change.Operation
-		if u.Outcome != "" {
+		completed := slices.ContainsFunc(d.rec.Operations, func(o state.Operation) bool {
+			return o.Kind == op.Kind && o.Revision == d.rec.Revision && o.Outcome == state.OutcomeDone
+		})
+		if u.Outcome != "" || completed || d.rec.PlanningBlocker() != nil {
 			return
 		}
 		u.Kind, u.Summary = op.Kind, op.Summary

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/operation/adopt"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/state"
@@ -38,7 +39,7 @@ func Refusals(rec *state.Record, desired *spec.Cluster) []Obstacle {
 			refuse("", "%s", reason)
 		}
 	}
-	if primary, there := keepRemovedPrimary(rec, desired).Node(rec.Primary); rec.Primary != "" && !there && !hasNoPrimaryYet(rec, desired) {
+	if primary, there := keepRemovedPrimary(rec, desired).Node(rec.Primary); rec.Primary != "" && !there && !adopt.Pending(rec, desired) {
 		refuse(rec.Primary, "node %s is the primary and cannot be removed: make another node the primary first (ramctrl switchover)", rec.Primary)
 	} else if rec.Primary != "" && primary.Witness {
 		refuse(rec.Primary, "node %s is the primary and cannot become a witness", rec.Primary)
@@ -77,7 +78,7 @@ func refuseSlots(before, after []spec.Slot) string {
 // the spec in force no longer has, the desired spec together with that node. A failover can
 // choose such a node when it has more WAL than the others.
 func keepRemovedPrimary(rec *state.Record, desired *spec.Cluster) *spec.Cluster {
-	if rec.Spec == nil || rec.Primary == "" || hasNoPrimaryYet(rec, desired) {
+	if rec.Spec == nil || rec.Primary == "" || adopt.Pending(rec, desired) {
 		return desired
 	}
 	_, wanted := desired.Node(rec.Primary)
@@ -301,18 +302,6 @@ func (d *planner) addWarnings() {
 	}
 }
 
-// warnOfStandbysWithoutArchive tells an operator of standbys that would leave a gap in another program's archive as the primary.
-func (d *planner) warnOfStandbysWithoutArchive() {
-	if !d.archivesByOther(d.primary) {
-		return
-	}
-	for _, n := range d.nodes {
-		if n.Promotable() && !d.archivesByOther(n) {
-			d.plan.Warnings = append(d.plan.Warnings, fmt.Sprintf("%s archives its WAL, and %s would not after a failover: give both the same archive_mode and archive_command in parameters", d.primary.Name, n.Name))
-		}
-	}
-}
-
 // archivesByOther reports whether the spec has another program archive the WAL of a node.
 func (d *planner) archivesByOther(n spec.Node) bool {
 	return pgconf.ArchivedByOther(state.Assignment{Server: state.ServerOf(d.desired, n), Settings: pgconf.SettingsFor(d.desired, n)})
@@ -322,7 +311,7 @@ func (d *planner) archivesByOther(n spec.Node) bool {
 // program, or an empty string.
 func (d *planner) endsArchiving(n spec.Node) string {
 	found := d.obs.HostChecks[n.Name].Existing
-	if d.existing() == nil || found == nil || !found.Archives() || d.desired.Archive != nil {
+	if !adopt.Pending(d.rec, d.desired) || found == nil || !found.Archives() || d.desired.Archive != nil {
 		return ""
 	}
 	known, _ := pg.LookupSetting("archive_mode", d.major())
@@ -346,20 +335,6 @@ func (d *planner) noRoomForSlots(primary spec.Node) string {
 	if limit := d.settingValue(pgconf.SettingsFor(d.desired, primary)[name], name); int64(have+standbys) > limit {
 		return fmt.Sprintf("PostgreSQL on %s has %s, and needs %d more for a moment, which %s = %d does not allow: raise it to %d in parameters, and apply the spec",
 			primary.Name, state.Count(have, "replication slot"), standbys, name, limit, have+standbys)
-	}
-	return ""
-}
-
-// delayedStandby returns why a standby would hold up the take-over, or an empty string. After a restart, PostgreSQL replays the WAL
-// that it has before it connects to its primary, however late it does that.
-func (d *planner) delayedStandby() string {
-	const name = "recovery_min_apply_delay"
-	known, _ := pg.LookupSetting(name, d.major())
-	for _, n := range d.nodes {
-		delay := d.desired.Parameter(n, name)
-		if n.Name != d.primary.Name && d.isExisting(n) && d.rec.Assignments[n.Name].Role == "" && delay != "" && !known.Equal(delay, "0") {
-			return fmt.Sprintf("PostgreSQL on %s replays WAL %s late, and would not replicate for that long after its restart: remove its node from the spec, and it goes on as it is; or remove %s, which makes it catch up", n.Name, delay, name)
-		}
 	}
 	return ""
 }

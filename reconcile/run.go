@@ -193,27 +193,3 @@ func whyIncomplete(s state.RunStep, obs state.Observed, p Plan) string {
 	}
 	return ""
 }
-
-// lastApplied returns the last run that began because a spec was applied. Others, such as that of ramctrl reload, say nothing of a
-// take-over or a release that has failed, and must not repeat it.
-func lastApplied(rec *state.Record) (last uint64) {
-	for _, a := range rec.Assignments {
-		if a.TakeOver != nil {
-			last = max(last, a.TakeOver.Run) // the record may have forgotten it
-		}
-		if a.Release != nil {
-			last = max(last, a.Release.Run)
-		}
-	}
-	runs := rec.Runs
-	if rec.Run != nil {
-		runs = append(slices.Clip(runs), *rec.Run)
-	}
-	for _, run := range runs {
-		switch run.Trigger {
-		case state.TriggerApply, state.TriggerWatch, state.TriggerRollback, state.TriggerRelease:
-			last = max(last, run.ID)
-		}
-	}
-	return last
-}

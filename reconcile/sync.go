@@ -226,7 +226,10 @@ func describeSyncSet(s state.SyncSet) string {
 // WhyReplicationGoesOn returns why an operator may not stop the replication to a node, or an empty string. Commits must not wait
 // for ever, unless the spec lets them wait for fewer standbys.
 func WhyReplicationGoesOn(rec *state.Record, obs state.Observed, node string) string {
-	if rec.Failover != nil || rec.PlanningBlocker() != nil || rec.Primary == "" {
+	if op := rec.PlanningBlocker(); op != nil {
+		return op.Conflict().Error()
+	}
+	if rec.Failover != nil || rec.Primary == "" {
 		return "the cluster has no primary at present: try again when ramctrl status shows one"
 	}
 	if node == rec.Primary {

@@ -12,6 +12,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/operation/adopt"
 	"github.com/ramhq/ram/reconcile/sim"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -234,18 +235,18 @@ func TestPrimaryStaysDownWhileAnotherNodeHasOne(t *testing.T) {
 		c.lead()
 		c.act()
 	}
-	if other, _ := reconcile.OtherPrimary(c.rec, c.obs, "a"); other != "" {
+	if other, _ := adopt.OtherPrimary(c.rec, c.obs, "a"); other != "" {
 		t.Fatalf("a must not start because of %s, a standby", other)
 	}
 	running, standby := c.obs.Nodes["a"], c.obs.Nodes["b"]
 	lost, stopped := standby, running
 	lost.Reachable, stopped.Report.Server = false, pg.Server{State: pg.ServerStopped}
 	c.obs.Nodes["b"] = lost
-	if other, _ := reconcile.OtherPrimary(c.rec, c.obs, "a"); other != "" {
+	if other, _ := adopt.OtherPrimary(c.rec, c.obs, "a"); other != "" {
 		t.Errorf("a runs, and has to stop because of %s", other)
 	}
 	c.obs.Nodes["a"] = stopped // somebody may have promoted b since
-	if other, certain := reconcile.OtherPrimary(c.rec, c.obs, "a"); other != "b" || certain {
+	if other, certain := adopt.OtherPrimary(c.rec, c.obs, "a"); other != "b" || certain {
 		t.Errorf("a may start although b does not answer")
 	}
 	if plan := reconcile.Diff(c.rec.Spec, c.rec, c.obs); !slices.ContainsFunc(plan.Blocked, func(o reconcile.Obstacle) bool { return strings.Contains(o.Reason, "remove node b from the spec") }) {
@@ -253,7 +254,7 @@ func TestPrimaryStaysDownWhileAnotherNodeHasOne(t *testing.T) {
 	}
 	without := *c.rec
 	without.Spec = existingSpec(t, "a c")
-	if other, _ := reconcile.OtherPrimary(&without, c.obs, "a"); other != "" {
+	if other, _ := adopt.OtherPrimary(&without, c.obs, "a"); other != "" {
 		t.Errorf("a does not start although %s is removed", other)
 	}
 	c.obs.Nodes["a"], c.obs.Nodes["b"] = running, standby
@@ -261,18 +262,18 @@ func TestPrimaryStaysDownWhileAnotherNodeHasOne(t *testing.T) {
 	b.Report.Data.Standby, b.Reachable = false, false
 	c.obs.Nodes["b"] = b
 	for node, want := range map[string]string{"a": "b", "c": ""} {
-		if got, certain := reconcile.OtherPrimary(c.rec, c.obs, node); got != want || certain != (want != "") {
+		if got, certain := adopt.OtherPrimary(c.rec, c.obs, node); got != want || certain != (want != "") {
 			t.Errorf("%s must not start because of %q, want %q", node, got, want)
 		}
 	}
 	c.propose(state.Command{BeginStep: &state.BeginStep{Change: state.StateChange{
 		Revision: c.rec.Revision, GrantPrimary: &state.GrantPrimary{Node: "b", Term: c.rec.Term + 1},
 	}}})
-	if other, _ := reconcile.OtherPrimary(c.rec, c.obs, "a"); other != "b" {
+	if other, _ := adopt.OtherPrimary(c.rec, c.obs, "a"); other != "b" {
 		t.Errorf("a may start as soon as b is the primary that is taken over")
 	}
 	c.propose(state.Command{BeginStep: &state.BeginStep{Change: state.StateChange{Revision: c.rec.Revision, SystemID: 999}}})
-	if other, _ := reconcile.OtherPrimary(c.rec, c.obs, "a"); other != "" {
+	if other, _ := adopt.OtherPrimary(c.rec, c.obs, "a"); other != "" {
 		t.Errorf("a must not start because of %s, although there are leases", other)
 	}
 }

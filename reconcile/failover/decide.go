@@ -35,7 +35,9 @@ type NextAction struct {
 // Decide returns the next action. The leader calls it whenever it has observed something new.
 func Decide(rec *state.Record, obs state.Observed) NextAction {
 	switch {
-	case rec.Spec == nil || rec.Pause != nil || rec.SystemID == 0 || rec.FailoverBlocker() != nil:
+	case rec.Spec == nil || rec.Pause != nil || rec.SystemID == 0:
+		return NextAction{}
+	case rec.FailoverBlocker() != nil && !rec.Releasing(): // a release still restarts its primary
 		return NextAction{}
 	case rec.Failover == nil:
 		return checkPrimary(rec, obs)

@@ -127,10 +127,10 @@ func (p *previewer) checkCluster() {
 	switch {
 	case p.rec.Spec == nil || p.rec.SystemID == 0 || p.Primary == "":
 		p.refuse("the cluster has no primary yet: ramctrl plan shows what it waits for")
-	case p.rec.FailoverBlocker() != nil:
-		p.refuse("%s", p.rec.FailoverBlocker().Conflict())
 	case p.rec.Releasing():
 		p.refuse("%s", promoteByHand(p.rec, p.obs))
+	case p.rec.FailoverBlocker() != nil:
+		p.refuse("%s", p.rec.FailoverBlocker().Conflict())
 	case p.rec.Pause != nil:
 		p.refuse("the cluster is paused by %s: run ramctrl resume first", p.rec.Pause.By)
 	}

@@ -9,7 +9,9 @@ package operation
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 
+	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -27,8 +29,8 @@ type Kind struct {
 	// Implied is set for a kind that the spec starts, instead of a request. It returns the summary of the operation
 	// while the spec requires one, and an empty string otherwise. Input.Operation is not set.
 	Implied func(Input) (summary string)
-	// DuringFailover is set if Next is also called while a failover is in progress, which suspends other kinds.
-	DuringFailover bool
+	// NeverSuspended is set if Next is also called during a failover, and while another operation forbids planning.
+	NeverSuspended bool
 }
 
 // Input is everything that the decisions of an operation depend on. None of it may be modified.
@@ -41,6 +43,28 @@ type Input struct {
 	Observed state.Observed
 	// Busy is set while ordinary planning has steps that make progress.
 	Busy bool
+	// Preview is set if Spec has not been accepted yet.
+	Preview bool
+	// Primary is the primary or, before there is one, the node that becomes the first.
+	Primary spec.Node
+	Planner Planner
+}
+
+// Planner exposes decisions of ordinary planning to Kind.Next. Each field is the method of that name in package
+// reconcile, and depends only on the Input.
+type Planner struct {
+	// TargetAssignment returns the assignment that a node has once the cluster matches the spec.
+	TargetAssignment func(spec.Node) state.Assignment
+	// NextSerial returns the serial of a node's next assignment.
+	NextSerial func(node string) uint64
+	// StreamLost and StandbyLost report whether a standby has stopped replicating, and whether it will not resume soon.
+	StreamLost, StandbyLost func(node string) bool
+	// SettingValue parses an integer setting. An empty value stands for the default.
+	SettingValue func(value, name string) int64
+	// NoRoomForSlots returns why a primary cannot have a second slot for each standby, or an empty string.
+	NoRoomForSlots func(primary spec.Node) string
+	// ArchivesByOther reports whether the spec has another program archive the WAL of a node.
+	ArchivesByOther func(spec.Node) bool
 }
 
 // Result is the contribution of an operation to a plan. The zero Result waits.
@@ -62,6 +86,8 @@ type Step struct {
 	Interrupts      string
 	Details, After  []string
 	WaitingFor      string
+	// Settings are the settings of Node that the step changes, if the spec does not show that.
+	Settings []pgconf.ChangedSetting
 	// Change begins the step. It is nil while an agent works on the step, or while the step waits.
 	Change *state.StateChange
 }
@@ -152,4 +178,33 @@ func Encode(params any) json.RawMessage {
 func Params[P any](op state.Operation) (params P) {
 	_ = json.Unmarshal(op.Params, &params) // fails only for absent parameters, which stand for the zero value
 	return params
+}
+
+// LastApplied returns the last run that began because a spec was applied. Others, such as that of ramctrl reload, say nothing of a
+// take-over or a release that has failed, and must not repeat it.
+func LastApplied(rec *state.Record) (last uint64) {
+	for _, a := range rec.Assignments {
+		if a.TakeOver != nil {
+			last = max(last, a.TakeOver.Run) // the record may have forgotten it
+		}
+		if a.Release != nil {
+			last = max(last, a.Release.Run)
+		}
+	}
+	runs := rec.Runs
+	if rec.Run != nil {
+		runs = append(slices.Clip(runs), *rec.Run)
+	}
+	for _, run := range runs {
+		switch run.Trigger {
+		case state.TriggerApply, state.TriggerWatch, state.TriggerRollback, state.TriggerRelease:
+			last = max(last, run.ID)
+		}
+	}
+	return last
+}
+
+func Reissue(node string, a state.Assignment) *state.StateChange {
+	a.Serial++
+	return &state.StateChange{Assignments: []state.NodeAssignment{{Node: node, Assignment: a}}}
 }

@@ -61,7 +61,7 @@ func (h *host) report() state.Report {
 		r.FileSystems = []state.FileSystem{fileSystemWith(pg.GB)}
 	}
 	h.secretsVersion = max(h.secretsVersion, h.appliedRecord().Rotation.Version)
-	r.SecretsVersion = h.secretsVersion
+	r.SecretsVersion, r.ReleasedTo = h.secretsVersion, l.ReleasedTo
 	r.TLSVerified = h.server != nil && h.server.settings["ssl"] == "on"
 	switch {
 	case h.ramd.running != nil:

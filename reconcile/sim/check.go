@@ -40,6 +40,9 @@ func (w *World) acknowledge(h *host, at int) {
 		return // a restore has abandoned the history of this server
 	}
 	a := ack{id: h.disk.wal[at-1].id, at: at, guaranteed: allSynchronous(rec.Sync.All())}
+	if rec.Releasing() && a.guaranteed && !slices.ContainsFunc(w.hosts, func(o *host) bool { return o != h && o.has(a) }) {
+		w.violation("S2: during a release, %s acknowledges write %d, which no standby has", h.name, a.id)
+	}
 	p := w.byName[rec.Primary]
 	if p != nil && p != h {
 		switch {

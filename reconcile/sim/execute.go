@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"slices"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -42,7 +43,9 @@ func (h *host) begin(a state.Assignment, action nodeplan.Action) (problem string
 
 // needsLease reports whether an action makes the server a primary.
 func needsLease(a state.Assignment, action nodeplan.Action) bool {
-	return a.Role == state.RolePrimary && (action.Kind == nodeplan.ActStart || action.Kind == nodeplan.ActPromote)
+	return a.Role == state.RolePrimary && slices.Contains([]nodeplan.ActionKind{
+		nodeplan.ActStart, nodeplan.ActPromote, nodeplan.ActTakeOver, nodeplan.ActRelease,
+	}, action.Kind)
 }
 
 // hasLease reports whether the agent holds a lease for a term.
@@ -68,6 +71,10 @@ func (h *host) execute(a state.Assignment, action nodeplan.Action) {
 		h.startServer(a)
 	case nodeplan.ActStop:
 		s.stoppedAt = w.now + w.delay(1, 5)
+	case nodeplan.ActTakeOver:
+		h.adopt(a)
+	case nodeplan.ActRelease:
+		h.release(a)
 	case nodeplan.ActKill:
 		// Killed sessions acknowledge nothing, but exist for another moment.
 		s.stoppedAt, s.senders, s.waiting = w.now+w.delay(1, 3), nil, nil

@@ -39,8 +39,11 @@ type host struct {
 	disk            disk
 	hasReplacedCopy bool // the data directory that the latest copy has replaced is still there
 	usedStartPermit uint64
-	secretsVersion  uint64
-	lastAssignment  state.Assignment
+	// unmanaged is set before an adoption and after a release. formerConninfo is from before the adoption.
+	unmanaged, releasePrepared bool
+	formerConninfo             string
+	secretsVersion             uint64
+	lastAssignment             state.Assignment
 
 	// planned is the first assignment of a term that a plan has made, and not a failover, which leaves the
 	// settings as they are.

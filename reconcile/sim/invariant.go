@@ -20,6 +20,7 @@ func (w *World) checkAction(h *host, a state.Assignment, action nodeplan.Action)
 	if !h.ramd.heardLeader {
 		w.violation("S4: %s executes %s for assignment %d without having heard of a leader", h.name, action.Kind, a.Serial)
 	}
+	w.checkUnmanaged(h, action)
 	if d.state == pg.DirForeign {
 		w.violation("S6: %s: %s on a directory that is not PostgreSQL's", h.name, action.Kind)
 	}

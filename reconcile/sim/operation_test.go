@@ -2,12 +2,15 @@ package sim_test
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"testing"
 
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/operation"
+	"github.com/ramhq/ram/reconcile/operation/adopt"
 	"github.com/ramhq/ram/reconcile/operation/minorupgrade"
+	"github.com/ramhq/ram/reconcile/operation/release"
 	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/operation/secrets"
 	"github.com/ramhq/ram/reconcile/operation/tlsrollout"
@@ -45,6 +48,20 @@ func operationCases() map[state.OperationKind]operationCase {
 				return secrets.Start(rec, rotated)
 			}),
 			func(w *sim.World) bool { return slices.Equal(w.Record.AcceptedSecrets(), []state.Secrets{rotated}) },
+		},
+		release.Name: {
+			respecified(func(c *spec.Cluster) { c.ReleaseTo = spec.ReleaseToService }),
+			func(w *sim.World) bool { return w.Unmanaged() == 3 && w.KeptAllWrites() },
+		},
+		adopt.Name: {
+			func(t *testing.T, w *sim.World) {
+				w.StartExistingCluster(999)
+				w.Rounds(5)
+				accept(t, w, parse(t, operationSpec+"; existing=999"))
+			},
+			func(w *sim.World) bool {
+				return w.Unmanaged() == 0 && w.Record.SystemID == 999 && (w.KeptAllWrites() || w.Failovers() > 0)
+			},
 		},
 		tlsrollout.Name: {
 			respecified(func(c *spec.Cluster) { c.Postgres.TLS = spec.TLSOff }),
@@ -129,25 +146,27 @@ func TestEveryOperationReachesItsGoal(t *testing.T) {
 // tries to cancel it.
 func TestEveryOperationSurvivesFaults(t *testing.T) {
 	forOperations(t, func(t *testing.T, kind *operation.Kind, c operationCase) {
-		forSeeds(t, func(t *testing.T, seed uint64) {
-			w := sim.New(seed, parse(t, operationSpec))
-			c.start(t, w)
-			w.OnlyFaults(sim.HostDies, sim.HostStarts, sim.RamdDies, sim.RamdStarts, sim.ServerDies, sim.LeaderMoves,
-				sim.Isolated, sim.NetworkWorks, sim.MessagesLost)
-			if err := w.Run(int(seed%16), 60); err != nil {
-				t.Fatal(err)
-			}
-			if seed%3 == 0 {
-				t.Log("cancel:", w.Operate(sim.Cancel(kind.Name)))
-			}
-			if err := w.Run(400, 40); err != nil {
-				t.Fatal(err)
-			}
-			switch op := ended(t, w, kind); {
-			case op.Outcome == state.OutcomeCancelled && seed%3 == 0:
-			case op.Outcome != state.OutcomeDone || !c.reached(w):
-				t.Errorf("%+v\n%s", op, w.Transcript(150))
-			}
-		})
+		for seed := range seeds(t, 48, 4) {
+			t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
+				w := sim.New(seed, parse(t, operationSpec))
+				c.start(t, w)
+				w.OnlyFaults(sim.HostDies, sim.HostStarts, sim.RamdDies, sim.RamdStarts, sim.ServerDies, sim.LeaderMoves,
+					sim.Isolated, sim.NetworkWorks, sim.MessagesLost)
+				if err := w.Run(int(seed%16), 60); err != nil {
+					t.Fatal(err)
+				}
+				if seed%3 == 0 {
+					t.Log("cancel:", w.Operate(sim.Cancel(kind.Name)))
+				}
+				if err := w.Run(400, 40); err != nil {
+					t.Fatal(err)
+				}
+				switch op := ended(t, w, kind); {
+				case op.Outcome == state.OutcomeCancelled && seed%3 == 0:
+				case op.Outcome != state.OutcomeDone || !c.reached(w):
+					t.Errorf("%+v\n%s", op, w.Transcript(150))
+				}
+			})
+		}
 	})
 }

@@ -75,6 +75,7 @@ type parsedFiles struct {
 func (h *host) configValues() pgconf.HostValues {
 	return pgconf.HostValues{
 		Passfile: "/etc/" + h.name, Certificate: "/etc/" + h.name, Authorities: "/etc/ca.crt", Found: h.disk.files,
+		FormerConninfo: h.formerConninfo, FormerSlot: h.formerSlot(),
 		AwaitingPromotion: h.ramd.assignment.Role == state.RolePrimary && h.disk.files.Standby,
 	}
 }
@@ -84,6 +85,7 @@ func (h *host) observe() nodeplan.HostState {
 	l := nodeplan.HostState{
 		Data: h.disk.dataDirectory(), Server: h.probeServer(), Files: h.disk.files, HasReplacedCopy: h.hasReplacedCopy,
 		AppliedSerial: h.ramd.appliedSerial, UsedStartPermit: h.usedStartPermit, SyncEffectiveLSN: h.syncEffectiveLSN(),
+		ReleasedTo: h.releasedTo(), ReleasePrepared: h.releasePrepared,
 		Promoting: h.server != nil && h.server.promotedAt != 0,
 	}
 	if h.disk.state == pg.DirCluster {

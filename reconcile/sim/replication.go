@@ -81,10 +81,11 @@ func (w *World) connectReceiver(h *host) {
 	}
 	s := up.server
 	slot := up.disk.slots[want.slot]
-	if !s.accepts(h.addr, want.tls) || s.shuttingDown || s.settings[pgconf.PortSetting] != want.port || slot == nil || slot.lost || !canConnect(&h.disk, &up.disk) {
+	admitted := s.accepts(h.addr, want.tls) || want.former && s.listens()
+	if !admitted || s.shuttingDown || s.settings[pgconf.PortSetting] != want.port || slot == nil || slot.lost || !canConnect(&h.disk, &up.disk) {
 		return
 	}
-	x := &sender{standby: h.name, application: pg.ApplicationName(h.name), slot: slot, syncNames: s.syncNames()}
+	x := &sender{standby: h.name, application: h.application(), slot: slot, syncNames: s.syncNames()}
 	s.senders = append(slices.DeleteFunc(s.senders, func(o *sender) bool { return o.standby == h.name }), x)
 	r := &receiver{from: up, upstream: want, server: s, sender: x, diverged: !canFollow(&h.disk, &up.disk)}
 	h.server.receiver = r

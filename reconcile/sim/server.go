@@ -50,6 +50,7 @@ type server struct {
 type upstream struct {
 	host, port, slot string
 	tls              bool
+	former           bool // it connects with formerRole
 }
 
 // writable reports whether the server accepts writes.
@@ -134,7 +135,7 @@ func (s *server) apply(f pg.ConfigFiles) {
 		s.minimums = append(s.minimums, int(parseNumber(s.settings[name])))
 	}
 	info, _ := pg.ParseConninfo(s.settings["primary_conninfo"])
-	s.upstream = upstream{info["host"], info["port"], s.settings["primary_slot_name"], info["sslmode"] == "verify-full"}
+	s.upstream = upstream{info["host"], info["port"], s.settings["primary_slot_name"], info["sslmode"] == "verify-full", info["user"] == formerRole}
 	s.reloadPending = true
 	for _, x := range s.senders {
 		x.reloadPending = true
@@ -154,15 +155,19 @@ func (s *server) syncNames() pg.SyncNames {
 	return set
 }
 
+// listens reports whether the server accepts connections.
+func (s *server) listens() bool { return s.running && s.postmaster && !s.hung && s.stoppedAt == 0 }
+
 // accepts reports whether the replication role can connect to the server from an address, with or without TLS.
 func (s *server) accepts(addr string, tls bool) bool {
 	rule := " replication " + state.ReplicationRole + " " + addr + "/32 "
-	return s.running && s.postmaster && !s.hung && s.stoppedAt == 0 && (!tls || s.settings["ssl"] == "on") &&
+	return s.listens() && (!tls || s.settings["ssl"] == "on") &&
 		(strings.Contains(s.hba, "host"+rule) || tls && strings.Contains(s.hba, "hostssl"+rule))
 }
 
 // runServer lets the processes of a server do some of their work.
 func (w *World) runServer(h *host) {
+	h.runService()
 	s := h.server
 	if s == nil {
 		return

@@ -313,3 +313,11 @@ func Intern(list, like []string) []string {
 func EqualLists(a, b []string) bool {
 	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0] || slices.Equal(a, b))
 }
+
+// DataDirName names the data directory of a node in a message.
+func DataDirName(n spec.Node) string {
+	if n.DataDir == "" {
+		return "the data directory"
+	}
+	return n.DataDir
+}

@@ -90,10 +90,10 @@ func (r *Record) beginFailover(at time.Time, by string, cmd BeginFailover) error
 		return fmt.Errorf("%w: the failover was decided in term %d, and the cluster is in term %d", ErrStale, cmd.Term, r.Term)
 	case r.Pause != nil:
 		return fmt.Errorf("%w: the cluster is paused", ErrStale)
-	case r.FailoverBlocker() != nil:
-		return fmt.Errorf("%w: %w", ErrStale, r.FailoverBlocker().Conflict())
 	case r.Releasing():
 		return fmt.Errorf("%w: the servers are no longer ram's", ErrStale)
+	case r.FailoverBlocker() != nil:
+		return fmt.Errorf("%w: %w", ErrStale, r.FailoverBlocker().Conflict())
 	}
 	next, current := cmd.Failover, r.Failover
 	if current != nil {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/renameio/v2"
 
+	"github.com/ramhq/ram/cmd/internal/node/adopt"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
@@ -31,7 +32,7 @@ func (m *Manager) appliedSerialFile() string { return filepath.Join(m.stateDir, 
 
 // setApplied has the leader hear that the assignment is applied. A server that was taken over stays ram's from then on.
 func (m *Manager) setApplied(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
-	if err := keepTakenOver(ctx, inst, a); err != nil {
+	if err := adopt.Confirm(ctx, inst, a); err != nil {
 		return err
 	}
 	m.setAppliedSerial(a)

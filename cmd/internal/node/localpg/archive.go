@@ -18,7 +18,6 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/pg/clock"
-	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/sysuser"
 	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/pgconf"
@@ -261,23 +260,4 @@ func (m *Manager) newRecoverySource(ctx context.Context, repository string, need
 func (s *recoverySource) close() {
 	s.cancel()
 	<-s.done
-}
-
-// unarchivedTimeout is how long a take-over waits for WAL that is not archived yet. A clean shutdown would archive it while clients
-// wait.
-const unarchivedTimeout = time.Minute
-
-// awaitArchived waits until the server has archived its WAL.
-func awaitArchived(ctx context.Context, inst *instance.Instance) error {
-	ctx, cancel := context.WithTimeout(ctx, unarchivedTimeout)
-	defer cancel()
-	for {
-		waiting, err := inst.Unarchived()
-		if err != nil || waiting == 0 {
-			return err
-		}
-		if !clock.Sleep(ctx, 100*time.Millisecond) {
-			return fmt.Errorf("archive_command has yet to archive %s, for which clients would wait: correct archive_command, and the take-over continues", state.Count(waiting, "WAL segment"))
-		}
-	}
 }

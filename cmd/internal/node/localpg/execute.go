@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/ramhq/ram/cmd/internal/node/adopt"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/pg/guard"
@@ -43,17 +44,20 @@ func (m *Manager) Execute(ctx context.Context, a state.Assignment, action nodepl
 	if a.KeepOldCopy && (action.Kind == nodeplan.ActStop || action.Kind == nodeplan.ActShutDown) {
 		m.commitBeforeRestore(ctx, inst)
 	}
+	ordinary := func() error { return m.execute(ctx, inst, a, action, progress) }
+	if a.TakeOver != nil {
+		return adopt.Server{Instance: inst, Host: adoptionHost{m, inst}, Log: m.log}.Execute(ctx, a, action, ordinary)
+	}
+	return ordinary()
+}
+
+func (m *Manager) execute(
+	ctx context.Context, inst *instance.Instance, a state.Assignment, action nodeplan.Action, progress func(done, total pg.Bytes),
+) error {
 	switch action.Kind {
 	case nodeplan.ActInit:
 		return inst.Init(ctx, datadir.InitOptions{Generation: a.Generation, Files: m.initialConfig(inst, a)})
-	case nodeplan.ActTakeOver:
-		return m.takeOver(ctx, inst, a)
-	case nodeplan.ActGiveBack:
-		return m.giveBack(ctx, inst)
-	case nodeplan.ActEndManager:
-		return m.endManager(ctx, inst)
 	case nodeplan.ActMakeWay:
-		wakeManager(inst)
 		return m.setApplied(ctx, inst, a)
 	case nodeplan.ActRelease:
 		return m.release(ctx, inst, a)
@@ -64,16 +68,14 @@ func (m *Manager) Execute(ctx context.Context, a state.Assignment, action nodepl
 	case nodeplan.ActRestore:
 		return m.restore(ctx, inst, a, progress)
 	case nodeplan.ActWrite:
-		return m.giveBackIfStopped(ctx, inst, a, m.writeConfig(ctx, inst, a))
+		return m.writeConfig(ctx, inst, a)
 	case nodeplan.ActStart:
-		return m.startTakenOver(ctx, inst, a, true)
+		return m.start(ctx, inst, a, true)
 	case nodeplan.ActStop:
-		return withoutManager(inst, replacesPrimary(a), func() error {
-			if action.Step == state.StepRestart {
-				return m.stopToRestart(ctx, inst, a)
-			}
-			return m.stopWithoutReaders(ctx, inst)
-		})
+		if action.Step == state.StepRestart {
+			return m.stopToRestart(ctx, inst, a)
+		}
+		return m.stopWithoutReaders(ctx, inst)
 	case nodeplan.ActReload:
 		return reload(ctx, inst, a)
 	case nodeplan.ActKill:
@@ -85,7 +87,7 @@ func (m *Manager) Execute(ctx context.Context, a state.Assignment, action nodepl
 	case nodeplan.ActReplay:
 		return finishReplay(ctx, inst)
 	case nodeplan.ActPromote:
-		return promoteTakenOver(ctx, inst, a)
+		return promote(ctx, inst, a)
 	case nodeplan.ActRewind:
 		return m.rewind(ctx, inst, a, progress)
 	case nodeplan.ActSlots:
@@ -156,7 +158,7 @@ func (m *Manager) start(ctx context.Context, inst *instance.Instance, a state.As
 	if cluster := m.repositories.Record().Spec; cluster != nil {
 		options.Timeout += cluster.Failover.RestartLimit() // the leader times a start only while this action lasts
 	}
-	if former, _, err := readFormerServer(inst); err == nil && former.PIDFile != "" {
+	if former, _, err := adopt.ReadFormer(inst); err == nil && former.PIDFile != "" {
 		options.Args["external_pid_file"] = former.PIDFile
 	}
 	start := func() (err error) {

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ramhq/ram/cmd/internal/node/adopt"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/outside"
@@ -19,8 +20,8 @@ import (
 
 // useFormer has the server started as it was before it was taken over, and returns what is known of that. It returns nil if ram has
 // set the server up, and if its postgresql.conf of then is gone: such a server gets a complete one.
-func (r *released) useFormer(inst *instance.Instance) (*formerServer, error) {
-	former, was, err := readFormerServer(inst)
+func (r *released) useFormer(inst *instance.Instance) (*adopt.Former, error) {
+	former, was, err := adopt.ReadFormer(inst)
 	if err != nil || !was || !former.TakenOver || former.ConfigFile == "" {
 		return nil, err
 	}
@@ -79,7 +80,7 @@ type accessFiles struct{ hba, ident string }
 
 // readFormer reads the configuration that a server had before it was taken over. Its pg_hba.conf and pg_ident.conf get their paths
 // from there.
-func (f *accessFiles) readFormer(ctx context.Context, inst *instance.Instance, former formerServer, running []pg.RunningSetting) (*pgconf.FormerFiles, error) {
+func (f *accessFiles) readFormer(ctx context.Context, inst *instance.Instance, former adopt.Former, running []pg.RunningSetting) (*pgconf.FormerFiles, error) {
 	as, found := inst.SystemUser(), &pgconf.FormerFiles{Values: map[string]string{}}
 	conf, replaced := inst.FormerConfig(former.ConfigFile)
 	if replaced { // it may include others of the data directory

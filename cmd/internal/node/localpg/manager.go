@@ -12,6 +12,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/cmd/internal/base/buildinfo"
+	"github.com/ramhq/ram/cmd/internal/node/adopt"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/guard"
@@ -222,7 +223,7 @@ func (m *Manager) instance(ctx context.Context, want state.Server) (*instance.In
 		return nil, err
 	}
 	inst.SetOutsideRole(m.outsideRole())
-	if former, _, err := readFormerServer(inst); err == nil && former.TakenOver {
+	if former, _, err := adopt.ReadFormer(inst); err == nil && former.TakenOver {
 		if err := inst.MoveFormerConfig(); err != nil {
 			m.log.Warn().Err(err).Msg("the configuration that PostgreSQL had before ram is still in the data directory, where a new copy of the data would replace it")
 		}
@@ -341,4 +342,16 @@ func (m *Manager) installExtension(inst *instance.Instance) {
 	if err := pgraft.Install(ctx, inst.Runner()); err != nil {
 		m.log.Info().Err(err).Msg("the files of the extension pgraft could not be installed: if you need it, install the package of ram, or copy the files from its sources")
 	}
+}
+
+// outsideRole returns the role with which ramd logs in to a server that it is to take over. It is empty if the spec has no such
+// server: ramd then leaves strangers alone.
+func (m *Manager) outsideRole() string {
+	if given := m.repositories.Record().Assignments[m.node].Release; given != nil {
+		return given.Superuser
+	}
+	if existing := m.existing(); existing != nil {
+		return existing.Superuser
+	}
+	return ""
 }

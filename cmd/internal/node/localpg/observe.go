@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/ramhq/ram/cmd/internal/node/adopt"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/pg/instance"
@@ -159,16 +160,8 @@ func (m *Manager) observeFiles(ctx context.Context, inst *instance.Instance, a s
 		observed.OlderFormat = pgconf.WrittenByOlderRamd(a, paths, observed.Files)
 	}
 	observed.Rejected = m.startSettings().Rejected.Report(a)
-	if observed.TakeOverFailed, observed.GivenBack, err = takeOverFailure(inst, a); err != nil {
-		return promotedPID, err
-	}
 	if a.TakeOver != nil {
-		observed.Manager, observed.ManagerReturns = observeManager(inst)
-	}
-	if a.MakesWay() && observed.Server.State == pg.ServerStopped {
-		unarchived, err := inst.Unarchived()
-		observed.Unarchived = unarchived > 0
-		return promotedPID, err
+		return promotedPID, adopt.Observe(inst, a, observed)
 	}
 	return promotedPID, nil
 }
@@ -197,7 +190,7 @@ func (m *Manager) configPaths(inst *instance.Instance, a state.Assignment, obser
 	known := m.startSettings()
 	paths.Rejected, paths.UnusableSocketDirs = known.Rejected, known.UnusableSocketDirs
 	if a.FollowsAsBefore() {
-		former, _, err := readFormerServer(inst)
+		former, _, err := adopt.ReadFormer(inst)
 		if err != nil {
 			m.log.Warn().Err(err).Msg("it is not known how this standby replicated before it was taken over")
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/ramhq/ram/cmd/internal/node/adopt"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance"
@@ -267,7 +268,7 @@ func (m *Manager) prepareRelease(ctx context.Context, inst *instance.Instance, a
 		return r, err
 	}
 	r.Server.Args, r.Server.Log = []string{r.Server.Args[0], "-D", inst.DataDir()}, inst.LogFile() // for what it says before logging_collector begins
-	var former *formerServer
+	var former *adopt.Former
 	if c.ReleaseTo == spec.ReleaseToPatroni { // which has all settings in its own configuration
 		host.Patroni, err = m.patroniHost(ctx, inst, a, secrets.Replication)
 	} else {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ramhq/ram/cmd/internal/node/adopt"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/outside"
 	"github.com/ramhq/ram/pg/sysuser"
@@ -44,8 +45,8 @@ func TestReleasedServerNeverStartsWithConfigurationOfRam(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer inst.Close()
-			former := formerServer{TakenOver: true, ConfigFile: filepath.Join(data, c.configFile)}
-			if err := inst.WriteState(formerServerFile, former); err != nil {
+			former := adopt.Former{TakenOver: true, ConfigFile: filepath.Join(data, c.configFile)}
+			if err := inst.WriteState(adopt.FormerFile, former); err != nil {
 				t.Fatal(err)
 			}
 			files := []string{filepath.Join(data, "postgresql.conf"), filepath.Join(data, "custom.conf")}

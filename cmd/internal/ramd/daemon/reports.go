@@ -11,8 +11,8 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/pg/clock"
-	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/agent"
+	"github.com/ramhq/ram/reconcile/operation/adopt"
 	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -129,7 +129,7 @@ func (m *membership) instructions(rec *state.Record, node string, a state.Assign
 	if rec.SystemID != 0 || rec.Assignments[node].Role != state.RolePrimary || state.ExistingData(rec.Spec) == nil {
 		return in
 	}
-	other, certain := reconcile.OtherPrimary(rec, m.leader.Observed(), node)
+	other, certain := adopt.OtherPrimary(rec, m.leader.Observed(), node)
 	in.Paused, in.OtherPrimary = other != "" || !isAssigned && !m.leader.ReadyToDecide(), certain
 	return in
 }

@@ -194,7 +194,7 @@ func refuseJob(rec *state.Record) error {
 	switch {
 	case rec.Job != nil:
 		return api.Errorf(http.StatusConflict, "job %d (%s) is under way: wait for its end, or ramctrl backup cancel", rec.Job.ID, rec.Job.Title())
-	case rec.PlanningBlocker() != nil:
+	case rec.PlanningBlocker() != nil && !rec.Releasing(): // a release may be stuck for days, with working servers
 		return conflict(rec.PlanningBlocker().Conflict())
 	case rec.SystemID == 0:
 		return api.Errorf(http.StatusConflict, "the cluster has no data yet: see ramctrl status")

@@ -1,4 +1,4 @@
-package localpg
+package adopt
 
 import (
 	"context"
@@ -6,12 +6,11 @@ import (
 
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/outside"
-	"github.com/ramhq/ram/reconcile/state"
 )
 
 // observeManager returns HostState.Manager and HostState.ManagerReturns.
 func observeManager(inst *instance.Instance) (runs, returns bool) {
-	former, _, err := readFormerServer(inst)
+	former, _, err := ReadFormer(inst)
 	if err != nil || former.Manager == nil || former.ManagerEnded {
 		return false, false
 	}
@@ -46,13 +45,6 @@ func withoutManager(inst *instance.Instance, hold bool, change func() error) err
 	return err
 }
 
-// promoteTakenOver promotes a standby as promote does. Before its former Patroni is ended, that might write its own configuration over
-// that of the new primary, and end synchronous replication.
-func promoteTakenOver(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
-	runs, _ := observeManager(inst)
-	return withoutManager(inst, a.TakeOver != nil && runs, func() error { return promote(ctx, inst, a) })
-}
-
 // wakeManager lets the manager of a server go on after holdManager.
 func wakeManager(inst *instance.Instance) {
 	if manager, runs := outside.FindManager(inst.SystemUser(), inst.DataDir()); runs {
@@ -62,13 +54,13 @@ func wakeManager(inst *instance.Instance) {
 
 // endManager ends the program that managed a server before it was taken over, and keeps it from coming back. What it leaves behind
 // says that it is paused, so that one that is started by mistake does nothing.
-func (m *Manager) endManager(ctx context.Context, inst *instance.Instance) error {
-	former, _, err := readFormerServer(inst)
+func (s Server) endManager(ctx context.Context) error {
+	former, _, err := ReadFormer(s.Instance)
 	if err != nil || former.Manager == nil || former.ManagerEnded {
 		return err
 	}
-	if manager, runs := outside.FindManager(inst.SystemUser(), inst.DataDir()); runs {
-		m.log.Info().Int("pid", manager.PID).Str("unit", manager.Unit).Msg("ending " + manager.Name + ": the server belongs to ram now")
+	if manager, runs := outside.FindManager(s.Instance.SystemUser(), s.Instance.DataDir()); runs {
+		s.Log.Info().Int("pid", manager.PID).Str("unit", manager.Unit).Msg("ending " + manager.Name + ": the server belongs to ram now")
 		if err := manager.End(ctx); err != nil {
 			return err
 		}
@@ -76,5 +68,5 @@ func (m *Manager) endManager(ctx context.Context, inst *instance.Instance) error
 		return err
 	}
 	former.ManagerEnded = true
-	return inst.WriteState(formerServerFile, former)
+	return s.Instance.WriteState(FormerFile, former)
 }

@@ -1,4 +1,4 @@
-package reconcile
+package adopt
 
 import (
 	"cmp"
@@ -9,61 +9,16 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/operation"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
 
-// Servers that somebody else has set up are taken over where they are: standbys first, one after the other, and the primary last.
-// Until the primary belongs to ram, the standbys replicate from it as they did before, and nobody else can become the primary: the
-// cluster has no system identifier yet, without which there is no failover.
-
-// existing returns what the spec says of data that exist, until they all belong to ram. Then it is nil.
-func (d *planner) existing() *state.TakeOver {
-	if d.rec.SystemID != 0 {
-		return nil
-	}
-	existing := state.ExistingData(d.desired)
-	if existing != nil {
-		existing.Run = lastApplied(d.rec)
-	}
-	return existing
-}
-
-// isExisting reports whether a node has a server that is taken over.
-func (d *planner) isExisting(n spec.Node) bool {
-	existing, data := d.existing(), d.obs.Nodes[n.Name].Report.Data
-	return existing != nil && !n.Witness && data.State == pg.DirCluster && data.SystemID == existing.SystemID
-}
-
-// firstPrimary returns the node that is the primary, or that becomes the first one. In an existing cluster that is the node whose
-// server is the primary; found is false while nobody knows it.
-func (d *planner) firstPrimary() (first spec.Node, found bool) {
-	if _, stays := d.desired.Node(d.rec.Primary); d.existing() == nil || stays {
-		return primaryNode(d.rec, d.desired), true
-	}
-	i := slices.IndexFunc(d.nodes, d.isExistingPrimary)
-	if i < 0 {
-		return primaryNode(&state.Record{}, d.desired), false
-	}
-	return d.nodes[i], true
-}
-
-// hasNoPrimaryYet reports whether another node than Record.Primary can be taken over as the primary. An operator may have promoted
-// it, because the first one was lost before it belonged to ram.
-func hasNoPrimaryYet(rec *state.Record, desired *spec.Cluster) bool {
-	return rec.SystemID == 0 && state.ExistingData(desired) != nil
-}
-
-func (d *planner) isExistingPrimary(n spec.Node) bool {
-	existing := d.existing()
-	return existing != nil && !n.Witness && isPrimaryOf(existing, d.obs.Nodes[n.Name].Report.Data)
-}
-
 // planTakeOver plans to take over the servers of an existing cluster.
 func (d *planner) planTakeOver(existing state.TakeOver) {
 	if reason := d.whyNotTakeOver(existing); reason != "" {
-		d.plan.Blocked = append(d.plan.Blocked, Obstacle{Node: d.primary.Name, Reason: reason, Refused: d.obs.HostChecks != nil && d.unreported() == ""})
+		d.Blocked = append(d.Blocked, operation.Obstacle{Node: d.primary.Name, Reason: reason, Refused: d.obs.HostChecks != nil && d.unreported() == ""})
 		return
 	}
 	d.warnOfOtherStandbys()
@@ -80,18 +35,18 @@ func (d *planner) planTakeOver(existing state.TakeOver) {
 // whyNotTakeOver returns why the existing cluster cannot be taken over, or an empty string.
 func (d *planner) whyNotTakeOver(existing state.TakeOver) string {
 	n := d.primary
-	if _, found := d.firstPrimary(); !found {
+	if _, stays := d.desired.Node(d.rec.Primary); !stays && !d.isExistingPrimary(n) {
 		if missing := d.unreported(); missing != "" {
 			return fmt.Sprintf("ramd on node %s has yet to say whether it has the primary of the existing cluster: check that it runs", missing)
 		}
-		if reason := notExisting(n, d.obs.Nodes[n.Name].Report.Data, existing); reason != "" {
+		if reason := Mismatch(n, d.obs.Nodes[n.Name].Report.Data, existing); reason != "" {
 			return reason
 		}
 		return "none of the nodes has the primary of the existing cluster: add its node to the spec"
 	}
 	for _, other := range d.nodes {
 		if other.Name != n.Name && d.isExistingPrimary(other) {
-			return fmt.Sprintf("%s on node %s and %s on node %s are both of a primary: decide which has the right data, and move the other one away", dataDirName(n), n.Name, dataDirName(other), other.Name)
+			return fmt.Sprintf("%s on node %s and %s on node %s are both of a primary: decide which has the right data, and move the other one away", state.DataDirName(n), n.Name, state.DataDirName(other), other.Name)
 		}
 	}
 	if to, wanted := d.desired.Node(d.successor()); wanted && d.rec.Primary != n.Name && d.obs.Nodes[to.Name].Report.Data.State != "" && !d.isExisting(to) {
@@ -101,14 +56,14 @@ func (d *planner) whyNotTakeOver(existing state.TakeOver) string {
 		return fmt.Sprintf("node %s has the primary of the existing cluster, and priority 0 in the spec: raise its priority", n.Name)
 	}
 	if d.rec.Assignments[n.Name].Role == "" {
-		return cmp.Or(d.noRoomForSlots(n), d.delayedStandby())
+		return cmp.Or(d.in.Planner.NoRoomForSlots(n), d.delayedStandby())
 	}
 	return ""
 }
 
-// notExisting returns why the data on a node are not those that the spec says exist, or an empty string.
-func notExisting(n spec.Node, data pg.DataDirectory, existing state.TakeOver) string {
-	place := fmt.Sprintf("%s on node %s", dataDirName(n), n.Name)
+// Mismatch returns why the data on a node are not those that the spec says exist, or an empty string.
+func Mismatch(n spec.Node, data pg.DataDirectory, existing state.TakeOver) string {
+	place := fmt.Sprintf("%s on node %s", state.DataDirName(n), n.Name)
 	switch {
 	case data.State == "":
 		return ""
@@ -138,16 +93,16 @@ func (d *planner) followsTakenOver(n spec.Node) bool {
 // planTakeOverOfStandby plans to restart a standby in place. It returns the ID of the step.
 func (d *planner) planTakeOverOfStandby(n spec.Node, existing state.TakeOver, before []string) string {
 	view, current := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name]
-	s := Step{
+	s := operation.Step{
 		ID: state.StepTakeOver.ID(n.Name), Kind: state.StepTakeOver, Node: n.Name,
 		Summary: fmt.Sprintf("take over PostgreSQL on %s: restart it in place, as a standby", n.Name),
 		Reason:  "the spec says that it exists",
-		After:   append(d.planned(state.StepJoin.ID(n.Name)), before...),
+		After:   append([]string{state.StepJoin.ID(n.Name)}, before...),
 	}
 	if names := d.obs.Nodes[d.primary.Name].Report.Server.Settings[pgconf.SyncNamesSetting]; names != "" {
 		s.Interrupts = "commits that wait for this standby, for less than a second"
 	}
-	a := d.targetAssignment(n)
+	a := d.in.Planner.TargetAssignment(n)
 	a.Settings = d.withPrimarysMinimums(n, a.Settings)
 	if existing.FollowsAsBefore = a.Term; current.TakeOver != nil {
 		existing.FormerSlot = current.TakeOver.FormerSlot
@@ -155,7 +110,7 @@ func (d *planner) planTakeOverOfStandby(n spec.Node, existing state.TakeOver, be
 		existing.FormerSlot = slotOf(view.Report.Server)
 	}
 	a.TakeOver = &existing
-	s.Details = d.describeTakeOver(n.Name, a)
+	s.Details, s.Settings = Describe(d.obs, a)
 	// With PostgreSQL's default, commits would wait for 5 s after the restart of the primary.
 	a.Settings["wal_retrieve_retry_interval"] = "100ms"
 	switch {
@@ -163,14 +118,14 @@ func (d *planner) planTakeOverOfStandby(n spec.Node, existing state.TakeOver, be
 	case !view.Reachable:
 		s.WaitingFor = fmt.Sprintf("ramd on %s to answer", n.Name)
 	case current.Role == "":
-		a.Generation, a.Serial = view.Report.Data.Generation+1, d.nextSerial(n.Name)
-		s.change = &state.StateChange{Assignments: []state.NodeAssignment{{Node: n.Name, Assignment: a}}}
+		a.Generation, a.Serial = view.Report.Data.Generation+1, d.in.Planner.NextSerial(n.Name)
+		s.Change = &state.StateChange{Assignments: []state.NodeAssignment{{Node: n.Name, Assignment: a}}}
 	case !current.Equal(a):
-		s.change = reissue(n.Name, a)
+		s.Change = operation.Reissue(n.Name, a)
 	}
-	d.addStep(s)
+	d.Add(s)
 	if p := view.Report.Problem; view.Reachable && p != nil {
-		d.block(n.Name, "node %s: %s", n.Name, p.Text)
+		d.Block(n.Name, "node %s: %s", n.Name, p.Text)
 	}
 	return s.ID
 }
@@ -179,9 +134,9 @@ func (d *planner) planTakeOverOfStandby(n spec.Node, existing state.TakeOver, be
 // with its former configuration.
 func (d *planner) withPrimarysMinimums(n spec.Node, settings map[string]string) map[string]string {
 	for _, name := range pgconf.HotStandbyMinimums {
-		running, _ := d.runningOnPrimary(name)
+		running, _ := strconv.ParseInt(d.obs.Nodes[d.primary.Name].Report.Server.Settings[name], 10, 64) // zero if unknown
 		least := max(running, d.obs.Nodes[n.Name].Report.Data.StandbyMinimum.Of(name))
-		if d.settingValue(settings[name], name) < least {
+		if d.in.Planner.SettingValue(settings[name], name) < least {
 			settings[name] = strconv.FormatInt(least, 10)
 		}
 	}
@@ -203,50 +158,51 @@ func (d *planner) successor() string {
 func (d *planner) planTakeOverOfPrimary(existing state.TakeOver, before []string) {
 	name := d.primary.Name
 	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
-	s := Step{
+	s := operation.Step{
 		ID: state.StepTakeOver.ID(name), Kind: state.StepTakeOver, Node: name,
 		Summary:    fmt.Sprintf("take over PostgreSQL on %s: restart it in place, as the primary", name),
 		Reason:     "the spec says that it exists",
 		Interrupts: "writes, for as long as PostgreSQL takes to stop and start: about a second",
-		After:      append(d.planned(state.StepJoin.ID(name)), before...),
+		After:      append([]string{state.StepJoin.ID(name)}, before...),
 	}
 	if existing.SwitchoverTo = d.successor(); existing.SwitchoverTo != "" {
 		s.Summary = fmt.Sprintf("take over PostgreSQL on %s: stop it, and make %s the primary", name, existing.SwitchoverTo)
 		s.Interrupts = fmt.Sprintf("writes, until %s is the primary: about a second, and up to ten behind a load balancer with health checks", existing.SwitchoverTo)
 	}
-	a := d.targetAssignment(d.primary)
+	a := d.in.Planner.TargetAssignment(d.primary)
 	if existing.SyncStandbys = d.standbysToWaitFor(current); existing.SyncStandbys > 0 {
 		pgconf.KeepSynchronous(a.Settings, existing.SyncStandbys)
 	}
 	a.TakeOver = &existing
-	s.Details = append(d.whyThisWay(existing.SwitchoverTo), d.describeTakeOver(name, a)...)
+	s.Details, s.Settings = Describe(d.obs, a)
+	s.Details = append(d.whyThisWay(existing.SwitchoverTo), s.Details...)
 	switch {
 	case !d.isMember(name):
 	case !view.Reachable:
 		s.WaitingFor = fmt.Sprintf("ramd on %s to answer", name)
 	case current.Role == state.RolePrimary:
-		s.After, s.change = nil, d.continueTakeOver(view, current, a)
+		s.After, s.Change = nil, d.continueTakeOver(view, current, a)
 	case d.unreported() != "":
 		s.WaitingFor = fmt.Sprintf("ramd on %s to say whether it has a standby", d.unreported())
 	default:
-		a.Term, a.Generation, a.Serial = d.rec.Term+1, view.Report.Data.Generation+1, d.nextSerial(name)
+		a.Term, a.Generation, a.Serial = d.rec.Term+1, view.Report.Data.Generation+1, d.in.Planner.NextSerial(name)
 		if current.Role == state.RoleStandby { // somebody has promoted it; it may be ram's already
 			a.Generation = current.Generation
 		}
 		if existing.SwitchoverTo == "" {
 			a.StartPermit = a.Serial
 		}
-		s.change = &state.StateChange{
+		s.Change = &state.StateChange{
 			GrantPrimary: &state.GrantPrimary{Node: name, Term: d.rec.Term + 1},
 			Assignments:  []state.NodeAssignment{{Node: name, Assignment: a}},
 		}
 	}
-	d.addStep(s)
+	d.Add(s)
 	if other, certain := OtherPrimary(d.rec, d.obs, name); other != "" && !certain {
-		d.block(name, "PostgreSQL on %s is not started, because that on %[2]s may be a primary now, and ramd there does not answer: start ramd on %[2]s, or remove node %[2]s from the spec if its host is lost", name, other)
+		d.Block(name, "PostgreSQL on %s is not started, because that on %[2]s may be a primary now, and ramd there does not answer: start ramd on %[2]s, or remove node %[2]s from the spec if its host is lost", name, other)
 	}
 	if p := view.Report.Problem; view.Reachable && p != nil {
-		d.block(name, "node %s: %s", name, p.Text)
+		d.Block(name, "node %s: %s", name, p.Text)
 	}
 }
 
@@ -309,7 +265,7 @@ func (d *planner) standbysToWaitFor(current state.Assignment) int {
 // standbysLeft returns the number of standbys that stream or can be expected to do so in a moment.
 func (d *planner) standbysLeft() (n int) {
 	for name, a := range d.rec.Assignments {
-		if a.Role == state.RoleStandby && !d.standbyLost(name) {
+		if a.Role == state.RoleStandby && !d.in.Planner.StandbyLost(name) {
 			n++
 		}
 	}
@@ -331,19 +287,18 @@ func (d *planner) continueTakeOver(view state.NodeView, current, target state.As
 	data := view.Report.Data
 	switch {
 	case !current.Equal(target):
-		return reissue(target.Node, target)
+		return operation.Reissue(target.Node, target)
 	case data.State == pg.DirCluster && data.Generation >= current.Generation && (belongsToRam(view, current) || failover.HasMadeWay(d.rec, d.obs)):
-		return &state.StateChange{SystemID: data.SystemID}
+		return d.complete(data.SystemID)
 	}
 	return nil
 }
 
-// takenOver returns Assignment.TakeOver of a node as it is to be. A standby that was taken over gets the replication role and the
-// slot of ram as soon as the primary has them. On the primary, the first sync set replaces SyncStandbys.
-func (d *planner) takenOver(n spec.Node, current state.Assignment) *state.TakeOver {
-	if current.TakeOver == nil {
-		return nil
-	}
+// Remaining returns what is left of the adoption in the next assignment of a node whose current assignment has one. A
+// standby switches to the role and the slot of ram once ownSlot is set. On the primary, the first sync set replaces
+// SyncStandbys.
+func Remaining(in operation.Input, n spec.Node, current state.Assignment, ownSlot bool) *state.TakeOver {
+	d := newPlanner(in)
 	next := *current.TakeOver
 	if !current.MakesWay() || d.obs.Nodes[d.primary.Name].Running() { // no standby takes its place, or no more
 		next.SwitchoverTo = ""
@@ -353,20 +308,19 @@ func (d *planner) takenOver(n spec.Node, current state.Assignment) *state.TakeOv
 	} else if next.SyncStandbys > 0 {
 		next.SyncStandbys = d.standbysToWaitFor(current)
 	}
-	if n.Name == d.primary.Name || d.readyToClone(n.Name) && !d.catchesUpInCascade(n.Name) {
+	if n.Name == d.primary.Name || ownSlot {
 		next.FollowsAsBefore = 0
 	}
 	return &next
 }
 
-// describeTakeOver tells an operator what changes on a server that is taken over, and what stays. It needs what the host says of
-// the server.
-func (d *planner) describeTakeOver(name string, a state.Assignment) []string {
-	found := d.obs.HostChecks[name].Existing
+// Describe returns what an adoption changes on the server of an assignment: details for the step, and the settings.
+// Both are nil without a host check.
+func Describe(obs state.Observed, a state.Assignment) ([]string, []pgconf.ChangedSetting) {
+	found := obs.HostChecks[a.Node].Existing
 	if found == nil {
-		return nil
+		return nil, nil
 	}
-	d.addSettingChanges(name, pgconf.TakenOver(a, found.Settings))
 	lines := []string{"stays: all data, the WAL, the replication slots and the roles; nothing is copied"}
 	if len(found.Files) > 0 {
 		lines = append(lines, fmt.Sprintf("replaces in the data directory: %s; the present ones are kept in %s", strings.Join(found.Files, ", "), found.KeptIn))
@@ -381,5 +335,69 @@ func (d *planner) describeTakeOver(name string, a state.Assignment) []string {
 	if a.Role == state.RolePrimary {
 		lines = append(lines, "adds the roles "+pg.OwnSuperuser+" and "+state.ReplicationRole)
 	}
-	return lines
+	return lines, pgconf.TakenOver(a, found.Settings)
+}
+
+// warnOfOtherStandbys tells an operator, before a cluster is taken over, of standbys that are not in the spec. What else receives WAL,
+// such as pg_receivewal, cannot be told from them.
+func (d *planner) warnOfOtherStandbys() {
+	var standbys []string // by their names in pg_stat_replication
+	unnamed := 0
+	for _, n := range d.nodes {
+		found := d.obs.HostChecks[n.Name].Existing
+		switch {
+		case n.Witness, n.Name == d.primary.Name, d.obs.Nodes[n.Name].Report.Data.State == pg.DirAbsent:
+		case found != nil && found.Application != "":
+			standbys = append(standbys, found.Application)
+		default:
+			unnamed++
+		}
+	}
+	var others, awaited []string
+	for _, n := range d.nodes {
+		for _, s := range d.obs.Nodes[n.Name].Report.Server.Senders {
+			if i := slices.Index(standbys, s.Application); i >= 0 {
+				standbys = slices.Delete(standbys, i, i+1)
+			} else if s.State == "streaming" {
+				others = append(others, fmt.Sprintf("%s (from %s)", s.Application, n.Name))
+				if s.SyncState == "sync" || s.SyncState == "quorum" {
+					awaited = append(awaited, s.Application)
+				}
+			}
+		}
+	}
+	if len(others) <= unnamed {
+		return
+	}
+	d.Warnings = append(d.Warnings, fmt.Sprintf("the spec has no node for %s of WAL among %s: such a receiver stays as it is. ram never makes it the primary, nor has it follow another one, and after a failover its replication slot is gone unless the spec has a slot block for it. Add the node of a standby now or later, and it is taken over without a copy",
+		state.Count(len(others)-unnamed, "receiver"), strings.Join(others, ", ")))
+	if len(awaited) > 0 && unnamed == 0 {
+		d.Warnings = append(d.Warnings, fmt.Sprintf("commits wait for %s now, and with ram only for nodes of the spec: if a standby has to have every commit, add its node", strings.Join(awaited, ", ")))
+	}
+}
+
+// warnOfStandbysWithoutArchive tells an operator of standbys that would leave a gap in another program's archive as the primary.
+func (d *planner) warnOfStandbysWithoutArchive() {
+	if !d.in.Planner.ArchivesByOther(d.primary) {
+		return
+	}
+	for _, n := range d.nodes {
+		if n.Promotable() && !d.in.Planner.ArchivesByOther(n) {
+			d.Warnings = append(d.Warnings, fmt.Sprintf("%s archives its WAL, and %s would not after a failover: give both the same archive_mode and archive_command in parameters", d.primary.Name, n.Name))
+		}
+	}
+}
+
+// delayedStandby returns why a standby would hold up the take-over, or an empty string. After a restart, PostgreSQL replays the WAL
+// that it has before it connects to its primary, however late it does that.
+func (d *planner) delayedStandby() string {
+	const name = "recovery_min_apply_delay"
+	known, _ := pg.LookupSetting(name, d.desired.Postgres.Version)
+	for _, n := range d.nodes {
+		delay := d.desired.Parameter(n, name)
+		if n.Name != d.primary.Name && d.isExisting(n) && d.rec.Assignments[n.Name].Role == "" && delay != "" && !known.Equal(delay, "0") {
+			return fmt.Sprintf("PostgreSQL on %s replays WAL %s late, and would not replicate for that long after its restart: remove its node from the spec, and it goes on as it is; or remove %s, which makes it catch up", n.Name, delay, name)
+		}
+	}
+	return ""
 }

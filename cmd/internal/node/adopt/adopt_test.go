@@ -1,4 +1,4 @@
-package localpg
+package adopt
 
 import (
 	"testing"
@@ -10,13 +10,13 @@ func TestServerThatDidNotStartIsTakenOverAgainInALaterRun(t *testing.T) {
 	const reason = "no memory"
 	for _, c := range []struct {
 		name       string
-		former     formerServer
+		former     Former
 		assignedIn uint64
 		want       string
 	}{
-		{"not with the assignment that has failed", formerServer{Failed: reason, GivenBack: true, Run: 3}, 3, reason},
-		{"with one of a later run", formerServer{Failed: reason, GivenBack: true, Run: 3}, 4, ""},
-		{"not before it has run as it did", formerServer{Failed: reason, Run: 3}, 4, reason},
+		{"not with the assignment that has failed", Former{Failed: reason, GivenBack: true, Run: 3}, 3, reason},
+		{"with one of a later run", Former{Failed: reason, GivenBack: true, Run: 3}, 4, ""},
+		{"not before it has run as it did", Former{Failed: reason, Run: 3}, 4, reason},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if got, _ := c.former.failureFor(state.TakeOver{Run: c.assignedIn}); got != c.want {

@@ -1,0 +1,383 @@
+// Package adopt is the host side of an adoption (reconcile/operation/adopt). It restarts a server that ram did not
+// start, under the guard and with ram's configuration, and restores the former configuration if that fails. It also
+// ends the Patroni or repmgrd that managed the server.
+package adopt
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/guard"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/outside"
+	"github.com/ramhq/ram/pg/instance/program"
+	"github.com/ramhq/ram/reconcile/agent"
+	"github.com/ramhq/ram/reconcile/nodeplan"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// Host is the ordinary management of the local server, on which an adoption builds.
+type Host interface {
+	// CheckRestart returns why the server would not start with an assignment, or an empty string.
+	CheckRestart(ctx context.Context, a state.Assignment) string
+	// CheckLease returns an error unless the node holds the primary's lease of a term.
+	CheckLease(term uint64) error
+	// CreateRoles creates the roles of ram on a running primary.
+	CreateRoles(ctx context.Context) error
+	WriteSecretFiles(a state.Assignment) error
+	// WriteConfig writes the configuration files of a stopped server.
+	WriteConfig(a state.Assignment) error
+	// Start starts the server under the guard. If holdsClients is set, new clients of a primary wait until it is ready.
+	Start(ctx context.Context, a state.Assignment, holdsClients bool) error
+}
+
+// Server is a server whose assignment has an adoption. Only the agent's goroutine may use it.
+type Server struct {
+	Instance *instance.Instance
+	Host     Host
+	Log      zerolog.Logger
+}
+
+// Execute carries out an action. Ordinary executes it as on any other server, which is all that most actions need.
+func (s Server) Execute(ctx context.Context, a state.Assignment, action nodeplan.Action, ordinary func() error) error {
+	switch action.Kind {
+	case nodeplan.ActTakeOver:
+		return s.takeOver(ctx, a)
+	case nodeplan.ActGiveBack:
+		return s.giveBack(ctx)
+	case nodeplan.ActEndManager:
+		return s.endManager(ctx)
+	case nodeplan.ActMakeWay:
+		wakeManager(s.Instance)
+	case nodeplan.ActWrite:
+		return s.giveBackIfStopped(ctx, a, ordinary())
+	case nodeplan.ActStart:
+		return s.startTakenOver(ctx, a, true)
+	case nodeplan.ActStop:
+		return withoutManager(s.Instance, replacesPrimary(a), ordinary)
+	case nodeplan.ActPromote:
+		// Patroni could otherwise overwrite the new primary's configuration, and end synchronous replication.
+		runs, _ := observeManager(s.Instance)
+		return withoutManager(s.Instance, runs, ordinary)
+	}
+	return ordinary()
+}
+
+// Former is kept on disk while a server is taken over, and afterwards for the way back.
+type Former struct {
+	// Server is how it ran before. Files are the names of its configuration files in the data directory.
+	Server outside.Server `json:"server"`
+	Files  []string       `json:"files"`
+	// ConfigFile is its postgresql.conf, and Configured are the settings that it had from files and the command line.
+	ConfigFile string   `json:"config_file,omitempty"`
+	Configured []string `json:"configured,omitempty"`
+	// StartedBy is set if the host started the server at boot. It does so again if the server is given back.
+	StartedBy outside.DebianCluster `json:"started_by,omitzero"`
+	// PIDFile is its external_pid_file, by which Debian's tools see that the server runs. It stays.
+	PIDFile string `json:"pid_file,omitempty"`
+	// Conninfo and Slot are those with which a standby found its primary.
+	Conninfo string `json:"conninfo,omitempty"`
+	Slot     string `json:"slot,omitempty"`
+	// TakenOver is set before the leader hears that it runs as assigned. From then on it never gets its former configuration back.
+	TakenOver bool `json:"taken_over,omitempty"`
+	// Failed is why it did not start with ramd's configuration, in an attempt of Run (state.TakeOver). GivenBack is set once it has
+	// run again as before.
+	Failed    string `json:"failed,omitempty"`
+	GivenBack bool   `json:"given_back,omitempty"`
+	Run       uint64 `json:"run,omitempty"`
+	// Manager is the paused Patroni or repmgrd that managed the server, and ManagerEnded is set once it has ended and cannot come back.
+	Manager      *outside.Manager `json:"manager,omitempty"`
+	ManagerEnded bool             `json:"manager_ended,omitempty"`
+}
+
+// FormerFile is the name of the state file that holds Former.
+const FormerFile = "former-server.json"
+
+// ReadFormer reads FormerFile. known is false if ram has never tried to adopt the server.
+func ReadFormer(inst *instance.Instance) (former Former, known bool, err error) {
+	known, err = inst.ReadState(FormerFile, &former)
+	return former, known, err
+}
+
+// Observe adds the state of the adoption to an observation. The assignment must have an adoption.
+func Observe(inst *instance.Instance, a state.Assignment, observed *nodeplan.HostState) error {
+	former, _, err := ReadFormer(inst)
+	if err != nil {
+		return err
+	}
+	observed.TakeOverFailed, observed.GivenBack = former.failureFor(*a.TakeOver)
+	observed.Manager, observed.ManagerReturns = observeManager(inst)
+	if a.MakesWay() && observed.Server.State == pg.ServerStopped {
+		unarchived, err := inst.Unarchived()
+		observed.Unarchived = unarchived > 0
+		return err
+	}
+	return nil
+}
+
+// failureFor returns why the server did not start, as long as that counts: an operator may want another attempt, but not before the
+// server runs as it did, and not with the assignment that has failed. The new one comes a moment after the new run.
+func (f Former) failureFor(wanted state.TakeOver) (reason string, givenBack bool) {
+	if f.GivenBack && wanted.Run > f.Run {
+		return "", false
+	}
+	return f.Failed, f.GivenBack
+}
+
+// takeOver restarts a server that somebody else has started, on its data, under a guard and with ramd's configuration. All that
+// can be done before clients notice is done first. If ramd is killed on the way, the usual actions go on from what is there: once
+// the data directory has ramd's marker, the server counts as one that was started without a guard.
+func (s Server) takeOver(ctx context.Context, a state.Assignment) error {
+	former, found, err := s.inspectOutside(ctx, a)
+	if err != nil {
+		return err
+	}
+	reason := s.Host.CheckRestart(ctx, a)
+	if err := instance.CheckPort(a.Server.Host, a.Server.Port, s.Instance.DataDir()); err != nil && reason == "" {
+		reason = err.Error()
+	}
+	if reason != "" {
+		return fmt.Errorf("PostgreSQL was not stopped, because it would not start again: %s", reason)
+	}
+	if a.Role == state.RolePrimary {
+		err := s.Host.CreateRoles(ctx)
+		if err == nil && found.Archives() {
+			err = awaitArchived(ctx, s.Instance)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if err := s.Host.WriteSecretFiles(a); err != nil {
+		return err
+	}
+	if err := s.Instance.PrepareShutdown(ctx); err != nil {
+		return err
+	}
+	if a.Role == state.RolePrimary {
+		if err := s.Host.CheckLease(a.Term); err != nil {
+			return err
+		}
+	}
+	if err := s.checkRole(ctx, a); err != nil {
+		return err
+	}
+	if err := s.Instance.WriteState(FormerFile, former); err != nil {
+		return err
+	}
+	if err := former.StartedBy.Disable(s.Instance.SystemUser()); err != nil {
+		return fmt.Errorf("PostgreSQL was not stopped, because the host would start it at boot, outside of ram: %w", err)
+	}
+	// From here on the server is restarted, also by another ramd.
+	if err := s.Instance.TakeOverData(former.Files, a.Generation); err != nil {
+		return errors.Join(err, former.StartedBy.Enable(s.Instance.SystemUser()))
+	}
+	s.Log.Info().Int("pid", former.Server.PID).Msg("taking over PostgreSQL: stopping the server that ramd did not start")
+	return s.restartTakenOver(agent.Committed(ctx), a)
+}
+
+// stopTimeout limits the fast shutdown of the server.
+const stopTimeout = time.Minute
+
+// restartTakenOver restarts a server with ramd's configuration for the first time.
+func (s Server) restartTakenOver(ctx context.Context, a state.Assignment) error {
+	stop := func() error { return s.Instance.Stop(ctx, guard.Fast, stopTimeout) }
+	if err := withoutManager(s.Instance, replacesPrimary(a), stop); err != nil {
+		return err
+	}
+	if a.MakesWay() {
+		wakeManager(s.Instance)
+		return nil // what comes next depends on what the server has left behind
+	}
+	if err := s.Host.WriteConfig(a); err != nil {
+		return s.giveBackIfStopped(ctx, a, err)
+	}
+	return s.startTakenOver(ctx, a, false) // clients were refused since the stop, and try again at once
+}
+
+// startTakenOver starts a server as start does. If that fails while it is taken over, it gets its former configuration back.
+func (s Server) startTakenOver(ctx context.Context, a state.Assignment, holdsClients bool) error {
+	if !replacesPrimary(a) {
+		return s.giveBackIfStopped(ctx, a, s.Host.Start(ctx, a, holdsClients))
+	}
+	defer wakeManager(s.Instance)
+	err := holdManager(s.Instance) // a ramd that was killed may not have done it
+	if err == nil {
+		err = s.Host.Start(ctx, a, holdsClients)
+	}
+	if err != nil {
+		return s.giveBackIfStopped(ctx, a, err)
+	}
+	return s.endManager(ctx)
+}
+
+// replacesPrimary reports whether an assignment takes over the primary of an existing cluster, which does not belong to ram yet.
+func replacesPrimary(a state.Assignment) bool {
+	return a.TakeOver != nil && a.SystemID == 0 && a.Role == state.RolePrimary
+}
+
+// checkRole returns an error if somebody has promoted the server, or made it a standby, since the agent observed it. That may be a
+// minute ago.
+func (s Server) checkRole(ctx context.Context, a state.Assignment) (err error) {
+	var now nodeplan.HostState
+	if now.Data, err = s.Instance.Inspect(ctx); err != nil {
+		return err
+	}
+	if now.Server, err = s.Instance.Probe(ctx, nil); err != nil {
+		return err
+	}
+	if reason := nodeplan.OtherRole(a, now); reason != "" {
+		return errors.New(reason)
+	}
+	return nil
+}
+
+// inspectOutside reads from a running server what has to be known of it later. It returns an error if somebody else would start or
+// stop the server.
+func (s Server) inspectOutside(ctx context.Context, a state.Assignment) (former Former, found pg.ExistingServer, err error) {
+	server, is := s.Instance.Outside()
+	if !is {
+		return former, found, errors.New("PostgreSQL has ended: start it as you did before")
+	}
+	if found, err = ReadSettings(ctx, server, s.Instance.SystemUser(), a.TakeOver.Superuser, a.Server.Version); err != nil {
+		return former, found, err
+	}
+	if err := server.ReadCommand(s.Instance.DataDir(), found.Setting("config_file")); err != nil {
+		return former, found, err
+	}
+	if owners := outside.Owners(ctx, s.Instance.SystemUser(), server, s.Instance.DataDir(), found); len(owners) > 0 {
+		return former, found, errors.New(owners[0])
+	}
+	former = Former{Server: server, ConfigFile: found.Setting("config_file"), PIDFile: found.Setting("external_pid_file"), Slot: found.Setting("primary_slot_name")}
+	for _, setting := range found.Settings {
+		if setting.Configured {
+			former.Configured = append(former.Configured, setting.Name)
+		}
+	}
+	if debian := outside.DebianClusterOf(former.ConfigFile); debian.StartsAtBoot(s.Instance.SystemUser()) {
+		former.StartedBy = debian
+	} else if before, _, err := ReadFormer(s.Instance); err == nil && !before.GivenBack {
+		former.StartedBy = before.StartedBy // ramd was killed after it had changed that
+	}
+	if manager, manages := outside.FindManager(s.Instance.SystemUser(), s.Instance.DataDir()); manages {
+		former.Manager = &manager
+	}
+	if a.Role == state.RoleStandby {
+		former.Conninfo = outside.ConninfoWithName(found.Setting("primary_conninfo"), found.Setting("cluster_name"))
+	}
+	former.Files, err = s.Instance.ConfigNames()
+	return former, found, err
+}
+
+// giveBackIfStopped is called when ramd has tried to bring up a server. If that failed while the server is taken over, whatever the
+// reason, the server gets its former configuration back and runs as before. It returns the failure.
+func (s Server) giveBackIfStopped(ctx context.Context, a state.Assignment, failure error) error {
+	if failure == nil || ctx.Err() != nil || a.TakeOver == nil || a.SystemID != 0 || guard.Postmaster(s.Instance.DataDir()) != 0 {
+		return failure
+	}
+	former, known, err := ReadFormer(s.Instance)
+	if err != nil || !known || former.TakenOver {
+		return errors.Join(failure, err)
+	}
+	former.Failed, former.Run = strings.Join(strings.Fields(failure.Error()), " "), a.TakeOver.Run
+	if err := s.Instance.WriteState(FormerFile, former); err != nil {
+		return errors.Join(failure, err)
+	}
+	return errors.Join(failure, s.giveBack(context.WithoutCancel(ctx)))
+}
+
+// giveBackTimeout is how long a server may take to come up with its former configuration before the agent reports that it waits.
+const giveBackTimeout = 10 * time.Second
+
+// giveBack starts a server again as it was before ramd tried to take it over. An error means that it does not run yet, and that
+// giveBack has to be called again.
+func (s Server) giveBack(ctx context.Context) error {
+	former, _, err := ReadFormer(s.Instance)
+	if err != nil {
+		return err
+	}
+	if _, runs := s.Instance.Outside(); !runs { // an interrupted call may have started it
+		if err := s.Instance.GiveBackData(former.Files); err != nil {
+			return fmt.Errorf("put back the configuration files of PostgreSQL: %w", err)
+		}
+		s.Log.Warn().Str("reason", former.Failed).Msg("PostgreSQL did not start with the configuration of the spec: starting it as it was before")
+		if err := former.Server.Start(ctx, s.Instance.SystemUser(), s.Instance.DataDir()); err != nil {
+			return err
+		}
+	}
+	if err := former.StartedBy.Enable(s.Instance.SystemUser()); err != nil {
+		s.Log.Error().Err(err).Msg("the host does not start PostgreSQL at the next boot: write auto into start.conf")
+	}
+	wakeManager(s.Instance)
+	if _, err := former.Server.AwaitReady(ctx, s.Instance.SystemUser(), s.Instance.DataDir(), s.Instance.Outside, giveBackTimeout); err != nil {
+		return fmt.Errorf("with its former configuration: %w", err)
+	}
+	former.GivenBack = true
+	return s.Instance.WriteState(FormerFile, former)
+}
+
+// Confirm notes that a server runs as assigned, so that it never gets its former configuration back. Only after that may the
+// leader hear of it: from then on another node can become the primary.
+func Confirm(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
+	if a.TakeOver == nil {
+		return nil
+	}
+	former, known, err := ReadFormer(inst)
+	if err != nil || !known || former.TakenOver {
+		return err
+	}
+	if manager, runs := outside.FindManager(inst.SystemUser(), inst.DataDir()); runs && a.Role == state.RoleStandby {
+		if err := manager.AwaitPaused(ctx, inst.ConnectTo); err != nil {
+			return err
+		}
+	}
+	former.TakenOver = true
+	return inst.WriteState(FormerFile, former)
+}
+
+// ReadSettings reads the settings of a running server, and whom it lets in.
+func ReadSettings(ctx context.Context, server outside.Server, as program.User, role string, major int) (found pg.ExistingServer, err error) {
+	login := server.Login(as, role, major)
+	login.Plain = true
+	conn, err := login.Connect(ctx)
+	if err != nil {
+		return found, err
+	}
+	defer conn.Close(context.WithoutCancel(ctx))
+	if found.Settings, err = outside.Settings(ctx, conn); err != nil {
+		return found, err
+	}
+	rules, err := outside.HBARules(ctx, conn, major)
+	for _, r := range rules {
+		if r.Error == "" {
+			found.HBA = append(found.HBA, r.Text)
+		}
+	}
+	return found, err
+}
+
+// unarchivedTimeout is how long a take-over waits for WAL that is not archived yet. A clean shutdown would archive it while clients
+// wait.
+const unarchivedTimeout = time.Minute
+
+// awaitArchived waits until the server has archived its WAL.
+func awaitArchived(ctx context.Context, inst *instance.Instance) error {
+	ctx, cancel := context.WithTimeout(ctx, unarchivedTimeout)
+	defer cancel()
+	for {
+		waiting, err := inst.Unarchived()
+		if err != nil || waiting == 0 {
+			return err
+		}
+		if !clock.Sleep(ctx, 100*time.Millisecond) {
+			return fmt.Errorf("archive_command has yet to archive %s, for which clients would wait: correct archive_command, and the take-over continues", state.Count(waiting, "WAL segment"))
+		}
+	}
+}

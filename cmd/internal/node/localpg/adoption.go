@@ -1,0 +1,108 @@
+package localpg
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/ramhq/ram/cmd/internal/node/adopt"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/datadir"
+	"github.com/ramhq/ram/pg/instance/outside"
+	"github.com/ramhq/ram/pg/instance/program"
+	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// adoptionHost implements adopt.Host.
+type adoptionHost struct {
+	m    *Manager
+	inst *instance.Instance
+}
+
+func (h adoptionHost) CheckRestart(ctx context.Context, a state.Assignment) string {
+	return h.m.whyNotRestart(ctx, h.inst, a)
+}
+
+func (h adoptionHost) CheckLease(term uint64) error {
+	_, err := h.m.remainingLease(term)
+	return err
+}
+
+func (h adoptionHost) CreateRoles(ctx context.Context) error {
+	rec := h.m.repositories.Record()
+	if !rec.Formed() {
+		return errNoSecrets
+	}
+	return ensureNeeds(ctx, h.inst, rec)
+}
+
+func (h adoptionHost) WriteSecretFiles(a state.Assignment) error {
+	return h.m.writeSecretFiles(h.inst, a)
+}
+
+func (h adoptionHost) WriteConfig(a state.Assignment) error {
+	h.m.mu.Lock()
+	observed := h.m.lastObserved
+	h.m.mu.Unlock()
+	observed.Server = pg.Server{State: pg.ServerStopped}
+	return h.inst.WriteConfig(pgconf.FilesFor(a, h.m.configPaths(h.inst, a, observed)))
+}
+
+func (h adoptionHost) Start(ctx context.Context, a state.Assignment, holdsClients bool) error {
+	return h.m.start(ctx, h.inst, a, holdsClients)
+}
+
+// tryTakeOver finds out whether a running server can be taken over, and what that changes there.
+func (h *hostCheck) tryTakeOver(ctx context.Context, m *Manager, c *spec.Cluster, as program.User, dir *datadir.Dir) {
+	existing := state.ExistingData(c)
+	if existing == nil || h.Data.State != pg.DirCluster || h.Data.SystemID != existing.SystemID {
+		return
+	}
+	const object, attribute = "bootstrap", "existing.system_identifier"
+	server, runs := outside.Find(as, dir.Path)
+	switch {
+	case runs && server.SocketDir == dir.SocketDir(), !runs && h.Data.Generation > 0:
+		return // it is ram's already
+	case !runs && h.Data.BackupLabel && m.repositories.Record().SystemID != 0:
+		return // a base backup for a new standby
+	case !runs:
+		h.add(fmt.Errorf("PostgreSQL does not run on %s: start it as you did before, because ram takes over running servers", dir.Path), object, attribute)
+		return
+	case server.SocketDir == "":
+		h.add(errors.New("PostgreSQL has no Unix socket, through which ramd logs in: set unix_socket_directories, and restart it"), object, attribute)
+		return
+	}
+	found, err := adopt.ReadSettings(ctx, server, as, existing.Superuser, c.Postgres.Version)
+	if err != nil {
+		h.add(fmt.Errorf("ramd cannot log in to the running PostgreSQL as role %s, through the socket in %s and as system user %s: %w; let it in (a line such as local all %[1]s peer in pg_hba.conf), or name another role as superuser",
+			existing.Superuser, server.SocketDir, as.Name, err), object, "existing.superuser")
+		return
+	}
+	for _, text := range outside.Owners(ctx, as, server, dir.Path, found) {
+		h.add(errors.New(text), object, attribute)
+	}
+	if found.Files, err = dir.ConfigNames(); err == nil && found.Archives() {
+		found.Unarchived, err = dir.Unarchived()
+	}
+	h.add(err, object, attribute)
+	if manager, manages := outside.FindManager(as, dir.Path); manages {
+		found.Manager = manager.String()
+	}
+	if server.ReadCommand(dir.Path, found.Setting("config_file")) == nil && found.Setting("logging_collector") != "on" {
+		found.Log, found.NextLog = server.Log, instance.LogFileIn(m.stateDir)
+	}
+	found.Environment = server.Variables()
+	if h.Data.Standby {
+		found.Application = outside.ApplicationName(found.Setting("primary_conninfo"), found.Setting("cluster_name"))
+	}
+	if debian := outside.DebianClusterOf(found.Setting("config_file")); debian.StartsAtBoot(as) {
+		found.StartConf = debian.StartConf()
+	}
+	found.KeptIn = dir.FormerConfigDir()
+	found.Settings = slices.DeleteFunc(found.Settings, func(s pg.RunningSetting) bool { return s.Name == "primary_conninfo" }) // it may have a password
+	h.Existing = &found
+}

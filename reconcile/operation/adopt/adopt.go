@@ -1,0 +1,148 @@
+// Package adopt brings running servers under the management of ram, once the spec has bootstrap.existing.
+//
+// Each server is restarted in place on its own data: the standbys one at a time, then the primary. Until then the
+// standbys replicate as before, and the cluster has no system identifier, without which there is no failover.
+package adopt
+
+import (
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/operation"
+	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// Name is the kind of an adoption.
+const Name state.OperationKind = "adopt"
+
+var (
+	adoptStandbys = state.Phase{
+		Name: "adopt-standbys", Summary: "taking over the standbys", Planning: true, Disruption: state.DisruptsStandby,
+	}
+	adoptPrimary = state.Phase{
+		Name: "adopt-primary", Summary: "taking over the primary", Planning: true, Disruption: state.DisruptsWrites,
+	}
+)
+
+// Kind defines the adoption.
+var Kind = operation.Kind{Name: Name, Phases: []state.Phase{adoptStandbys, adoptPrimary}, Next: next, Implied: implied}
+
+func implied(in operation.Input) string {
+	if !Pending(in.Record, in.Spec) {
+		return ""
+	}
+	return "take over the running servers with system identifier " + in.Spec.Bootstrap.Existing.SystemIdentifier
+}
+
+// planner holds the input and the result of one call of next.
+type planner struct {
+	operation.Result
+	in      operation.Input
+	desired *spec.Cluster
+	rec     *state.Record
+	obs     state.Observed
+	nodes   []spec.Node // of desired, by ID
+	primary spec.Node
+}
+
+func newPlanner(in operation.Input) *planner {
+	return &planner{
+		in: in, desired: in.Spec, rec: in.Record, obs: in.Observed, nodes: spec.NodesByID(in.Spec.Nodes), primary: in.Primary,
+	}
+}
+
+const adopted = "ram manages the servers"
+
+func next(in operation.Input) operation.Result {
+	d := newPlanner(in)
+	switch existing := Existing(in.Record, in.Spec); {
+	case in.Record.SystemID != 0:
+		d.Update(in.Finish(state.OutcomeDone, adopted))
+	case existing == nil:
+		d.Update(in.Finish(state.OutcomeCancelled, "the spec no longer has bootstrap.existing"))
+	case in.Record.Primary == d.primary.Name:
+		d.planTakeOver(*existing)
+		d.Update(in.Observe(adoptPrimary))
+	default:
+		d.planTakeOver(*existing)
+		d.Update(in.Observe(adoptStandbys))
+	}
+	return d.Result
+}
+
+// complete returns the change that records the system identifier. It also ends the operation, because a switchover
+// may have to follow at once.
+func (d *planner) complete(id pg.SystemID) *state.StateChange {
+	change := &state.StateChange{SystemID: id}
+	if d.in.Operation.ID != 0 && d.in.In(adoptPrimary) {
+		change.Operation = d.in.Finish(state.OutcomeDone, adopted)
+	}
+	return change
+}
+
+// Pending reports whether the spec has existing servers whose primary has not been adopted yet. Until then an operator
+// may promote another server, so Record.Primary is not final.
+func Pending(rec *state.Record, desired *spec.Cluster) bool {
+	return rec.SystemID == 0 && state.ExistingData(desired) != nil
+}
+
+// Existing returns the spec's description of the existing servers, or nil unless the adoption is Pending.
+func Existing(rec *state.Record, desired *spec.Cluster) *state.TakeOver {
+	if !Pending(rec, desired) {
+		return nil
+	}
+	existing := state.ExistingData(desired)
+	existing.Run = operation.LastApplied(rec)
+	return existing
+}
+
+// Covers reports whether a node has a server that the pending adoption restarts in place.
+func Covers(rec *state.Record, desired *spec.Cluster, n spec.Node, data pg.DataDirectory) bool {
+	return Pending(rec, desired) && !n.Witness && data.State == pg.DirCluster &&
+		data.SystemID == state.ExistingData(desired).SystemID
+}
+
+func (d *planner) isExisting(n spec.Node) bool {
+	return Covers(d.rec, d.desired, n, d.obs.Nodes[n.Name].Report.Data)
+}
+
+func (d *planner) isExistingPrimary(n spec.Node) bool {
+	return d.isExisting(n) && !d.obs.Nodes[n.Name].Report.Data.Standby
+}
+
+func (d *planner) isMember(node string) bool {
+	_, ok := d.rec.Members[node]
+	return ok
+}
+
+// OtherPrimary returns a node that has a primary of an existing cluster besides the one that is taken over on this node, or an empty
+// string. Somebody may have promoted it because this node was lost. Until they have decided, no other primary may start: there are
+// no leases between them. certain is false if the node may have one, and its ramd does not answer.
+func OtherPrimary(rec *state.Record, obs state.Observed, node string) (other string, certain bool) {
+	if rec.Assignments[node].Role != state.RolePrimary || !Pending(rec, rec.Spec) {
+		return "", false
+	}
+	existing := state.ExistingData(rec.Spec)
+	for _, n := range rec.Spec.Nodes {
+		switch view := obs.Nodes[n.Name]; {
+		case n.Name == node || n.Witness:
+		case isPrimaryOf(existing, view.Report.Data):
+			return n.Name, true
+		case !view.Reachable && !obs.Nodes[node].Running():
+			other = n.Name
+		}
+	}
+	return other, false
+}
+
+func isPrimaryOf(existing *state.TakeOver, data pg.DataDirectory) bool {
+	return data.State == pg.DirCluster && data.SystemID == existing.SystemID && !data.Standby
+}
+
+// slotOf returns the replication slot of a standby. One whose upstream was just restarted has no WAL receiver for some seconds.
+func slotOf(s pg.Server) string {
+	if s.Receiver != nil && s.Receiver.Slot != "" {
+		return s.Receiver.Slot
+	}
+	return s.Settings[pgconf.SlotSetting]
+}

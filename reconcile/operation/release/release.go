@@ -1,0 +1,246 @@
+// Package release hands the servers over to their hosts or to Patroni, once the spec sets release_to.
+//
+// The primary first gets a role and slots that outlive ram. Each server is then restarted in place, the standbys first.
+// There are no failovers from the moment that the spec is accepted, but a primary that exits is restarted.
+package release
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/operation"
+	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// Name is the kind of a release.
+const Name state.OperationKind = "release"
+
+// Until the first server is released, a rollback of the spec cancels the operation.
+var (
+	prepare         = state.Phase{Name: "prepare", Summary: "preparing the primary for standbys without ram"}
+	releaseStandbys = state.Phase{Name: "release-standbys", Summary: "releasing the standbys", Disruption: state.DisruptsStandby}
+	releasePrimary  = state.Phase{Name: "release-primary", Summary: "releasing the primary", Disruption: state.DisruptsWrites}
+)
+
+// Kind defines the release.
+var Kind = operation.Kind{
+	Name: Name, Phases: []state.Phase{prepare, releaseStandbys, releasePrimary}, Next: next, Implied: implied,
+}
+
+func implied(in operation.Input) string {
+	if in.Spec.ReleaseTo == "" {
+		return ""
+	}
+	return "release the servers to " + in.Spec.ReleaseTo
+}
+
+// planner holds the input and the result of one call of next.
+type planner struct {
+	operation.Result
+	in      operation.Input
+	desired *spec.Cluster
+	rec     *state.Record
+	obs     state.Observed
+	primary spec.Node
+}
+
+func next(in operation.Input) operation.Result {
+	d := planner{in: in, desired: in.Spec, rec: in.Record, obs: in.Observed, primary: in.Primary}
+	if implied(in) == "" {
+		d.Update(in.Finish(state.OutcomeCancelled, "the spec no longer releases the servers"))
+		return d.Result
+	}
+	d.planRelease()
+	switch {
+	case len(d.Steps) == 0 && len(d.Blocked) == 0:
+		d.Update(in.Finish(state.OutcomeDone, "ram no longer manages the servers"))
+	case len(d.rec.ToRelease()) == 0:
+		d.Update(in.Observe(prepare))
+	case d.rec.Assignments[d.primary.Name].Release == nil:
+		d.Update(in.Observe(releaseStandbys))
+	default:
+		d.Update(in.Observe(releasePrimary))
+	}
+	return d.Result
+}
+
+// planRelease plans to release all servers.
+func (d *planner) planRelease() {
+	if d.rec.Assignments[d.rec.Primary].Role != state.RolePrimary {
+		d.Block("", "the cluster has no primary: see ramctrl status")
+		return
+	}
+	if d.in.Preview && d.desired.Replication.WhenShort == spec.WhenShortDegrade && d.rec.Sync.Target().K > 0 {
+		d.Warnings = append(d.Warnings, `replication.when_short = "degrade" ends with the release: if too few standbys replicate afterwards, commits wait until somebody changes synchronous_standby_names`)
+	}
+	var standbys []spec.Node
+	for _, n := range spec.NodesByID(d.desired.Nodes) {
+		if kept := d.obs.Nodes[n.Name].Report.KeptDrift; len(kept) > 0 && d.in.Preview {
+			d.Warnings = append(d.Warnings, fmt.Sprintf("the release discards the manual changes that node %s keeps: %s; "+
+				"add them to the spec first", n.Name, state.DescribeDrift(kept)))
+		}
+		if d.rec.Assignments[n.Name].Role == state.RoleStandby {
+			standbys = append(standbys, n)
+		}
+	}
+	promoted := failover.PromotedDuringRelease(d.rec, d.obs)
+	var before []string
+	if len(standbys) > 0 && promoted == "" {
+		before = d.planPermanentReplication(standbys)
+	}
+	for _, n := range standbys {
+		if n.Name == promoted || d.streamsReleased(n.Name) {
+			continue
+		}
+		if id := d.planReleaseOf(n, before, standbys); !d.lostDuringRelease(n.Name) {
+			before = []string{id}
+		}
+	}
+	switch {
+	case d.obs.Nodes[d.primary.Name].Report.ReleasedTo != "":
+	case promoted != "":
+		d.Block(d.primary.Name, "PostgreSQL on %s is a primary now, so that on %s stays as it is: make one of them a standby of the other", promoted, d.primary.Name)
+	default:
+		d.planReleaseOf(d.primary, before, standbys)
+	}
+}
+
+// lostDuringRelease reports whether a standby has been away for so long that the others are released without it.
+func (d *planner) lostDuringRelease(name string) bool {
+	v := d.obs.Nodes[name]
+	return !v.Reachable && v.SinceReport >= lostStandbyLimit
+}
+
+// lostStandbyLimit is long enough for a host to be booted. While the others wait, there is no failover.
+const lostStandbyLimit = 10 * time.Minute
+
+// streamsReleased reports whether a standby was released, and replicates. That counts until the primary is restarted.
+func (d *planner) streamsReleased(name string) bool {
+	v := d.obs.Nodes[name]
+	return v.Report.ReleasedTo != "" && (v.Reachable && v.Report.Server.Receiver.Streaming() || d.rec.Assignments[d.primary.Name].Release != nil)
+}
+
+// planPermanentReplication plans to give the primary what the standbys need when they are no longer ram's. It returns the ID of
+// the step, if that is not done.
+func (d *planner) planPermanentReplication(standbys []spec.Node) []string {
+	name := d.primary.Name
+	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
+	a := current
+	a.HBA = pgconf.HBAWithStandbyRole(current.HBA)
+	a.Settings = maps.Clone(current.Settings)
+	a.Settings[pgconf.SyncNamesSetting] = d.syncNames(name, standbys, true)
+	a.Slots = slices.Clone(current.Slots)
+	for _, n := range standbys {
+		_, slot := pgconf.ReleasedNames(d.desired, n.Name)
+		a.Slots = append(a.Slots, slot)
+	}
+	slices.Sort(a.Slots)
+	a.Slots = slices.DeleteFunc(slices.Compact(a.Slots), func(slot string) bool { // it would hold WAL for as long as another standby takes
+		return slices.ContainsFunc(standbys, func(n spec.Node) bool { return slot == pg.SlotName(n.Name) && d.streamsReleased(n.Name) })
+	})
+	if current.Release != nil || current.Equal(a) && view.HasApplied(current) {
+		return nil
+	}
+	_, first := pgconf.ReleasedNames(d.desired, standbys[0].Name)
+	s := operation.Step{
+		ID: state.StepConfigure.ID(name), Kind: state.StepConfigure, Node: name,
+		Summary: fmt.Sprintf("prepare %s for standbys that are not ram's", name),
+		Reason:  "they need a role and slots that stay",
+		Details: []string{"adds the role " + state.StandbyRole + ", and a replication slot for each standby: " + first + " and so on"},
+	}
+	if !current.Equal(a) {
+		s.Change = operation.Reissue(name, a)
+	}
+	d.Add(s)
+	return []string{s.ID}
+}
+
+// syncNames returns the value of synchronous_standby_names for a server that is no longer ram's. While standbys change their names,
+// the primary has both: each standby has one of them, so that commits wait for as many standbys as before.
+func (d *planner) syncNames(of string, standbys []spec.Node, both bool) string {
+	set := d.rec.Sync.Target()
+	names := pg.SyncNames{K: set.K}
+	members := slices.Clone(set.Members)
+	switch {
+	case of == d.primary.Name && d.desired.Replication.WhenShort == spec.WhenShortDegrade:
+		names.K = min(set.K, len(slices.DeleteFunc(slices.Clone(members), d.confirmsNothing)))
+	case of != d.primary.Name: // for the time after its promotion
+		members = slices.DeleteFunc(members, func(name string) bool { return name == of })
+		members = append(members, d.primary.Name)
+	}
+	for _, member := range members {
+		application, _ := pgconf.ReleasedNames(d.desired, member)
+		names.Members = append(names.Members, application)
+		if both {
+			names.Members = append(names.Members, pg.ApplicationName(member))
+		}
+	}
+	return names.String()
+}
+
+// confirmsNothing reports whether a standby is away, or replicates nothing. One that has yet to report to a new leader may replicate.
+func (d *planner) confirmsNothing(name string) bool {
+	v := d.obs.Nodes[name]
+	return !v.Reachable && (v.Reported || v.SinceReport >= state.FirstReportLimit) || d.in.Planner.StreamLost(name)
+}
+
+// planReleaseOf plans to restart a server in place, as one that is not ram's. It returns the ID of the step.
+func (d *planner) planReleaseOf(n spec.Node, before []string, standbys []spec.Node) string {
+	view, current := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name]
+	s := operation.Step{
+		ID: state.StepRelease.ID(n.Name), Kind: state.StepRelease, Node: n.Name,
+		Summary: fmt.Sprintf("release PostgreSQL on %s: restart it in place, as a %s without ram", n.Name, current.Role),
+		Reason:  "the spec says that ram does not run it any more",
+		After:   before,
+	}
+	if current.Role == state.RolePrimary {
+		s.Interrupts = "writes, for as long as PostgreSQL takes to stop and start: about a second"
+		s.Details = append(s.Details, "drops the roles "+pg.OwnSuperuser+" and "+state.ReplicationRole+", and the replication slots of ram")
+	}
+	switch {
+	case d.desired.ReleaseTo == spec.ReleaseToPatroni:
+		s.Details = append(s.Details, "writes a configuration for Patroni, which ramctrl names at the end")
+	case state.ExistingData(d.desired) != nil:
+		s.Details = append(s.Details, "gives back the former postgresql.conf; if the former pg_hba.conf or pg_ident.conf had other rules than the spec, it is kept beside the new one as NAME.before-ram")
+	}
+	a := current
+	a.Release = &state.Release{Superuser: superuserOf(d.desired), Run: operation.LastApplied(d.rec)}
+	a.Settings = maps.Clone(current.Settings)
+	a.Settings[pgconf.SyncNamesSetting] = d.syncNames(n.Name, standbys, false)
+	again := current.Release != nil && current.Release.Run < a.Release.Run && view.Report.ReleasedTo == ""
+	lost := current.Role == state.RoleStandby && d.lostDuringRelease(n.Name) // it releases its server when it is back
+	switch {
+	case current.Release == nil && (view.Reachable || lost), again:
+		s.Change = operation.Reissue(n.Name, a)
+	case !view.Reachable:
+		s.WaitingFor = fmt.Sprintf("ramd on %s to answer; the others go on without a standby that is away for %d minutes", n.Name, lostStandbyLimit/time.Minute)
+	case view.Report.ReleasedTo != "":
+		s.WaitingFor = fmt.Sprintf("PostgreSQL on %s to replicate", n.Name)
+		if promoted := failover.PromotedDuringRelease(d.rec, d.obs); promoted != "" {
+			s.WaitingFor += " from " + promoted
+		}
+	}
+	d.Add(s)
+	switch r := view.Report; {
+	case !view.Reachable:
+	case r.Problem != nil:
+		d.Block(n.Name, "node %s: %s", n.Name, r.Problem.Text)
+	case r.ReleasedTo != "" && r.Server.State == pg.ServerStopped:
+		d.Block(n.Name, "PostgreSQL on %s has stopped, and is no longer ram's: start it on its host", n.Name)
+	}
+	return s.ID
+}
+
+// superuserOf returns the superuser with which people log in.
+func superuserOf(c *spec.Cluster) string {
+	if existing := state.ExistingData(c); existing != nil {
+		return existing.Superuser
+	}
+	return pg.Superuser
+}
