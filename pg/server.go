@@ -62,9 +62,9 @@ func (d DataDirectory) WasPrimary() bool {
 // OfAnotherNode reports whether the directory is a copy of another node's, so that it may lack what was written here.
 func (d DataDirectory) OfAnotherNode() bool { return d.Copied && d.Generation != 0 }
 
-// NotTakenOver reports whether somebody else than ram has made the directory, and ram has not taken it over. ram stops no such server,
+// NotAdopted reports whether somebody else than ram has made the directory, and ram has not taken it over. ram stops no such server,
 // and leaves the directory where it is.
-func (d DataDirectory) NotTakenOver(running Server) bool {
+func (d DataDirectory) NotAdopted(running Server) bool {
 	return d.State == DirCluster && d.Generation == 0 && !running.Guarded
 }
 

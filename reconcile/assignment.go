@@ -28,9 +28,9 @@ func (d *planner) targetAssignment(n spec.Node) state.Assignment {
 		Ident:    d.desired.Postgres.Ident, DriftPolicy: d.desired.Drift,
 		MovedFrom: current.MovedFrom, TLSCAFile: tlsrollout.CAFile(d.desired),
 	}
-	if current.TakeOver != nil {
+	if current.Adoption != nil {
 		ownSlot := d.readyToClone(n.Name) && !d.catchesUpInCascade(n.Name)
-		a.TakeOver = adopt.Remaining(d.operationInput(), n, current, ownSlot)
+		a.Adoption = adopt.Remaining(d.operationInput(), n, current, ownSlot)
 	}
 	d.setTLS(&a, d.tls.Next)
 	d.assignSlots(&a, n, current)
@@ -47,8 +47,8 @@ func (d *planner) targetAssignment(n spec.Node) state.Assignment {
 		a.Role, a.StartPermit, a.Timeline, a.PromoteDiverged = state.RolePrimary, current.StartPermit, current.Timeline, current.PromoteDiverged
 		a.Restore, a.KeepOldCopy, a.PromoteLSN = current.Restore, current.KeepOldCopy, current.PromoteLSN
 		pgconf.SetSyncSet(a.Settings, d.desired, d.rec.Sync.Target())
-		if a.TakeOver != nil && a.TakeOver.SyncStandbys > 0 {
-			pgconf.KeepSynchronous(a.Settings, a.TakeOver.SyncStandbys)
+		if a.Adoption != nil && a.Adoption.SyncStandbys > 0 {
+			pgconf.KeepSynchronous(a.Settings, a.Adoption.SyncStandbys)
 		}
 		return a
 	}
@@ -251,7 +251,7 @@ func (d *planner) noLongerDeclared(a, current state.Assignment) []string {
 // on the node that was the primary then.
 func (d *planner) formerSlots(node string) (names []string) {
 	for _, n := range d.nodes {
-		taken, r := d.rec.Assignments[n.Name].TakeOver, d.obs.Nodes[n.Name].Report.Server.Receiver
+		taken, r := d.rec.Assignments[n.Name].Adoption, d.obs.Nodes[n.Name].Report.Server.Receiver
 		hasOwn := n.Name == d.primary.Name || r.Streaming() && r.Slot == pg.SlotName(n.Name)
 		if taken == nil || taken.FormerSlot == "" || !hasOwn {
 			continue

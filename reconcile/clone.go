@@ -25,8 +25,8 @@ func (d *planner) planStandby(n spec.Node) {
 	switch {
 	case current.Role == "" && d.awaitsApply(n):
 		return
-	case current.Role == "" && d.isOutsideStandby(view.Report), d.isTakingOver(view, current):
-		d.planTakeOverOfLatecomer(n, view, current)
+	case current.Role == "" && d.isOutsideStandby(view.Report), d.isAdopting(view, current):
+		d.planLateAdoption(n, view, current)
 		return
 	case current.Role == "" && view.Report.Data.State == pg.DirCluster:
 		d.planUseOfCopy(n, view, current)
@@ -152,7 +152,7 @@ func (d *planner) planClone(n spec.Node, view state.NodeView, current state.Assi
 		From:    d.primary.Name,
 		Bytes:   d.obs.Nodes[d.primary.Name].Report.Server.Size,
 	}
-	s.After = d.planned(state.StepJoin.ID(n.Name), state.StepInit.ID(d.primary.Name), state.StepTakeOver.ID(d.primary.Name), state.StepStart.ID(d.primary.Name))
+	s.After = d.planned(state.StepJoin.ID(n.Name), state.StepInit.ID(d.primary.Name), state.StepAdopt.ID(d.primary.Name), state.StepStart.ID(d.primary.Name))
 	data := view.Report.Data
 	if !d.isMember(n.Name) && (d.rec.SystemID != 0 || state.ExistingData(d.desired) != nil) {
 		s.Details = []string{fmt.Sprintf("if a standby of this cluster runs on %s, or a copy of its data is there, ram uses that instead when the node has joined", n.Name)}
@@ -167,7 +167,7 @@ func (d *planner) planClone(n spec.Node, view state.NodeView, current state.Assi
 	target := d.targetAssignment(n)
 	target.Rewind = false // the data that would have to be rewound is replaced
 	a := d.nextAssignment(n, target)
-	a.Server.DataDir, a.TakeOver = target.Server.DataDir, nil
+	a.Server.DataDir, a.Adoption = target.Server.DataDir, nil
 	a.ReplacesCopy = data.Copied
 	d.setCopySource(n, view, current, &a, &s)
 	switch {

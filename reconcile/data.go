@@ -101,7 +101,7 @@ func (d *planner) planInit() {
 // spec has been corrected since, or the system identifier when the server runs. It is nil while the agent works.
 func (d *planner) continueInit(view state.NodeView, current state.Assignment, source *state.RestoreSource) *state.StateChange {
 	a := d.targetAssignment(d.primary)
-	a.Restore, a.TakeOver = source, nil
+	a.Restore, a.Adoption = source, nil
 	if a.Server.DataDir != current.Server.DataDir {
 		a.Generation++ // what may be at the former place does not count
 	}

@@ -201,7 +201,7 @@ func (d *planner) addStep(s Step) {
 		s.change.Revision = d.rec.Revision
 	}
 	switch s.Kind {
-	case state.StepRestart, state.StepTakeOver, state.StepRelease:
+	case state.StepRestart, state.StepAdopt, state.StepRelease:
 		s.Details = append(s.Details, d.endedTransaction(s.Node)...)
 	}
 	d.plan.Steps = append(d.plan.Steps, s)
@@ -244,7 +244,7 @@ func (d *planner) summary() Summary {
 		case state.StepClone:
 			s.Clones++
 			s.Bytes += step.Bytes
-		case state.StepRestart, state.StepTakeOver, state.StepRelease:
+		case state.StepRestart, state.StepAdopt, state.StepRelease:
 			s.Restarts++
 		}
 		s.WritesInterrupted = s.WritesInterrupted || step.Interrupts != ""

@@ -108,26 +108,26 @@ func (d *planner) isOutsideStandby(r state.Report) bool {
 	return slices.ContainsFunc(primary.Slots, func(slot pg.Slot) bool { return slot.Active && slot.Name == s.Receiver.Slot })
 }
 
-// isTakingOver reports whether a node has yet to restart a server that isOutsideStandby.
-func (d *planner) isTakingOver(view state.NodeView, current state.Assignment) bool {
+// isAdopting reports whether a node has yet to restart a server that isOutsideStandby.
+func (d *planner) isAdopting(view state.NodeView, current state.Assignment) bool {
 	data := view.Report.Data
-	return current.TakeOver != nil && current.Role == state.RoleStandby && !d.rec.Requests[current.Node].Reinit &&
+	return current.Adoption != nil && current.Role == state.RoleStandby && !d.rec.Requests[current.Node].Reinit &&
 		data.SystemID == d.rec.SystemID && data.Generation < current.Generation && !view.Report.Server.Guarded
 }
 
-// planTakeOverOfLatecomer plans to restart a server in place that isOutsideStandby.
-func (d *planner) planTakeOverOfLatecomer(n spec.Node, view state.NodeView, current state.Assignment) {
+// planLateAdoption plans to restart a server in place that isOutsideStandby.
+func (d *planner) planLateAdoption(n spec.Node, view state.NodeView, current state.Assignment) {
 	s := Step{
-		ID: state.StepTakeOver.ID(n.Name), Kind: state.StepTakeOver, Node: n.Name,
+		ID: state.StepAdopt.ID(n.Name), Kind: state.StepAdopt, Node: n.Name,
 		Summary: fmt.Sprintf("take over PostgreSQL on %s: restart it in place, as a standby", n.Name),
 		Reason:  "it replicates from this cluster already",
 		After:   d.planned(state.StepStart.ID(d.primary.Name)),
 	}
 	a := d.nextAssignment(n, d.targetAssignment(n))
 	a.CatchingUp = true // until it runs as assigned
-	if a.TakeOver = current.TakeOver; a.TakeOver == nil {
-		a.TakeOver = state.ExistingData(d.desired)
-		a.TakeOver.FormerSlot = view.Report.Server.Receiver.Slot
+	if a.Adoption = current.Adoption; a.Adoption == nil {
+		a.Adoption = state.ExistingData(d.desired)
+		a.Adoption.FormerSlot = view.Report.Server.Receiver.Slot
 		a.Generation = max(view.Report.Data.Generation+1, d.rec.MinGeneration)
 	}
 	details, settings := adopt.Describe(d.obs, a)

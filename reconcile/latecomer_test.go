@@ -14,7 +14,7 @@ import (
 )
 
 func TestStandbyIsTakenOverAfterItsPrimary(t *testing.T) {
-	c := newTakenOverWith(t, "a b")
+	c := newAdoptionWith(t, "a b")
 	a := c.obs.Nodes["a"]
 	a.Report.Server.Senders = []pg.WALSender{{Application: "b", State: "streaming"}, {Application: "other", State: "streaming"}}
 	c.obs.Nodes["a"] = a
@@ -64,7 +64,7 @@ func TestStandbyIsTakenOverAfterItsPrimary(t *testing.T) {
 
 // An operator may take a node out of the spec again because its server cannot be taken over. That destroys nothing.
 func TestServerThatWasNotTakenOverStaysWhenItsNodeIsRemoved(t *testing.T) {
-	c := newTakenOver(t)
+	c := newAdoption(t)
 	for c.rec.SystemID == 0 {
 		c.lead()
 		c.act()
@@ -93,7 +93,7 @@ func TestServerThatWasNotTakenOverStaysWhenItsNodeIsRemoved(t *testing.T) {
 
 func TestPlanNamesTheTransactionThatATakeOverEnds(t *testing.T) {
 	for age, want := range map[time.Duration]bool{time.Second: false, time.Hour: true} {
-		c := newTakenOver(t)
+		c := newAdoption(t)
 		a := c.obs.Nodes["a"]
 		a.Report.Server.Transactions = pg.Transactions{PID: 42, User: "app", Age: age}
 		c.obs.Nodes["a"] = a

@@ -17,7 +17,7 @@ import (
 )
 
 // releaseUntil goes on until a step has begun and its node has done it.
-func (c *takenOver) releaseUntil(step string) {
+func (c *adopted) releaseUntil(step string) {
 	c.t.Helper()
 	for range 10 {
 		began := c.lead()
@@ -29,7 +29,7 @@ func (c *takenOver) releaseUntil(step string) {
 	c.t.Fatalf("%s does not begin: %q", step, sim.PlanLines(reconcile.Diff(c.rec.Spec, c.rec, c.obs)))
 }
 
-func (c *takenOver) change(node string, change func(*state.NodeView)) {
+func (c *adopted) change(node string, change func(*state.NodeView)) {
 	v := c.obs.Nodes[node]
 	change(&v)
 	c.obs.Nodes[node] = v

@@ -18,9 +18,9 @@ import (
 )
 
 // newReleased is a cluster of a, the primary, and two standbys, with a spec that releases the servers.
-func newReleased(t *testing.T) (c *takenOver, before *spec.Cluster) {
+func newReleased(t *testing.T) (c *adopted, before *spec.Cluster) {
 	t.Helper()
-	c = newTakenOver(t)
+	c = newAdoption(t)
 	for range 20 {
 		c.lead()
 		c.act()
@@ -36,7 +36,7 @@ func newReleased(t *testing.T) (c *takenOver, before *spec.Cluster) {
 }
 
 func TestHalfATakeOverIsCompletedBeforeTheRelease(t *testing.T) {
-	c := newTakenOver(t)
+	c := newAdoption(t)
 	c.lead()
 	c.act()
 	next := *c.rec.Spec
@@ -87,9 +87,9 @@ func TestReleaseBeginsOnlyInOrder(t *testing.T) {
 	if plan := reconcile.Diff(before, c.rec, c.obs); plan.Refused() {
 		t.Errorf("there is no way back before the first step: %q", sim.PlanLines(plan))
 	}
-	for name, change := range map[string]func(*takenOver, *spec.Cluster){
-		"together with another change": func(_ *takenOver, next *spec.Cluster) { next.Failover.Automatic = false },
-		"while a standby is lost": func(c *takenOver, _ *spec.Cluster) {
+	for name, change := range map[string]func(*adopted, *spec.Cluster){
+		"together with another change": func(_ *adopted, next *spec.Cluster) { next.Failover.Automatic = false },
+		"while a standby is lost": func(c *adopted, _ *spec.Cluster) {
 			c.obs.Nodes["b"] = state.NodeView{Report: c.obs.Nodes["b"].Report, Reported: true, SinceReport: time.Hour}
 		},
 	} {

@@ -68,13 +68,13 @@ func (d *planner) canBeDropped(name string) bool {
 	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
 	data := view.Report.Data
 	foreign := data.State == pg.DirForeign || data.State == pg.DirCluster && data.SystemID != d.rec.SystemID
-	return current.Role == "" || current.Role == state.RoleRetired && view.Report.Retired || foreign || d.notTakenOver(name) || removalTimedOut(view)
+	return current.Role == "" || current.Role == state.RoleRetired && view.Report.Retired || foreign || d.notAdopted(name) || removalTimedOut(view)
 }
 
-// notTakenOver reports whether a node has a server that somebody else has set up, and that stays as it is when the node is removed.
-func (d *planner) notTakenOver(name string) bool {
+// notAdopted reports whether a node has a server that somebody else has set up, and that stays as it is when the node is removed.
+func (d *planner) notAdopted(name string) bool {
 	r := d.obs.Nodes[name].Report
-	return r.Data.NotTakenOver(r.Server)
+	return r.Data.NotAdopted(r.Server)
 }
 
 // removalTimedOut reports whether a node has been silent for so long that it can be removed
@@ -159,7 +159,7 @@ func (d *planner) planLeave(name string) {
 		change:  &state.StateChange{RemoveMember: name, Remains: d.remains(name)},
 	}
 	switch {
-	case d.notTakenOver(name):
+	case d.notAdopted(name):
 		s.Details = []string{fmt.Sprintf("PostgreSQL on %s was not taken over, and stays as it is", name)}
 	case d.rec.Assignments[name].Role != "" && removalTimedOut(d.obs.Nodes[name]):
 		s.Destroys = fmt.Sprintf("the copy of the data on %s: when ramd runs there again, it stops PostgreSQL and renames the data directory", name)
@@ -184,7 +184,7 @@ func (d *planner) remainingFiles(name string) string {
 	switch left := view.Report.Remains; {
 	case left != nil:
 		return left.Describe(host)
-	case d.rec.Assignments[name].Role != "" && !view.Reachable && !d.notTakenOver(name):
+	case d.rec.Assignments[name].Role != "" && !view.Reachable && !d.notAdopted(name):
 		return fmt.Sprintf("ramd on host %s did not answer: when it runs again, it stops PostgreSQL and renames the data directory; ramd status there says how to remove what is left", host)
 	}
 	return fmt.Sprintf("its ramd on host %s waits to be added again: to end it, run ramd stop there", host)

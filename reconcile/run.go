@@ -144,7 +144,7 @@ func outcomeSeen(s state.RunStep, rec *state.Record, obs state.Observed) bool {
 		return !member
 	case state.StepInit:
 		return rec.SystemID != 0
-	case state.StepTakeOver:
+	case state.StepAdopt:
 		return rec.SystemID != 0 && hasCopy
 	case state.StepRelease:
 		return view.Report.ReleasedTo != ""

@@ -16,9 +16,9 @@ import (
 )
 
 // newSuccession is a cluster whose primary, a, has stopped after a shutdown checkpoint at 1000, because the spec wants b in its place.
-func newSuccession(t *testing.T) *takenOver {
+func newSuccession(t *testing.T) *adopted {
 	t.Helper()
-	c := newTakenOver(t)
+	c := newAdoption(t)
 	c.rec.Spec.Bootstrap.Existing.SwitchoverTo = "b"
 	for c.lead(); c.rec.Primary == ""; c.lead() {
 		c.act()
@@ -35,7 +35,7 @@ func newSuccession(t *testing.T) *takenOver {
 }
 
 // promise lets the agents confirm their assignments: the standbys have disconnected, and have WAL up to some position.
-func (c *takenOver) promise(upTo map[string]pg.LSN) {
+func (c *adopted) promise(upTo map[string]pg.LSN) {
 	for name, a := range c.rec.Assignments {
 		c.change(name, func(v *state.NodeView) {
 			r := &v.Report
@@ -49,7 +49,7 @@ func (c *takenOver) promise(upTo map[string]pg.LSN) {
 }
 
 // decide carries out the next decision about the primary, and returns it in a word.
-func (c *takenOver) decide() string {
+func (c *adopted) decide() string {
 	c.t.Helper()
 	switch next := failover.Decide(c.rec, c.obs); {
 	case next.Begin != nil:
@@ -69,15 +69,15 @@ func (c *takenOver) decide() string {
 func TestStandbyTakesThePlaceOfAPrimaryThatIsTakenOver(t *testing.T) {
 	for _, rule := range []struct {
 		name   string
-		change func(*takenOver)
+		change func(*adopted)
 		upTo   map[string]pg.LSN
 		want   []string
 	}{
 		{"the one that the spec names", nil, map[string]pg.LSN{"b": 1100, "c": 1100}, []string{"begin", "choose b"}},
 		{"another one if only that has the last WAL", nil, map[string]pg.LSN{"b": 900, "c": 1100}, []string{"begin", "choose c"}},
 		{"none without the last WAL", nil, map[string]pg.LSN{"b": 900, "c": 900}, []string{"begin", "choose a"}},
-		{"none if the standby is lost", func(c *takenOver) { c.change("b", lost) }, nil, []string{"restart a"}},
-		{"none after a crash", func(c *takenOver) {
+		{"none if the standby is lost", func(c *adopted) { c.change("b", lost) }, nil, []string{"restart a"}},
+		{"none after a crash", func(c *adopted) {
 			c.change("a", func(v *state.NodeView) { v.Report.Data.ControlState = "in production" })
 		}, nil, []string{"restart a"}},
 	} {
@@ -193,7 +193,7 @@ func TestPlanSaysHowThePrimaryIsTakenOver(t *testing.T) {
 		{"not by a node without data", "d", "a b c d", "node d has no data of the existing cluster"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
-			c := newTakenOverWith(t, rule.nodes)
+			c := newAdoptionWith(t, rule.nodes)
 			if v, there := c.obs.Nodes["d"]; there {
 				v.Report.Data, v.Report.Server = pg.DataDirectory{State: pg.DirAbsent}, pg.Server{State: pg.ServerStopped}
 				c.obs.Nodes["d"] = v

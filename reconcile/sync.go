@@ -41,10 +41,10 @@ func (d *planner) planSync() {
 		current.Serial++
 		current.Settings = maps.Clone(current.Settings)
 		pgconf.SetSyncSet(current.Settings, d.desired, next)
-		if current.TakeOver != nil {
-			taken := *current.TakeOver
+		if current.Adoption != nil {
+			taken := *current.Adoption
 			taken.SyncStandbys = 0
-			current.TakeOver = &taken
+			current.Adoption = &taken
 		}
 		s.Summary = "have " + describeSyncSet(next)
 		s.change = &state.StateChange{Sync: &next, Assignments: []state.NodeAssignment{{Node: primary, Assignment: current}}}
@@ -139,7 +139,7 @@ func (d *planner) streamsOnTimeline(name string) bool {
 // isNamed reports whether the primary knows a standby by the name that it has in sync sets. One that was taken over has another
 // name until it connects anew.
 func (d *planner) isNamed(name string) bool {
-	return d.rec.Assignments[name].TakeOver == nil || d.obs.Nodes[d.primary.Name].Report.Server.SendsTo(name)
+	return d.rec.Assignments[name].Adoption == nil || d.obs.Nodes[d.primary.Name].Report.Server.SendsTo(name)
 }
 
 // syncSetWhenShort returns the sync set while there are fewer standbys than commits have to
@@ -189,7 +189,7 @@ func (d *planner) standbyStepIDs() []string {
 	var ids []string
 	for _, n := range d.nodes {
 		if n.Promotable() && n.Name != d.primary.Name {
-			ids = append(ids, state.StepJoin.ID(n.Name), state.StepTakeOver.ID(n.Name), state.StepClone.ID(n.Name), state.StepStart.ID(n.Name), state.StepFollow.ID(n.Name))
+			ids = append(ids, state.StepJoin.ID(n.Name), state.StepAdopt.ID(n.Name), state.StepClone.ID(n.Name), state.StepStart.ID(n.Name), state.StepFollow.ID(n.Name))
 		}
 	}
 	return ids

@@ -107,7 +107,7 @@ func classify(s *Step) {
 	case s.Disruption != state.DisruptsNothing:
 	case s.Interrupts != "":
 		s.Disruption = state.DisruptsWrites
-	case slices.Contains([]state.StepKind{state.StepRestart, state.StepTakeOver, state.StepRelease, state.StepRetire}, s.Kind):
+	case slices.Contains([]state.StepKind{state.StepRestart, state.StepAdopt, state.StepRelease, state.StepRetire}, s.Kind):
 		s.Disruption = state.DisruptsStandby
 	}
 }

@@ -102,12 +102,12 @@ func (i *Instance) RetireDataDir(ctx context.Context, at time.Time, reason strin
 // ConfigNames returns the names of the configuration files in the data directory; see datadir.Dir.ConfigNames.
 func (i *Instance) ConfigNames() ([]string, error) { return i.dir.ConfigNames() }
 
-// TakeOverData makes a data directory ram's that somebody else has made; see datadir.Dir.TakeOver.
-func (i *Instance) TakeOverData(files []string, generation uint64) error {
-	return i.dir.TakeOver(files, generation)
+// AdoptData makes a data directory ram's that somebody else has made; see datadir.Dir.Adopt.
+func (i *Instance) AdoptData(files []string, generation uint64) error {
+	return i.dir.Adopt(files, generation)
 }
 
-// GiveBackData undoes TakeOverData; see datadir.Dir.GiveBack.
+// GiveBackData undoes AdoptData; see datadir.Dir.GiveBack.
 func (i *Instance) GiveBackData(files []string) error { return i.dir.GiveBack(files) }
 
 // MoveFormerConfig moves what an older ramd has kept; see datadir.Dir.MoveFormerConfig.

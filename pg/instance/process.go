@@ -128,7 +128,7 @@ func (i *Instance) Exit() (guard.Exit, error) {
 // Stop stops the server and returns when all its processes have ended. After timeout the
 // shutdown becomes an immediate one and then a kill, even if ctx has ended and Stop has
 // returned. A timeout of zero waits without limit. If the server does not run, Stop does
-// nothing. The error is ErrNotTakenOver if the server is not ram's.
+// nothing. The error is ErrNotAdopted if the server is not ram's.
 func (i *Instance) Stop(ctx context.Context, mode guard.Mode, timeout time.Duration) error {
 	if err := i.Attach(ctx); err != nil {
 		return err
@@ -148,7 +148,7 @@ func (i *Instance) Stop(ctx context.Context, mode guard.Mode, timeout time.Durat
 
 // KillTree kills all processes of the server and returns when they have ended. The server
 // acknowledges nothing to clients after that. If the server does not run, KillTree does
-// nothing. The error is ErrNotTakenOver if the server is not ram's.
+// nothing. The error is ErrNotAdopted if the server is not ram's.
 func (i *Instance) KillTree(ctx context.Context) error {
 	// If the guard does not answer, the server is killed without it.
 	attaching, cancel := context.WithTimeout(ctx, time.Second)
@@ -167,10 +167,10 @@ func (i *Instance) KillTree(ctx context.Context) error {
 	return guard.KillLeftovers(ctx, i.cfg.DataDir)
 }
 
-// ErrNotTakenOver is returned when ramd is to stop a server that somebody else has set up, and that ram has not taken over.
-var ErrNotTakenOver = errors.New("PostgreSQL was not set up by ram, which has not taken it over either, and does not stop it")
+// ErrNotAdopted is returned when ramd is to stop a server that somebody else has set up, and that ram has not taken over.
+var ErrNotAdopted = errors.New("PostgreSQL was not set up by ram, which has not taken it over either, and does not stop it")
 
-// checkStoppable returns ErrNotTakenOver if a server runs that does not belong to ram.
+// checkStoppable returns ErrNotAdopted if a server runs that does not belong to ram.
 func (i *Instance) checkStoppable() error {
 	if i.BelongsToRam() {
 		return nil
@@ -179,7 +179,7 @@ func (i *Instance) checkStoppable() error {
 	if err != nil || len(running) == 0 {
 		return err
 	}
-	return fmt.Errorf("%w (process %d on %s)", ErrNotTakenOver, running[0].PID, i.cfg.DataDir)
+	return fmt.Errorf("%w (process %d on %s)", ErrNotAdopted, running[0].PID, i.cfg.DataDir)
 }
 
 // BelongsToRam reports whether ramd may stop the server: it runs under ramd's guard, or ram has made its data directory or taken it

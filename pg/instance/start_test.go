@@ -328,8 +328,8 @@ func TestServerWithoutAGuard(t *testing.T) {
 		t.Fatal(err)
 	}
 	// Without it, nobody knows that the server is ram's.
-	pgtest.WantError(t, n.Stop(t.Context(), guard.Fast, time.Minute), instance.ErrNotTakenOver, strconv.Itoa(cmd.Process.Pid))
-	pgtest.WantError(t, n.KillTree(t.Context()), instance.ErrNotTakenOver, strconv.Itoa(cmd.Process.Pid))
+	pgtest.WantError(t, n.Stop(t.Context(), guard.Fast, time.Minute), instance.ErrNotAdopted, strconv.Itoa(cmd.Process.Pid))
+	pgtest.WantError(t, n.KillTree(t.Context()), instance.ErrNotAdopted, strconv.Itoa(cmd.Process.Pid))
 	if err := os.Rename(marker+".away", marker); err != nil {
 		t.Fatal(err)
 	}

@@ -271,7 +271,7 @@ func (a *Agent) execute(ctx context.Context, assignment state.Assignment, action
 
 // isStopToRestart reports whether an action stops a server that is to be started again at once.
 func isStopToRestart(action nodeplan.Action) bool {
-	return action.Kind == nodeplan.ActTakeOver || action.Kind == nodeplan.ActStop && (action.Step == state.StepRestart || action.Step == state.StepStart)
+	return action.Kind == nodeplan.ActAdopt || action.Kind == nodeplan.ActStop && (action.Step == state.StepRestart || action.Step == state.StepStart)
 }
 
 type committedKey struct{}
@@ -290,7 +290,7 @@ func Committed(ctx context.Context) context.Context {
 // assignment alone does not suffice, because it may be out of date.
 func (a *Agent) ensureLease(ctx context.Context, assignment state.Assignment, action nodeplan.Action) error {
 	switch action.Kind {
-	case nodeplan.ActStart, nodeplan.ActPromote, nodeplan.ActTakeOver, nodeplan.ActRelease:
+	case nodeplan.ActStart, nodeplan.ActPromote, nodeplan.ActAdopt, nodeplan.ActRelease:
 	default:
 		return nil
 	}

@@ -73,7 +73,7 @@ func checkPrimary(rec *state.Record, obs state.Observed) NextAction {
 	if rec.Releasing() {
 		return whileReleasing(rec, obs, failure, canRestart)
 	}
-	if next := succeedTakenOver(rec, obs); next != (NextAction{}) {
+	if next := succeedAdopted(rec, obs); next != (NextAction{}) {
 		return next
 	}
 	if failure == "" {

@@ -38,9 +38,9 @@ type HostState struct {
 	NoSpace string
 	// PromotedByHand is as in state.Report.
 	PromotedByHand *pg.DivergedWAL
-	// TakeOverFailed is why the server did not start when it was taken over. It is empty if it did, and when an operator wants
+	// AdoptionFailed is why the server did not start when it was taken over. It is empty if it did, and when an operator wants
 	// another attempt.
-	TakeOverFailed string
+	AdoptionFailed string
 	// GivenBack is set once that server has run again as it did before.
 	GivenBack bool
 	// Unarchived is set if a primary that makes way for a standby has stopped before it had archived all WAL. No other server would.
@@ -69,7 +69,7 @@ type ActionKind string
 const (
 	ActNone           ActionKind = ""
 	ActInit           ActionKind = "init"            // initdb
-	ActTakeOver       ActionKind = "take-over"       // restart a server that somebody else has started, with ramd's configuration
+	ActAdopt          ActionKind = "take-over"       // restart a server that somebody else has started, with ramd's configuration
 	ActGiveBack       ActionKind = "give-back"       // start such a server again as it was, because it did not start
 	ActMakeWay        ActionKind = "make-way"        // leave such a server stopped, for a standby to take its place
 	ActEndManager     ActionKind = "end-manager"     // end the Patroni or repmgrd from which the server was taken over
@@ -132,8 +132,8 @@ func NextAction(a state.Assignment, host HostState) Action {
 	if late && a.Detached() {
 		return Action{} // it has no part in a failover
 	}
-	if late || isTakenOver(a) {
-		if action, begun := takeOver(a, host); !begun {
+	if late || isBeingAdopted(a) {
+		if action, begun := adopt(a, host); !begun {
 			return action
 		}
 	}
@@ -181,9 +181,9 @@ func foreignData(a state.Assignment, host HostState) string {
 		return "the data directory is not empty and is not a PostgreSQL data directory: empty it, or choose another data_dir"
 	case host.Data.State == pg.DirCluster && a.SystemID != 0 && host.Data.SystemID != a.SystemID:
 		return fmt.Sprintf("the data directory belongs to another PostgreSQL cluster (system identifier %s, this cluster has %s): move it away", host.Data.SystemID, a.SystemID)
-	case host.Data.State == pg.DirCluster && a.TakeOver != nil && host.Data.SystemID != a.TakeOver.SystemID:
-		return fmt.Sprintf("the data directory has the system identifier %s, and the spec says that it exists with %s: choose another data_dir, or correct bootstrap.existing", host.Data.SystemID, a.TakeOver.SystemID)
-	case host.Data.State == pg.DirCluster && a.SystemID == 0 && a.TakeOver == nil && host.Data.Generation != a.Generation:
+	case host.Data.State == pg.DirCluster && a.Adoption != nil && host.Data.SystemID != a.Adoption.SystemID:
+		return fmt.Sprintf("the data directory has the system identifier %s, and the spec says that it exists with %s: choose another data_dir, or correct bootstrap.existing", host.Data.SystemID, a.Adoption.SystemID)
+	case host.Data.State == pg.DirCluster && a.SystemID == 0 && a.Adoption == nil && host.Data.Generation != a.Generation:
 		return fmt.Sprintf("the data directory already holds a PostgreSQL cluster (system identifier %s): move it away, or choose another data_dir", host.Data.SystemID)
 	case host.Data.State == pg.DirCluster && a.Server.Version != 0 && host.Data.Version != a.Server.Version:
 		return fmt.Sprintf("the data directory is of PostgreSQL %d, but the spec says %d: move it away, or correct postgres.version", host.Data.Version, a.Server.Version)
@@ -229,7 +229,7 @@ func startServer(a state.Assignment, host HostState) Action {
 	case host.Data.State != pg.DirCluster:
 		return Action{}
 	case a.MakesWay() && !host.Unarchived && host.AppliedSerial < a.Serial:
-		return Action{Kind: ActMakeWay, Step: state.StepTakeOver, Reason: "a standby becomes the primary"}
+		return Action{Kind: ActMakeWay, Step: state.StepAdopt, Reason: "a standby becomes the primary"}
 	case a.MakesWay() && !host.Unarchived:
 		return Action{}
 	case a.Role == state.RolePrimary && !a.MayStart(host.UsedStartPermit) && a.SystemID != 0:
@@ -267,7 +267,7 @@ func adjustServer(a state.Assignment, host HostState) Action {
 		return Action{Kind: ActStop, Step: state.StepStart, Reason: "the server was not started by ramd's guard"}
 	case host.Manager && !a.FollowsAsBefore() && !a.Detached() && !awaitsPromotion(a, host) && !connectsToNext(a, host):
 		// From here on standbys have other names, without which Patroni would end synchronous replication.
-		return Action{Kind: ActEndManager, Step: state.StepTakeOver, Reason: "the cluster belongs to ram now"}
+		return Action{Kind: ActEndManager, Step: state.StepAdopt, Reason: "the cluster belongs to ram now"}
 	case a.Rewind && host.Data.RewoundForTerm != a.Term:
 		return Action{Kind: ActStop, Step: state.StepRewind, Reason: "it has received WAL that " + a.Upstream.Node + " does not have"}
 	case awaitsPromotion(a, host) && a.MissesPromoteLSN(host.Server):
@@ -304,7 +304,7 @@ func adjustServer(a state.Assignment, host HostState) Action {
 		return action
 	}
 	if host.ManagerReturns && !a.FollowsAsBefore() && !a.Detached() {
-		return Action{Kind: ActEndManager, Step: state.StepTakeOver, Reason: "what managed the server before has ended, and may come back at the next boot"}
+		return Action{Kind: ActEndManager, Step: state.StepAdopt, Reason: "what managed the server before has ended, and may come back at the next boot"}
 	}
 	return Action{}
 }
@@ -377,7 +377,7 @@ func retire(a state.Assignment, host HostState) Action {
 	if host.Data.State == pg.DirForeign || host.Data.State == pg.DirCluster && host.Data.SystemID != a.SystemID {
 		return Action{} // the data is not this cluster's (S6)
 	}
-	if host.Data.NotTakenOver(host.Server) {
+	if host.Data.NotAdopted(host.Server) {
 		return Action{}
 	}
 	if host.Server.State != pg.ServerStopped {

@@ -29,19 +29,19 @@ func assigned(role state.Role) state.Assignment {
 	case "restored-standby":
 		a.Role, a.Upstream, a.Restore = state.RoleStandby, &state.Upstream{Node: "b"}, &state.RestoreSource{Repository: "main", Backup: "x"}
 	case "existing":
-		a.Role, a.SystemID, a.TakeOver = state.RolePrimary, 0, &state.TakeOver{SystemID: 7, Superuser: "postgres"}
+		a.Role, a.SystemID, a.Adoption = state.RolePrimary, 0, &state.Adoption{SystemID: 7, Superuser: "postgres"}
 	case "making-way":
 		a.Role, a.SystemID, a.StartPermit, a.Restart = state.RolePrimary, 0, 0, 0
-		a.TakeOver = &state.TakeOver{SystemID: 7, Superuser: "postgres", SwitchoverTo: "b"}
+		a.Adoption = &state.Adoption{SystemID: 7, Superuser: "postgres", SwitchoverTo: "b"}
 	case "existing-standby":
-		a.Role, a.SystemID, a.TakeOver = state.RoleStandby, 0, &state.TakeOver{SystemID: 7, Superuser: "postgres", FollowsAsBefore: 2}
+		a.Role, a.SystemID, a.Adoption = state.RoleStandby, 0, &state.Adoption{SystemID: 7, Superuser: "postgres", FollowsAsBefore: 2}
 		a.Upstream = &state.Upstream{Node: "b"}
 	case "taken-over":
-		a.Role, a.TakeOver = state.RolePrimary, &state.TakeOver{SystemID: 7, Superuser: "postgres"}
+		a.Role, a.Adoption = state.RolePrimary, &state.Adoption{SystemID: 7, Superuser: "postgres"}
 	case "taken-over-standby":
-		a.Role, a.Upstream, a.TakeOver = state.RoleStandby, &state.Upstream{Node: "b"}, &state.TakeOver{SystemID: 7, Superuser: "postgres"}
+		a.Role, a.Upstream, a.Adoption = state.RoleStandby, &state.Upstream{Node: "b"}, &state.Adoption{SystemID: 7, Superuser: "postgres"}
 	case "taken-over-restored":
-		a.Role, a.Restore, a.TakeOver = state.RolePrimary, &state.RestoreSource{Repository: "main", Backup: "x"}, &state.TakeOver{SystemID: 7, Superuser: "postgres"}
+		a.Role, a.Restore, a.Adoption = state.RolePrimary, &state.RestoreSource{Repository: "main", Backup: "x"}, &state.Adoption{SystemID: 7, Superuser: "postgres"}
 	case "rewound":
 		a.Role, a.Upstream, a.Rewind = state.RoleStandby, &state.Upstream{Node: "b"}, true
 	}
@@ -86,11 +86,11 @@ func change(t *testing.T, l *nodeplan.HostState, word string) {
 	case "outside":
 		l.Data.Generation, l.Server.Guarded = 0, false
 	case "did-not-start":
-		l.TakeOverFailed = "no memory"
+		l.AdoptionFailed = "no memory"
 	case "unarchived":
 		l.Unarchived = true
 	case "given-back":
-		l.TakeOverFailed, l.GivenBack = "no memory", true
+		l.AdoptionFailed, l.GivenBack = "no memory", true
 	case "manager-ended":
 		l.ManagerReturns = true
 	case "older-copy":

@@ -12,21 +12,21 @@ func TestFormerManagerEndsWhenThePrimaryBelongsToRam(t *testing.T) {
 		name  string
 		role  state.Role
 		host  string
-		taken state.TakeOver
+		taken state.Adoption
 		want  nodeplan.ActionKind
 	}{
-		{"the primary is taken over while Patroni is paused", "existing", "outside", state.TakeOver{SystemID: 7}, nodeplan.ActTakeOver},
-		{"then Patroni ends", "existing", "", state.TakeOver{SystemID: 7}, nodeplan.ActEndManager},
-		{"on a standby it stays while the primary is Patroni's", state.RoleStandby, "", state.TakeOver{SystemID: 7, FollowsAsBefore: 2}, nodeplan.ActNone},
-		{"and ends before the standby gets ram's name", state.RoleStandby, "unwritten", state.TakeOver{SystemID: 7}, nodeplan.ActEndManager},
-		{"but not before it follows a new primary", state.RoleStandby, "unwritten idle", state.TakeOver{SystemID: 7}, nodeplan.ActWrite},
-		{"a failover does not wait for its end", "frozen", "unwritten", state.TakeOver{SystemID: 7}, nodeplan.ActWrite},
-		{"nor does a promotion", "taken-over", "recovering", state.TakeOver{SystemID: 7}, nodeplan.ActPromote},
-		{"its service is disabled until that works", "taken-over", "manager-ended", state.TakeOver{SystemID: 7}, nodeplan.ActEndManager},
-		{"which nothing else waits for", "taken-over", "manager-ended unwritten", state.TakeOver{SystemID: 7}, nodeplan.ActWrite},
+		{"the primary is taken over while Patroni is paused", "existing", "outside", state.Adoption{SystemID: 7}, nodeplan.ActAdopt},
+		{"then Patroni ends", "existing", "", state.Adoption{SystemID: 7}, nodeplan.ActEndManager},
+		{"on a standby it stays while the primary is Patroni's", state.RoleStandby, "", state.Adoption{SystemID: 7, FollowsAsBefore: 2}, nodeplan.ActNone},
+		{"and ends before the standby gets ram's name", state.RoleStandby, "unwritten", state.Adoption{SystemID: 7}, nodeplan.ActEndManager},
+		{"but not before it follows a new primary", state.RoleStandby, "unwritten idle", state.Adoption{SystemID: 7}, nodeplan.ActWrite},
+		{"a failover does not wait for its end", "frozen", "unwritten", state.Adoption{SystemID: 7}, nodeplan.ActWrite},
+		{"nor does a promotion", "taken-over", "recovering", state.Adoption{SystemID: 7}, nodeplan.ActPromote},
+		{"its service is disabled until that works", "taken-over", "manager-ended", state.Adoption{SystemID: 7}, nodeplan.ActEndManager},
+		{"which nothing else waits for", "taken-over", "manager-ended unwritten", state.Adoption{SystemID: 7}, nodeplan.ActWrite},
 	} {
 		a, host := assigned(c.role), hostWith(t, c.role, c.host)
-		a.TakeOver, host.Manager = &c.taken, !host.ManagerReturns
+		a.Adoption, host.Manager = &c.taken, !host.ManagerReturns
 		if got := nodeplan.NextAction(a, host); got.Kind != c.want {
 			t.Errorf("%s: %q, want %q", c.name, got.Kind, c.want)
 		}

@@ -184,8 +184,8 @@ func Params[P any](op state.Operation) (params P) {
 // take-over or a release that has failed, and must not repeat it.
 func LastApplied(rec *state.Record) (last uint64) {
 	for _, a := range rec.Assignments {
-		if a.TakeOver != nil {
-			last = max(last, a.TakeOver.Run) // the record may have forgotten it
+		if a.Adoption != nil {
+			last = max(last, a.Adoption.Run) // the record may have forgotten it
 		}
 		if a.Release != nil {
 			last = max(last, a.Release.Run)

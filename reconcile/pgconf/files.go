@@ -132,14 +132,14 @@ func filesFor(a state.Assignment, host HostValues, peerRoles ...string) pg.Confi
 	hba, ident := hbaHeader, identHeader
 	former := ""
 	if a.FollowsAsBefore() { // the standby gets ramd's own role only from a primary that belongs to ram
-		former = a.TakeOver.Superuser
+		former = a.Adoption.Superuser
 		if !slices.Contains(peerRoles, former) {
 			peerRoles = append(peerRoles, former)
 		}
 	}
 	// Until the first primary has made ramd's own role, there is only the one that initdb made, and the lines of the spec may refuse
 	// it to ramd.
-	isNew := a.Role == state.RolePrimary && a.SystemID == 0 && a.TakeOver == nil
+	isNew := a.Role == state.RolePrimary && a.SystemID == 0 && a.Adoption == nil
 	for _, role := range peerRoles {
 		if line := peerLine(role); len(host.PeerAuthUsers) > 0 && (isNew || role == former || !slices.Contains(a.HBA, line)) {
 			hba += line + "\n"

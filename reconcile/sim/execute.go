@@ -44,7 +44,7 @@ func (h *host) begin(a state.Assignment, action nodeplan.Action) (problem string
 // needsLease reports whether an action makes the server a primary.
 func needsLease(a state.Assignment, action nodeplan.Action) bool {
 	return a.Role == state.RolePrimary && slices.Contains([]nodeplan.ActionKind{
-		nodeplan.ActStart, nodeplan.ActPromote, nodeplan.ActTakeOver, nodeplan.ActRelease,
+		nodeplan.ActStart, nodeplan.ActPromote, nodeplan.ActAdopt, nodeplan.ActRelease,
 	}, action.Kind)
 }
 
@@ -71,7 +71,7 @@ func (h *host) execute(a state.Assignment, action nodeplan.Action) {
 		h.startServer(a)
 	case nodeplan.ActStop:
 		s.stoppedAt = w.now + w.delay(1, 5)
-	case nodeplan.ActTakeOver:
+	case nodeplan.ActAdopt:
 		h.adopt(a)
 	case nodeplan.ActRelease:
 		h.release(a)

@@ -90,7 +90,7 @@ func (h *host) application() string {
 
 // checkUnmanaged checks that an agent leaves a server alone that ram does not manage, except to adopt it.
 func (w *World) checkUnmanaged(h *host, action nodeplan.Action) {
-	if h.unmanaged && (action.Kind != nodeplan.ActTakeOver || h.releasePrepared) {
+	if h.unmanaged && (action.Kind != nodeplan.ActAdopt || h.releasePrepared) {
 		w.violation("%s: %s on a server that ram does not manage", h.name, action.Kind)
 	}
 }

@@ -81,9 +81,9 @@ type Assignment struct {
 	KeepOldCopy bool `json:"keep_old_copy,omitempty"`
 	// ReplacesCopy is set if the new copy may replace a data directory that somebody else has put there (DataDirectory.Copied).
 	ReplacesCopy bool `json:"replaces_copy,omitempty"`
-	// TakeOver is set for a node whose data directory somebody else has made, with a server that runs there. It is nil for all
+	// Adoption is set for a node whose data directory somebody else has made, with a server that runs there. It is nil for all
 	// others, and once the node has another copy.
-	TakeOver *TakeOver `json:"take_over,omitempty"`
+	Adoption *Adoption `json:"adoption,omitempty"`
 	// Release is set for a node whose server ram releases. It is nil for all others.
 	Release *Release `json:"release,omitempty"`
 	// MovedFrom is the data directory that the node had before Server.DataDir, and may be the default, an
@@ -121,8 +121,8 @@ type Assignment struct {
 	Restart uint64 `json:"restart,omitempty"`
 }
 
-// TakeOver says which server ram takes over: it is restarted in place, on its own data.
-type TakeOver struct {
+// Adoption says which server ram takes over: it is restarted in place, on its own data.
+type Adoption struct {
 	SystemID pg.SystemID `json:"system_id"`
 	// Superuser is a role as which PostgreSQL's system user logs in there without a password.
 	Superuser string `json:"superuser"`
@@ -157,17 +157,17 @@ const StandbyRole = "standby_replication"
 
 // FollowsAsBefore reports whether a standby that was taken over replicates with the primary_conninfo and the slot that it had.
 func (a Assignment) FollowsAsBefore() bool {
-	return a.TakeOver != nil && a.TakeOver.FollowsAsBefore == a.Term && a.Upstream != nil
+	return a.Adoption != nil && a.Adoption.FollowsAsBefore == a.Term && a.Upstream != nil
 }
 
 // MakesWay reports whether a primary that is taken over stops and stays down, because a standby is to take its place. If none can,
 // the leader permits it to start.
 func (a Assignment) MakesWay() bool {
-	return a.Role == RolePrimary && a.TakeOver != nil && a.TakeOver.SwitchoverTo != "" && a.StartPermit == 0
+	return a.Role == RolePrimary && a.Adoption != nil && a.Adoption.SwitchoverTo != "" && a.StartPermit == 0
 }
 
 // ExistingData returns what the spec says of data that exist already, or nil if ram makes them.
-func ExistingData(c *spec.Cluster) *TakeOver {
+func ExistingData(c *spec.Cluster) *Adoption {
 	if c == nil || c.Bootstrap == nil || c.Bootstrap.Existing == nil {
 		return nil
 	}
@@ -176,7 +176,7 @@ func ExistingData(c *spec.Cluster) *TakeOver {
 	if err != nil {
 		return nil // the rules of the spec refuse it
 	}
-	return &TakeOver{SystemID: id, Superuser: existing.Superuser}
+	return &Adoption{SystemID: id, Superuser: existing.Superuser}
 }
 
 // TLSPhase says how the PostgreSQL servers of a cluster use TLS. A cluster goes from one phase to the next when all

@@ -98,7 +98,7 @@ func (l *localRamd) postgresAfterStop(ctx context.Context, f stopFlags) string {
 
 func describeAfterStop(info api.Info, known bool, f stopFlags) string {
 	switch {
-	case f.postgres && known && info.Report != nil && info.Report.Server.PID != 0 && info.Report.Data.NotTakenOver(info.Report.Server):
+	case f.postgres && known && info.Report != nil && info.Report.Server.PID != 0 && info.Report.Data.NotAdopted(info.Report.Server):
 		return "PostgreSQL keeps running, because it does not belong to ram"
 	case f.postgres:
 		return "so has PostgreSQL"

@@ -25,7 +25,7 @@ func Activity(a state.Activity, from string) string {
 var participles = map[state.StepKind]string{
 	state.StepJoin:      "joining",
 	state.StepInit:      "initialising",
-	state.StepTakeOver:  "taking over",
+	state.StepAdopt:     "taking over",
 	state.StepRelease:   "being released",
 	state.StepClone:     "cloning",
 	state.StepConfigure: "configuring",

@@ -51,7 +51,7 @@ var stepWords = map[state.StepKind]struct{ running, done string }{
 	state.StepJoin:      {"joining the cluster", "joined the cluster"},
 	state.StepMove:      {"changing its address", "reached at its new address"},
 	state.StepInit:      {"initialising PostgreSQL", "initialised, runs as primary"},
-	state.StepTakeOver:  {"taking over PostgreSQL", "taken over"},
+	state.StepAdopt:     {"taking over PostgreSQL", "taken over"},
 	state.StepRelease:   {"restarting PostgreSQL without ram", "runs without ram"},
 	state.StepClone:     {"cloning", "cloned"},
 	state.StepConfigure: {"loading its configuration", "configured"},

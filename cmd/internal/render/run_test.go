@@ -20,7 +20,7 @@ func TestASilentNodeThatWasRemovedLeavesNothingUnfinished(t *testing.T) {
 }
 
 func TestAStandbyThatIsTakenOverIsNotCalledThePrimary(t *testing.T) {
-	if got := doneText(state.RunStep{Kind: state.StepTakeOver, Node: "b"}); got != "node b: taken over" {
+	if got := doneText(state.RunStep{Kind: state.StepAdopt, Node: "b"}); got != "node b: taken over" {
 		t.Error(got)
 	}
 }

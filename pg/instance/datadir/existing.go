@@ -31,9 +31,9 @@ func (d *Dir) ConfigNames() (names []string, err error) {
 	return names, nil
 }
 
-// TakeOver makes a data directory ram's that somebody else has made: it keeps a copy of the configuration files, and then writes
+// Adopt makes a data directory ram's that somebody else has made: it keeps a copy of the configuration files, and then writes
 // the marker. The server may be running.
-func (d *Dir) TakeOver(names []string, generation uint64) error {
+func (d *Dir) Adopt(names []string, generation uint64) error {
 	return d.Locked(func() error {
 		if err := d.keepFormer(names, ""); err != nil {
 			return fmt.Errorf("keep the present configuration files: %w", err)
@@ -100,7 +100,7 @@ func (d *Dir) FormerConfig(path string) (former string, replaced bool) {
 	return filepath.Join(d.FormerConfigDir(), filepath.Base(path)), true
 }
 
-// GiveBack undoes TakeOver and all that was written since: names are the configuration files that were there before.
+// GiveBack undoes Adopt and all that was written since: names are the configuration files that were there before.
 func (d *Dir) GiveBack(names []string) error {
 	return d.Locked(func() error {
 		if _, marked, err := ReadMarker(d.User, d.Path); err != nil || !marked {

@@ -55,7 +55,7 @@ func TestServerThatIsGivenBackHasItsFormerConfiguration(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := d.TakeOver(names, 1); err != nil {
+	if err := d.Adopt(names, 1); err != nil {
 		t.Fatal(err)
 	}
 	if err := d.WriteConfig(pg.ConfigFiles{Main: "include 'ram.conf'", Managed: "work_mem = 4MB", HBA: "local all all peer"}); err != nil {

@@ -61,10 +61,10 @@ func next(in operation.Input) operation.Result {
 	case existing == nil:
 		d.Update(in.Finish(state.OutcomeCancelled, "the spec no longer has bootstrap.existing"))
 	case in.Record.Primary == d.primary.Name:
-		d.planTakeOver(*existing)
+		d.planAdoption(*existing)
 		d.Update(in.Observe(adoptPrimary))
 	default:
-		d.planTakeOver(*existing)
+		d.planAdoption(*existing)
 		d.Update(in.Observe(adoptStandbys))
 	}
 	return d.Result
@@ -87,7 +87,7 @@ func Pending(rec *state.Record, desired *spec.Cluster) bool {
 }
 
 // Existing returns the spec's description of the existing servers, or nil unless the adoption is Pending.
-func Existing(rec *state.Record, desired *spec.Cluster) *state.TakeOver {
+func Existing(rec *state.Record, desired *spec.Cluster) *state.Adoption {
 	if !Pending(rec, desired) {
 		return nil
 	}
@@ -135,7 +135,7 @@ func OtherPrimary(rec *state.Record, obs state.Observed, node string) (other str
 	return other, false
 }
 
-func isPrimaryOf(existing *state.TakeOver, data pg.DataDirectory) bool {
+func isPrimaryOf(existing *state.Adoption, data pg.DataDirectory) bool {
 	return data.State == pg.DirCluster && data.SystemID == existing.SystemID && !data.Standby
 }
 

@@ -15,9 +15,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// planTakeOver plans to take over the servers of an existing cluster.
-func (d *planner) planTakeOver(existing state.TakeOver) {
-	if reason := d.whyNotTakeOver(existing); reason != "" {
+// planAdoption plans to take over the servers of an existing cluster.
+func (d *planner) planAdoption(existing state.Adoption) {
+	if reason := d.obstacle(existing); reason != "" {
 		d.Blocked = append(d.Blocked, operation.Obstacle{Node: d.primary.Name, Reason: reason, Refused: d.obs.HostChecks != nil && d.unreported() == ""})
 		return
 	}
@@ -25,15 +25,15 @@ func (d *planner) planTakeOver(existing state.TakeOver) {
 	d.warnOfStandbysWithoutArchive()
 	var before []string
 	for _, n := range d.nodes {
-		if d.rec.Primary != d.primary.Name && n.Name != d.primary.Name && d.isExisting(n) && !d.followsTakenOver(n) {
-			before = []string{d.planTakeOverOfStandby(n, existing, before)}
+		if d.rec.Primary != d.primary.Name && n.Name != d.primary.Name && d.isExisting(n) && !d.isAdoptedStandby(n) {
+			before = []string{d.planStandby(n, existing, before)}
 		}
 	}
-	d.planTakeOverOfPrimary(existing, before)
+	d.planPrimary(existing, before)
 }
 
-// whyNotTakeOver returns why the existing cluster cannot be taken over, or an empty string.
-func (d *planner) whyNotTakeOver(existing state.TakeOver) string {
+// obstacle returns why the existing cluster cannot be taken over, or an empty string.
+func (d *planner) obstacle(existing state.Adoption) string {
 	n := d.primary
 	if _, stays := d.desired.Node(d.rec.Primary); !stays && !d.isExistingPrimary(n) {
 		if missing := d.unreported(); missing != "" {
@@ -62,7 +62,7 @@ func (d *planner) whyNotTakeOver(existing state.TakeOver) string {
 }
 
 // Mismatch returns why the data on a node are not those that the spec says exist, or an empty string.
-func Mismatch(n spec.Node, data pg.DataDirectory, existing state.TakeOver) string {
+func Mismatch(n spec.Node, data pg.DataDirectory, existing state.Adoption) string {
 	place := fmt.Sprintf("%s on node %s", state.DataDirName(n), n.Name)
 	switch {
 	case data.State == "":
@@ -81,20 +81,20 @@ func belongsToRam(view state.NodeView, current state.Assignment) bool {
 	return view.Report.Server.Guarded && view.HasApplied(current) && view.Report.AppliedSerial >= current.Serial
 }
 
-// followsTakenOver reports whether a standby was taken over and replicates again. If its primary was lost meanwhile, it has to wait
+// isAdoptedStandby reports whether a standby was taken over and replicates again. If its primary was lost meanwhile, it has to wait
 // for the next one to become ram's.
-func (d *planner) followsTakenOver(n spec.Node) bool {
+func (d *planner) isAdoptedStandby(n spec.Node) bool {
 	view, current := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name]
 	s := view.Report.Server
 	lostUpstream := current.Upstream != nil && current.Upstream.Node != d.primary.Name
 	return current.Role == state.RoleStandby && belongsToRam(view, current) && s.Recovery && (s.Receiver.Streaming() || lostUpstream)
 }
 
-// planTakeOverOfStandby plans to restart a standby in place. It returns the ID of the step.
-func (d *planner) planTakeOverOfStandby(n spec.Node, existing state.TakeOver, before []string) string {
+// planStandby plans to restart a standby in place. It returns the ID of the step.
+func (d *planner) planStandby(n spec.Node, existing state.Adoption, before []string) string {
 	view, current := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name]
 	s := operation.Step{
-		ID: state.StepTakeOver.ID(n.Name), Kind: state.StepTakeOver, Node: n.Name,
+		ID: state.StepAdopt.ID(n.Name), Kind: state.StepAdopt, Node: n.Name,
 		Summary: fmt.Sprintf("take over PostgreSQL on %s: restart it in place, as a standby", n.Name),
 		Reason:  "the spec says that it exists",
 		After:   append([]string{state.StepJoin.ID(n.Name)}, before...),
@@ -104,12 +104,12 @@ func (d *planner) planTakeOverOfStandby(n spec.Node, existing state.TakeOver, be
 	}
 	a := d.in.Planner.TargetAssignment(n)
 	a.Settings = d.withPrimarysMinimums(n, a.Settings)
-	if existing.FollowsAsBefore = a.Term; current.TakeOver != nil {
-		existing.FormerSlot = current.TakeOver.FormerSlot
+	if existing.FollowsAsBefore = a.Term; current.Adoption != nil {
+		existing.FormerSlot = current.Adoption.FormerSlot
 	} else {
 		existing.FormerSlot = slotOf(view.Report.Server)
 	}
-	a.TakeOver = &existing
+	a.Adoption = &existing
 	s.Details, s.Settings = Describe(d.obs, a)
 	// With PostgreSQL's default, commits would wait for 5 s after the restart of the primary.
 	a.Settings["wal_retrieve_retry_interval"] = "100ms"
@@ -153,13 +153,13 @@ func (d *planner) successor() string {
 	return ""
 }
 
-// planTakeOverOfPrimary plans to restart the primary in place, or to stop it for a standby to take its place. From that moment on
+// planPrimary plans to restart the primary in place, or to stop it for a standby to take its place. From that moment on
 // there are failovers.
-func (d *planner) planTakeOverOfPrimary(existing state.TakeOver, before []string) {
+func (d *planner) planPrimary(existing state.Adoption, before []string) {
 	name := d.primary.Name
 	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
 	s := operation.Step{
-		ID: state.StepTakeOver.ID(name), Kind: state.StepTakeOver, Node: name,
+		ID: state.StepAdopt.ID(name), Kind: state.StepAdopt, Node: name,
 		Summary:    fmt.Sprintf("take over PostgreSQL on %s: restart it in place, as the primary", name),
 		Reason:     "the spec says that it exists",
 		Interrupts: "writes, for as long as PostgreSQL takes to stop and start: about a second",
@@ -173,7 +173,7 @@ func (d *planner) planTakeOverOfPrimary(existing state.TakeOver, before []string
 	if existing.SyncStandbys = d.standbysToWaitFor(current); existing.SyncStandbys > 0 {
 		pgconf.KeepSynchronous(a.Settings, existing.SyncStandbys)
 	}
-	a.TakeOver = &existing
+	a.Adoption = &existing
 	s.Details, s.Settings = Describe(d.obs, a)
 	s.Details = append(d.whyThisWay(existing.SwitchoverTo), s.Details...)
 	switch {
@@ -181,7 +181,7 @@ func (d *planner) planTakeOverOfPrimary(existing state.TakeOver, before []string
 	case !view.Reachable:
 		s.WaitingFor = fmt.Sprintf("ramd on %s to answer", name)
 	case current.Role == state.RolePrimary:
-		s.After, s.Change = nil, d.continueTakeOver(view, current, a)
+		s.After, s.Change = nil, d.continueAdoption(view, current, a)
 	case d.unreported() != "":
 		s.WaitingFor = fmt.Sprintf("ramd on %s to say whether it has a standby", d.unreported())
 	default:
@@ -233,17 +233,17 @@ func (d *planner) logicalSlotsWithout(standby string) (names []string) {
 	return names
 }
 
-// standbysToWaitFor returns TakeOver.SyncStandbys of the primary that is taken over. Commits wait as before if the spec wants
+// standbysToWaitFor returns Adoption.SyncStandbys of the primary that is taken over. Commits wait as before if the spec wants
 // that too. With when_short = "degrade", they do not wait for standbys that are lost.
 func (d *planner) standbysToWaitFor(current state.Assignment) int {
 	r, server := d.desired.Replication, d.obs.Nodes[d.primary.Name].Report.Server
 	switch {
 	case r.Mode != spec.ModeQuorum:
 		return 0
-	case current.Role == state.RolePrimary && current.TakeOver != nil && r.WhenShort == spec.WhenShortDegrade:
-		return min(current.TakeOver.SyncStandbys, r.SyncStandbys, d.standbysLeft())
-	case current.Role == state.RolePrimary && current.TakeOver != nil:
-		return min(current.TakeOver.SyncStandbys, r.SyncStandbys)
+	case current.Role == state.RolePrimary && current.Adoption != nil && r.WhenShort == spec.WhenShortDegrade:
+		return min(current.Adoption.SyncStandbys, r.SyncStandbys, d.standbysLeft())
+	case current.Role == state.RolePrimary && current.Adoption != nil:
+		return min(current.Adoption.SyncStandbys, r.SyncStandbys)
 	case server.Settings[pgconf.SyncNamesSetting] == "":
 		return 0
 	}
@@ -255,7 +255,7 @@ func (d *planner) standbysToWaitFor(current state.Assignment) int {
 	}
 	following := 0 // the primary may have reported last when one of them was restarted
 	for _, n := range d.nodes {
-		if d.followsTakenOver(n) && d.obs.Nodes[n.Name].Report.Server.Receiver.Streaming() {
+		if d.isAdoptedStandby(n) && d.obs.Nodes[n.Name].Report.Server.Receiver.Streaming() {
 			following++
 		}
 	}
@@ -281,9 +281,9 @@ func (d *planner) unreported() string {
 	return d.nodes[i].Name
 }
 
-// continueTakeOver returns the next change while the primary is taken over: a new assignment when the spec has been corrected
+// continueAdoption returns the next change while the primary is taken over: a new assignment when the spec has been corrected
 // since, or the system identifier when the server runs under its guard or has made way for a standby. It is nil while the agent works.
-func (d *planner) continueTakeOver(view state.NodeView, current, target state.Assignment) *state.StateChange {
+func (d *planner) continueAdoption(view state.NodeView, current, target state.Assignment) *state.StateChange {
 	data := view.Report.Data
 	switch {
 	case !current.Equal(target):
@@ -297,9 +297,9 @@ func (d *planner) continueTakeOver(view state.NodeView, current, target state.As
 // Remaining returns what is left of the adoption in the next assignment of a node whose current assignment has one. A
 // standby switches to the role and the slot of ram once ownSlot is set. On the primary, the first sync set replaces
 // SyncStandbys.
-func Remaining(in operation.Input, n spec.Node, current state.Assignment, ownSlot bool) *state.TakeOver {
+func Remaining(in operation.Input, n spec.Node, current state.Assignment, ownSlot bool) *state.Adoption {
 	d := newPlanner(in)
-	next := *current.TakeOver
+	next := *current.Adoption
 	if !current.MakesWay() || d.obs.Nodes[d.primary.Name].Running() { // no standby takes its place, or no more
 		next.SwitchoverTo = ""
 	}
@@ -335,7 +335,7 @@ func Describe(obs state.Observed, a state.Assignment) ([]string, []pgconf.Change
 	if a.Role == state.RolePrimary {
 		lines = append(lines, "adds the roles "+pg.OwnSuperuser+" and "+state.ReplicationRole)
 	}
-	return lines, pgconf.TakenOver(a, found.Settings)
+	return lines, pgconf.Adopted(a, found.Settings)
 }
 
 // warnOfOtherStandbys tells an operator, before a cluster is taken over, of standbys that are not in the spec. What else receives WAL,

@@ -48,8 +48,8 @@ type Server struct {
 // Execute carries out an action. Ordinary executes it as on any other server, which is all that most actions need.
 func (s Server) Execute(ctx context.Context, a state.Assignment, action nodeplan.Action, ordinary func() error) error {
 	switch action.Kind {
-	case nodeplan.ActTakeOver:
-		return s.takeOver(ctx, a)
+	case nodeplan.ActAdopt:
+		return s.adopt(ctx, a)
 	case nodeplan.ActGiveBack:
 		return s.giveBack(ctx)
 	case nodeplan.ActEndManager:
@@ -59,7 +59,7 @@ func (s Server) Execute(ctx context.Context, a state.Assignment, action nodeplan
 	case nodeplan.ActWrite:
 		return s.giveBackIfStopped(ctx, a, ordinary())
 	case nodeplan.ActStart:
-		return s.startTakenOver(ctx, a, true)
+		return s.start(ctx, a, true)
 	case nodeplan.ActStop:
 		return withoutManager(s.Instance, replacesPrimary(a), ordinary)
 	case nodeplan.ActPromote:
@@ -85,9 +85,9 @@ type Former struct {
 	// Conninfo and Slot are those with which a standby found its primary.
 	Conninfo string `json:"conninfo,omitempty"`
 	Slot     string `json:"slot,omitempty"`
-	// TakenOver is set before the leader hears that it runs as assigned. From then on it never gets its former configuration back.
-	TakenOver bool `json:"taken_over,omitempty"`
-	// Failed is why it did not start with ramd's configuration, in an attempt of Run (state.TakeOver). GivenBack is set once it has
+	// Adopted is set before the leader hears that it runs as assigned. From then on it never gets its former configuration back.
+	Adopted bool `json:"adopted,omitempty"`
+	// Failed is why it did not start with ramd's configuration, in an attempt of Run (state.Adoption). GivenBack is set once it has
 	// run again as before.
 	Failed    string `json:"failed,omitempty"`
 	GivenBack bool   `json:"given_back,omitempty"`
@@ -112,7 +112,7 @@ func Observe(inst *instance.Instance, a state.Assignment, observed *nodeplan.Hos
 	if err != nil {
 		return err
 	}
-	observed.TakeOverFailed, observed.GivenBack = former.failureFor(*a.TakeOver)
+	observed.AdoptionFailed, observed.GivenBack = former.failureFor(*a.Adoption)
 	observed.Manager, observed.ManagerReturns = observeManager(inst)
 	if a.MakesWay() && observed.Server.State == pg.ServerStopped {
 		unarchived, err := inst.Unarchived()
@@ -124,17 +124,17 @@ func Observe(inst *instance.Instance, a state.Assignment, observed *nodeplan.Hos
 
 // failureFor returns why the server did not start, as long as that counts: an operator may want another attempt, but not before the
 // server runs as it did, and not with the assignment that has failed. The new one comes a moment after the new run.
-func (f Former) failureFor(wanted state.TakeOver) (reason string, givenBack bool) {
+func (f Former) failureFor(wanted state.Adoption) (reason string, givenBack bool) {
 	if f.GivenBack && wanted.Run > f.Run {
 		return "", false
 	}
 	return f.Failed, f.GivenBack
 }
 
-// takeOver restarts a server that somebody else has started, on its data, under a guard and with ramd's configuration. All that
+// adopt restarts a server that somebody else has started, on its data, under a guard and with ramd's configuration. All that
 // can be done before clients notice is done first. If ramd is killed on the way, the usual actions go on from what is there: once
 // the data directory has ramd's marker, the server counts as one that was started without a guard.
-func (s Server) takeOver(ctx context.Context, a state.Assignment) error {
+func (s Server) adopt(ctx context.Context, a state.Assignment) error {
 	former, found, err := s.inspectOutside(ctx, a)
 	if err != nil {
 		return err
@@ -176,18 +176,18 @@ func (s Server) takeOver(ctx context.Context, a state.Assignment) error {
 		return fmt.Errorf("PostgreSQL was not stopped, because the host would start it at boot, outside of ram: %w", err)
 	}
 	// From here on the server is restarted, also by another ramd.
-	if err := s.Instance.TakeOverData(former.Files, a.Generation); err != nil {
+	if err := s.Instance.AdoptData(former.Files, a.Generation); err != nil {
 		return errors.Join(err, former.StartedBy.Enable(s.Instance.SystemUser()))
 	}
 	s.Log.Info().Int("pid", former.Server.PID).Msg("taking over PostgreSQL: stopping the server that ramd did not start")
-	return s.restartTakenOver(agent.Committed(ctx), a)
+	return s.restart(agent.Committed(ctx), a)
 }
 
 // stopTimeout limits the fast shutdown of the server.
 const stopTimeout = time.Minute
 
-// restartTakenOver restarts a server with ramd's configuration for the first time.
-func (s Server) restartTakenOver(ctx context.Context, a state.Assignment) error {
+// restart restarts a server with ramd's configuration for the first time.
+func (s Server) restart(ctx context.Context, a state.Assignment) error {
 	stop := func() error { return s.Instance.Stop(ctx, guard.Fast, stopTimeout) }
 	if err := withoutManager(s.Instance, replacesPrimary(a), stop); err != nil {
 		return err
@@ -199,11 +199,11 @@ func (s Server) restartTakenOver(ctx context.Context, a state.Assignment) error 
 	if err := s.Host.WriteConfig(a); err != nil {
 		return s.giveBackIfStopped(ctx, a, err)
 	}
-	return s.startTakenOver(ctx, a, false) // clients were refused since the stop, and try again at once
+	return s.start(ctx, a, false) // clients were refused since the stop, and try again at once
 }
 
-// startTakenOver starts a server as start does. If that fails while it is taken over, it gets its former configuration back.
-func (s Server) startTakenOver(ctx context.Context, a state.Assignment, holdsClients bool) error {
+// start starts a server as start does. If that fails while it is taken over, it gets its former configuration back.
+func (s Server) start(ctx context.Context, a state.Assignment, holdsClients bool) error {
 	if !replacesPrimary(a) {
 		return s.giveBackIfStopped(ctx, a, s.Host.Start(ctx, a, holdsClients))
 	}
@@ -220,7 +220,7 @@ func (s Server) startTakenOver(ctx context.Context, a state.Assignment, holdsCli
 
 // replacesPrimary reports whether an assignment takes over the primary of an existing cluster, which does not belong to ram yet.
 func replacesPrimary(a state.Assignment) bool {
-	return a.TakeOver != nil && a.SystemID == 0 && a.Role == state.RolePrimary
+	return a.Adoption != nil && a.SystemID == 0 && a.Role == state.RolePrimary
 }
 
 // checkRole returns an error if somebody has promoted the server, or made it a standby, since the agent observed it. That may be a
@@ -246,7 +246,7 @@ func (s Server) inspectOutside(ctx context.Context, a state.Assignment) (former 
 	if !is {
 		return former, found, errors.New("PostgreSQL has ended: start it as you did before")
 	}
-	if found, err = ReadSettings(ctx, server, s.Instance.SystemUser(), a.TakeOver.Superuser, a.Server.Version); err != nil {
+	if found, err = ReadSettings(ctx, server, s.Instance.SystemUser(), a.Adoption.Superuser, a.Server.Version); err != nil {
 		return former, found, err
 	}
 	if err := server.ReadCommand(s.Instance.DataDir(), found.Setting("config_file")); err != nil {
@@ -279,14 +279,14 @@ func (s Server) inspectOutside(ctx context.Context, a state.Assignment) (former 
 // giveBackIfStopped is called when ramd has tried to bring up a server. If that failed while the server is taken over, whatever the
 // reason, the server gets its former configuration back and runs as before. It returns the failure.
 func (s Server) giveBackIfStopped(ctx context.Context, a state.Assignment, failure error) error {
-	if failure == nil || ctx.Err() != nil || a.TakeOver == nil || a.SystemID != 0 || guard.Postmaster(s.Instance.DataDir()) != 0 {
+	if failure == nil || ctx.Err() != nil || a.Adoption == nil || a.SystemID != 0 || guard.Postmaster(s.Instance.DataDir()) != 0 {
 		return failure
 	}
 	former, known, err := ReadFormer(s.Instance)
-	if err != nil || !known || former.TakenOver {
+	if err != nil || !known || former.Adopted {
 		return errors.Join(failure, err)
 	}
-	former.Failed, former.Run = strings.Join(strings.Fields(failure.Error()), " "), a.TakeOver.Run
+	former.Failed, former.Run = strings.Join(strings.Fields(failure.Error()), " "), a.Adoption.Run
 	if err := s.Instance.WriteState(FormerFile, former); err != nil {
 		return errors.Join(failure, err)
 	}
@@ -326,11 +326,11 @@ func (s Server) giveBack(ctx context.Context) error {
 // Confirm notes that a server runs as assigned, so that it never gets its former configuration back. Only after that may the
 // leader hear of it: from then on another node can become the primary.
 func Confirm(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
-	if a.TakeOver == nil {
+	if a.Adoption == nil {
 		return nil
 	}
 	former, known, err := ReadFormer(inst)
-	if err != nil || !known || former.TakenOver {
+	if err != nil || !known || former.Adopted {
 		return err
 	}
 	if manager, runs := outside.FindManager(inst.SystemUser(), inst.DataDir()); runs && a.Role == state.RoleStandby {
@@ -338,7 +338,7 @@ func Confirm(ctx context.Context, inst *instance.Instance, a state.Assignment) e
 			return err
 		}
 	}
-	former.TakenOver = true
+	former.Adopted = true
 	return inst.WriteState(FormerFile, former)
 }
 

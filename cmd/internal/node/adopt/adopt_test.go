@@ -19,7 +19,7 @@ func TestServerThatDidNotStartIsTakenOverAgainInALaterRun(t *testing.T) {
 		{"not before it has run as it did", Former{Failed: reason, Run: 3}, 4, reason},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if got, _ := c.former.failureFor(state.TakeOver{Run: c.assignedIn}); got != c.want {
+			if got, _ := c.former.failureFor(state.Adoption{Run: c.assignedIn}); got != c.want {
 				t.Errorf("got %q, want %q", got, c.want)
 			}
 		})

@@ -56,8 +56,8 @@ func (h adoptionHost) Start(ctx context.Context, a state.Assignment, holdsClient
 	return h.m.start(ctx, h.inst, a, holdsClients)
 }
 
-// tryTakeOver finds out whether a running server can be taken over, and what that changes there.
-func (h *hostCheck) tryTakeOver(ctx context.Context, m *Manager, c *spec.Cluster, as program.User, dir *datadir.Dir) {
+// tryAdoption finds out whether a running server can be taken over, and what that changes there.
+func (h *hostCheck) tryAdoption(ctx context.Context, m *Manager, c *spec.Cluster, as program.User, dir *datadir.Dir) {
 	existing := state.ExistingData(c)
 	if existing == nil || h.Data.State != pg.DirCluster || h.Data.SystemID != existing.SystemID {
 		return

@@ -22,7 +22,7 @@ import (
 // set the server up, and if its postgresql.conf of then is gone: such a server gets a complete one.
 func (r *released) useFormer(inst *instance.Instance) (*adopt.Former, error) {
 	former, was, err := adopt.ReadFormer(inst)
-	if err != nil || !was || !former.TakenOver || former.ConfigFile == "" {
+	if err != nil || !was || !former.Adopted || former.ConfigFile == "" {
 		return nil, err
 	}
 	conf, replaced := inst.FormerConfig(former.ConfigFile)

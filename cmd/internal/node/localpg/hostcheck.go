@@ -96,7 +96,7 @@ func (h *hostCheck) tryServer(ctx context.Context, m *Manager, c *spec.Cluster, 
 	}
 	h.FreeSpace = freeSpace(path)
 	if rec := m.repositories.Record(); rec.SystemID == 0 || rec.Assignments[n.Name].Role == "" { // afterwards the server is ram's, and the spec may still say that it exists
-		h.tryTakeOver(ctx, m, c, programs.User, dir)
+		h.tryAdoption(ctx, m, c, programs.User, dir)
 	}
 	if h.Data.State == pg.DirAbsent {
 		h.add(dir.TryPlace(), node, "data_dir")

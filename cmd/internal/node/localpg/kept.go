@@ -144,7 +144,7 @@ func (m *Manager) Retire(ctx context.Context, id pg.SystemID) {
 					Msg("left the data directory of PostgreSQL as it is, because it may belong to another cluster; move it away before this node joins again")
 				return
 			}
-			if observed.Data.NotTakenOver(observed.Server) {
+			if observed.Data.NotAdopted(observed.Server) {
 				m.log.Info().Msg("left PostgreSQL and its data as they are, because ram has not taken them over")
 				return
 			}

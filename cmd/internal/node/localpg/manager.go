@@ -44,7 +44,7 @@ type Manager struct {
 	watchdog          string
 	leaseDuration     time.Duration          // as in the spec that ramd was started with
 	configuredServer  func() state.Server    // from the spec, for the time before the first assignment
-	existing          func() *state.TakeOver // what the spec says of a server that somebody else has set up
+	existing          func() *state.Adoption // what the spec says of a server that somebody else has set up
 	log, archiveLog   zerolog.Logger
 	repositories      repositories.Set
 	allowed           hostfile.Host // what a spec may ask of this host
@@ -153,7 +153,7 @@ func New(c Config) *Manager {
 		archiveLog:    c.ArchiveLogger,
 		repositories:  repositories.New(c.Record, c.DataDir), allowed: c.Host,
 		exited: make(chan struct{}, 1), closed: make(chan struct{}),
-		existing: func() *state.TakeOver {
+		existing: func() *state.Adoption {
 			if inForce := c.Record().Spec; inForce != nil {
 				return state.ExistingData(inForce)
 			}
@@ -223,7 +223,7 @@ func (m *Manager) instance(ctx context.Context, want state.Server) (*instance.In
 		return nil, err
 	}
 	inst.SetOutsideRole(m.outsideRole())
-	if former, _, err := adopt.ReadFormer(inst); err == nil && former.TakenOver {
+	if former, _, err := adopt.ReadFormer(inst); err == nil && former.Adopted {
 		if err := inst.MoveFormerConfig(); err != nil {
 			m.log.Warn().Err(err).Msg("the configuration that PostgreSQL had before ram is still in the data directory, where a new copy of the data would replace it")
 		}

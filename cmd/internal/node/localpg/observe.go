@@ -160,7 +160,7 @@ func (m *Manager) observeFiles(ctx context.Context, inst *instance.Instance, a s
 		observed.OlderFormat = pgconf.WrittenByOlderRamd(a, paths, observed.Files)
 	}
 	observed.Rejected = m.startSettings().Rejected.Report(a)
-	if a.TakeOver != nil {
+	if a.Adoption != nil {
 		return promotedPID, adopt.Observe(inst, a, observed)
 	}
 	return promotedPID, nil

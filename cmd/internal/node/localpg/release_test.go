@@ -45,7 +45,7 @@ func TestReleasedServerNeverStartsWithConfigurationOfRam(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer inst.Close()
-			former := adopt.Former{TakenOver: true, ConfigFile: filepath.Join(data, c.configFile)}
+			former := adopt.Former{Adopted: true, ConfigFile: filepath.Join(data, c.configFile)}
 			if err := inst.WriteState(adopt.FormerFile, former); err != nil {
 				t.Fatal(err)
 			}

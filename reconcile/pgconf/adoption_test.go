@@ -32,7 +32,7 @@ func TestWhatChangesOnAServerThatIsTakenOver(t *testing.T) {
 		{"ssl", "off", "on"},
 		{"wal_log_hints", "off", "on"},
 	}
-	if diff := cmp.Diff(want, pgconf.TakenOver(a, running)); diff != "" {
+	if diff := cmp.Diff(want, pgconf.Adopted(a, running)); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 }

@@ -18,16 +18,16 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// takenOver is a cluster of a, the primary, and two standbys that somebody else has set up, while ram takes it over.
-type takenOver struct {
+// adopted is a cluster of a, the primary, and two standbys that somebody else has set up, while ram takes it over.
+type adopted struct {
 	t   *testing.T
 	rec *state.Record
 	obs state.Observed
 }
 
-func newTakenOver(t *testing.T) *takenOver {
+func newAdoption(t *testing.T) *adopted {
 	t.Helper()
-	return newTakenOverWith(t, "a b c")
+	return newAdoptionWith(t, "a b c")
 }
 
 func existingSpec(t *testing.T, nodes string) *spec.Cluster {
@@ -39,9 +39,9 @@ func existingSpec(t *testing.T, nodes string) *spec.Cluster {
 	return desired
 }
 
-func newTakenOverWith(t *testing.T, nodes string) *takenOver {
+func newAdoptionWith(t *testing.T, nodes string) *adopted {
 	t.Helper()
-	c := &takenOver{t: t, rec: &state.Record{}, obs: state.Observed{Nodes: map[string]state.NodeView{}}}
+	c := &adopted{t: t, rec: &state.Record{}, obs: state.Observed{Nodes: map[string]state.NodeView{}}}
 	desired := existingSpec(t, nodes)
 	formed := state.Bootstrap{Cluster: desired.Name, ClusterID: "x"}
 	for _, n := range desired.Nodes {
@@ -70,7 +70,7 @@ func outsideView(name string) state.NodeView {
 	return state.NodeView{Report: r, Reported: true, Reachable: true}
 }
 
-func (c *takenOver) propose(cmd state.Command) {
+func (c *adopted) propose(cmd state.Command) {
 	c.t.Helper()
 	cmd.At = time.Unix(1800000000, 0).UTC()
 	next, err := state.Transition(c.rec, cmd)
@@ -81,7 +81,7 @@ func (c *takenOver) propose(cmd state.Command) {
 }
 
 // lead lets the leader decide once, and returns the steps that it begins. Of two that change the same node, it begins one.
-func (c *takenOver) lead() (began []string) {
+func (c *adopted) lead() (began []string) {
 	c.t.Helper()
 	changed := map[string]bool{}
 	for _, s := range reconcile.ReadySteps(reconcile.Diff(c.rec.Spec, c.rec, c.obs)) {
@@ -94,7 +94,7 @@ func (c *takenOver) lead() (began []string) {
 }
 
 // act lets the agent of every node do what it is assigned to.
-func (c *takenOver) act() {
+func (c *adopted) act() {
 	for name, a := range c.rec.Assignments {
 		v := c.obs.Nodes[name]
 		r := &v.Report
@@ -133,7 +133,7 @@ func (c *takenOver) act() {
 }
 
 func TestExistingClusterIsTakenOverStandbysFirst(t *testing.T) {
-	c := newTakenOver(t)
+	c := newAdoption(t)
 	var order []string
 	for range 20 {
 		order = append(order, strings.Join(c.lead(), " "))
@@ -170,7 +170,7 @@ func TestExistingClusterIsTakenOverStandbysFirst(t *testing.T) {
 
 // An imported spec has PostgreSQL's default, with which commits would wait for 5 s after the restart of the primary.
 func TestStandbysReconnectQuicklyDuringATakeOver(t *testing.T) {
-	c := newTakenOver(t)
+	c := newAdoption(t)
 	desired := existingSpec(t, "a b c")
 	desired.Postgres.Parameters = map[string]string{"wal_retrieve_retry_interval": "5s"}
 	c.propose(state.Command{AcceptSpec: &state.AcceptSpec{Base: c.rec.Revision, Spec: desired, Trigger: state.TriggerApply}})
@@ -190,7 +190,7 @@ func TestStandbysReconnectQuicklyDuringATakeOver(t *testing.T) {
 
 // The agent tries again with a new run. If that came before the corrected settings, it would try the former ones once more.
 func TestNewRunComesWithTheCorrectedSettings(t *testing.T) {
-	c := newTakenOver(t)
+	c := newAdoption(t)
 	c.lead()
 	before := c.rec.Assignments["b"]
 	corrected := *c.rec.Spec
@@ -199,38 +199,38 @@ func TestNewRunComesWithTheCorrectedSettings(t *testing.T) {
 		Base: c.rec.Revision, Spec: &corrected, Trigger: state.TriggerApply, Steps: []state.RunStep{{ID: "take-over/b"}},
 	}})
 	if now := c.rec.Assignments["b"]; !now.Equal(before) {
-		t.Fatalf("the agent heard of the run before the settings: %+v", now.TakeOver)
+		t.Fatalf("the agent heard of the run before the settings: %+v", now.Adoption)
 	}
 	c.lead()
-	if now := c.rec.Assignments["b"]; now.TakeOver.Run <= before.TakeOver.Run || now.Settings["work_mem"] != "8MB" {
-		t.Errorf("assigned in run %d after run %d, with work_mem %q", now.TakeOver.Run, before.TakeOver.Run, now.Settings["work_mem"])
+	if now := c.rec.Assignments["b"]; now.Adoption.Run <= before.Adoption.Run || now.Settings["work_mem"] != "8MB" {
+		t.Errorf("assigned in run %d after run %d, with work_mem %q", now.Adoption.Run, before.Adoption.Run, now.Settings["work_mem"])
 	}
 }
 
 // A reload says nothing of a take-over that has failed. If it counted as another attempt, clients would notice the next failure.
 func TestOnlyAppliedSpecsRepeatATakeOver(t *testing.T) {
-	c := newTakenOver(t)
+	c := newAdoption(t)
 	steps := []state.RunStep{{ID: "take-over/b"}}
 	c.propose(state.Command{AcceptSpec: &state.AcceptSpec{Base: c.rec.Revision, Spec: c.rec.Spec, Trigger: state.TriggerApply, Steps: steps}})
 	c.lead()
-	applied := c.rec.Assignments["b"].TakeOver.Run
+	applied := c.rec.Assignments["b"].Adoption.Run
 	for range 60 { // the record forgets the first runs
 		c.propose(state.Command{RequestAction: &state.RequestAction{Trigger: state.TriggerReload, Nodes: []string{"b"}}})
 		c.lead()
 	}
-	if now := c.rec.Assignments["b"].TakeOver.Run; applied == 0 || now != applied {
+	if now := c.rec.Assignments["b"].Adoption.Run; applied == 0 || now != applied {
 		t.Errorf("after run %d was applied, a reload is run %d for the agent", applied, now)
 	}
 	c.propose(state.Command{AcceptSpec: &state.AcceptSpec{Base: c.rec.Revision, Spec: c.rec.Spec, Trigger: state.TriggerApply, Steps: steps}})
 	c.lead()
-	if now := c.rec.Assignments["b"].TakeOver.Run; now != c.rec.LastRun {
+	if now := c.rec.Assignments["b"].Adoption.Run; now != c.rec.LastRun {
 		t.Errorf("applied in run %d, and the agent knows of run %d", c.rec.LastRun, now)
 	}
 }
 
 // The first primary may come back after a standby was promoted in its place.
 func TestPrimaryStaysDownWhileAnotherNodeHasOne(t *testing.T) {
-	c := newTakenOver(t)
+	c := newAdoption(t)
 	for c.rec.Primary == "" {
 		c.lead()
 		c.act()
@@ -280,7 +280,7 @@ func TestPrimaryStaysDownWhileAnotherNodeHasOne(t *testing.T) {
 
 // A ramd that has just been started reports what it finds. It may have died before it noted that the server keeps ram's configuration.
 func TestServerBelongsToRamWhenItsAgentHasNotedThat(t *testing.T) {
-	c := newTakenOver(t)
+	c := newAdoption(t)
 	for c.rec.Primary == "" {
 		c.lead()
 		c.act()
@@ -297,7 +297,7 @@ func TestServerBelongsToRamWhenItsAgentHasNotedThat(t *testing.T) {
 // There is no failover before the primary belongs to ram. If it is lost then, an operator promotes a standby, which may be ram's.
 func TestPromotedStandbyIsTakenOverAsThePrimary(t *testing.T) {
 	for _, granted := range []bool{false, true} {
-		c := newTakenOver(t)
+		c := newAdoption(t)
 		for len(c.rec.Assignments) < 2 || granted && c.rec.Primary == "" {
 			c.lead()
 			if c.rec.Primary == "" {
@@ -329,7 +329,7 @@ func TestPromotedStandbyIsTakenOverAsThePrimary(t *testing.T) {
 }
 
 func TestSynchronousPrimaryIsTakenOverWithoutALapse(t *testing.T) {
-	c := newTakenOver(t)
+	c := newAdoption(t)
 	a := c.obs.Nodes["a"]
 	a.Report.Server.Settings["synchronous_standby_names"] = "b"
 	c.obs.Nodes["a"] = a
@@ -367,7 +367,7 @@ func TestArchiveOfATakenOverServerGetsNoGap(t *testing.T) {
 		{"in any spelling that PostgreSQL knows", map[string]string{"archive_mode": "no"}, false},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
-			c := newTakenOver(t)
+			c := newAdoption(t)
 			desired := *c.rec.Spec
 			desired.Postgres.Parameters = rule.parameters
 			c.obs.HostChecks = map[string]state.HostCheck{"a": {Existing: &pg.ExistingServer{
@@ -391,15 +391,15 @@ func TestArchiveOfATakenOverServerGetsNoGap(t *testing.T) {
 func TestOnlyOnePrimaryIsTakenOver(t *testing.T) {
 	for _, rule := range []struct {
 		name   string
-		change func(*takenOver)
+		change func(*adopted)
 		want   string
 	}{
-		{"two servers that take writes are left alone", func(c *takenOver) { c.obs.Nodes["b"] = outsideView("a") }, "are both of a primary"},
-		{"standbys are left alone while the primary is unknown", func(c *takenOver) { c.obs.Nodes["a"] = state.NodeView{} }, "ramd on node a has yet to say"},
-		{"standbys are left alone without their primary", func(c *takenOver) { c.obs.Nodes["a"] = outsideView("b") }, "add its node to the spec"},
+		{"two servers that take writes are left alone", func(c *adopted) { c.obs.Nodes["b"] = outsideView("a") }, "are both of a primary"},
+		{"standbys are left alone while the primary is unknown", func(c *adopted) { c.obs.Nodes["a"] = state.NodeView{} }, "ramd on node a has yet to say"},
+		{"standbys are left alone without their primary", func(c *adopted) { c.obs.Nodes["a"] = outsideView("b") }, "add its node to the spec"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
-			c := newTakenOver(t)
+			c := newAdoption(t)
 			rule.change(c)
 			plan := reconcile.Diff(c.rec.Spec, c.rec, c.obs)
 			if lines := strings.Join(sim.PlanLines(plan), "\n"); !strings.Contains(lines, rule.want) || len(c.lead()) > 0 {

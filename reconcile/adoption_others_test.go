@@ -27,7 +27,7 @@ func TestPlanNamesReceiversWithoutANode(t *testing.T) {
 		{"commits no longer wait for it", "b:quorum c x:quorum y:potential", "", []string{"2 receivers", "commits wait for x now"}},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
-			c := newTakenOver(t)
+			c := newAdoption(t)
 			c.obs.HostChecks = map[string]state.HostCheck{"b": {Existing: &pg.ExistingServer{Application: "b"}}, "c": {Existing: &pg.ExistingServer{Application: "c"}}}
 			for node, receivers := range map[string]string{"a": rule.ofA, "b": rule.ofB} {
 				view := c.obs.Nodes[node]
@@ -45,7 +45,7 @@ func TestPlanNamesReceiversWithoutANode(t *testing.T) {
 }
 
 func TestPlanNamesStandbysThatWouldNotArchive(t *testing.T) {
-	c := newTakenOver(t)
+	c := newAdoption(t)
 	desired := *c.rec.Spec
 	desired.Postgres.Parameters = map[string]string{"archive_mode": "on", "archive_command": "true"}
 	desired.Nodes = slices.Clone(desired.Nodes)
@@ -57,7 +57,7 @@ func TestPlanNamesStandbysThatWouldNotArchive(t *testing.T) {
 
 // The primary has kept no WAL for a standby of a standby.
 func TestStandbyInACascadeCatchesUpBeforeItFollowsThePrimary(t *testing.T) {
-	c := newTakenOver(t)
+	c := newAdoption(t)
 	view := c.obs.Nodes["c"]
 	view.Report.Server.Receiver.Host = "10.0.1.2"
 	run := func() {
@@ -83,12 +83,12 @@ func TestStandbyInACascadeCatchesUpBeforeItFollowsThePrimary(t *testing.T) {
 }
 
 func TestFormerSlotOfAStandbyThatReconnectsIsKnown(t *testing.T) {
-	c := newTakenOver(t)
+	c := newAdoption(t)
 	view := c.obs.Nodes["b"]
 	view.Report.Server.Receiver, view.Report.Server.Settings["primary_slot_name"] = nil, "hand_b"
 	c.obs.Nodes["b"] = view
 	c.lead()
-	if got := c.rec.Assignments["b"].TakeOver.FormerSlot; got != "hand_b" {
+	if got := c.rec.Assignments["b"].Adoption.FormerSlot; got != "hand_b" {
 		t.Errorf("the former slot is %q", got)
 	}
 }
@@ -98,7 +98,7 @@ func TestStandbysNeedRoomForASecondSlot(t *testing.T) {
 		return slices.ContainsFunc(plan.Blocked, func(o reconcile.Obstacle) bool { return o.Refused && strings.Contains(o.Reason, "raise it to 4") })
 	}
 	for limit, want := range map[string]bool{"3": true, "4": false} {
-		c := newTakenOver(t)
+		c := newAdoption(t)
 		desired := *c.rec.Spec
 		desired.Postgres.Parameters = map[string]string{"max_replication_slots": limit}
 		asked := c.obs
@@ -117,7 +117,7 @@ func TestStandbysNeedRoomForASecondSlot(t *testing.T) {
 
 func TestDelayedStandbyIsNotWaitedFor(t *testing.T) {
 	for delay, want := range map[string]bool{"1h": true, "0s": false} {
-		c := newTakenOver(t)
+		c := newAdoption(t)
 		desired := *c.rec.Spec
 		desired.Nodes = slices.Clone(desired.Nodes)
 		desired.Nodes[2].Parameters = map[string]string{"recovery_min_apply_delay": delay}

@@ -7,34 +7,34 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// isTakenOver reports whether a node has a server that somebody else has set up, in a cluster that does not belong to ram yet. As
+// isBeingAdopted reports whether a node has a server that somebody else has set up, in a cluster that does not belong to ram yet. As
 // soon as the cluster has a system identifier there are failovers, and such a server is one of ram's like any other: it never gets
 // its former configuration back, with which it would run without a lease.
-func isTakenOver(a state.Assignment) bool { return a.TakeOver != nil && a.SystemID == 0 }
+func isBeingAdopted(a state.Assignment) bool { return a.Adoption != nil && a.SystemID == 0 }
 
 // isLatecomer reports whether a node has a standby that somebody else has set up, and that ramd has yet to restart, in a cluster that
-// is ram's already. An assignment for a new copy of the data has no TakeOver.
+// is ram's already. An assignment for a new copy of the data has no Adoption.
 func isLatecomer(a state.Assignment, host HostState) bool {
-	return a.TakeOver != nil && a.SystemID != 0 && a.Role == state.RoleStandby && host.Data.State == pg.DirCluster && host.Data.Generation < a.Generation && !host.Server.Guarded
+	return a.Adoption != nil && a.SystemID != 0 && a.Role == state.RoleStandby && host.Data.State == pg.DirCluster && host.Data.Generation < a.Generation && !host.Server.Guarded
 }
 
-// takeOver returns the next action towards a server that somebody else has started and that is to become ram's. It keeps its
+// adopt returns the next action towards a server that somebody else has started and that is to become ram's. It keeps its
 // data: nothing is ever made or copied in their place. If it does not start with ramd's configuration, it gets its own back, once;
 // whoever stops it after that has a reason. begun is set if ramd has begun to restart the server: the usual actions go on with that.
-func takeOver(a state.Assignment, host HostState) (next Action, begun bool) {
+func adopt(a state.Assignment, host HostState) (next Action, begun bool) {
 	fail := func(reason string) (Action, bool) {
-		return Action{Kind: ActFail, Step: state.StepTakeOver, Reason: reason}, false
+		return Action{Kind: ActFail, Step: state.StepAdopt, Reason: reason}, false
 	}
 	stopped := host.Server.State == pg.ServerStopped
 	switch {
 	case host.Data.State != pg.DirCluster:
 		return fail("the data that the spec says exist are gone: put them back, or correct data_dir")
-	case host.TakeOverFailed != "" && !host.GivenBack:
-		return Action{Kind: ActGiveBack, Step: state.StepTakeOver, Reason: host.TakeOverFailed}, false
-	case host.TakeOverFailed != "" && stopped:
-		return fail("PostgreSQL has its former configuration, and does not run: start it as you did before. It did not start with the configuration of the spec: " + host.TakeOverFailed)
-	case host.TakeOverFailed != "":
-		return fail("PostgreSQL runs as it did before, because it did not start with the configuration of the spec: " + host.TakeOverFailed + "; correct that, and run ramctrl apply")
+	case host.AdoptionFailed != "" && !host.GivenBack:
+		return Action{Kind: ActGiveBack, Step: state.StepAdopt, Reason: host.AdoptionFailed}, false
+	case host.AdoptionFailed != "" && stopped:
+		return fail("PostgreSQL has its former configuration, and does not run: start it as you did before. It did not start with the configuration of the spec: " + host.AdoptionFailed)
+	case host.AdoptionFailed != "":
+		return fail("PostgreSQL runs as it did before, because it did not start with the configuration of the spec: " + host.AdoptionFailed + "; correct that, and run ramctrl apply")
 	}
 	if reason := OtherRole(a, host); reason != "" {
 		return fail(reason)
@@ -51,7 +51,7 @@ func takeOver(a state.Assignment, host HostState) (next Action, begun bool) {
 	case host.Server.State != pg.ServerRunning:
 		return Action{}, false // it starts or stops
 	}
-	return Action{Kind: ActTakeOver, Step: state.StepTakeOver, Reason: "the spec says that this server exists, and it was not started by ramd"}, false
+	return Action{Kind: ActAdopt, Step: state.StepAdopt, Reason: "the spec says that this server exists, and it was not started by ramd"}, false
 }
 
 // OtherRole returns why a server that is taken over must stay as it is: somebody has promoted it, or made it a standby, since the

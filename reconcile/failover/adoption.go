@@ -18,9 +18,9 @@ func HasMadeWay(rec *state.Record, obs state.Observed) bool {
 		r.Activity == nil && r.Server.State == pg.ServerStopped
 }
 
-// succeedTakenOver begins the second half of a switchover: the primary of a cluster that ram has just taken over has made way. It does
+// succeedAdopted begins the second half of a switchover: the primary of a cluster that ram has just taken over has made way. It does
 // nothing if the standby is not there that the spec names, or if the server was not shut down cleanly. Then it is started again.
-func succeedTakenOver(rec *state.Record, obs state.Observed) NextAction {
+func succeedAdopted(rec *state.Record, obs state.Observed) NextAction {
 	primary := rec.Primary
 	if assigned := rec.Assignments[primary]; assigned.MakesWay() && rec.SystemID != 0 {
 		if view := obs.Nodes[primary]; awaitingFirstReport(rec, obs, primary) || view.Reachable && view.Report.Serial != assigned.Serial {
@@ -31,7 +31,7 @@ func succeedTakenOver(rec *state.Record, obs state.Observed) NextAction {
 		return NextAction{}
 	}
 	stopped := obs.Nodes[primary].Report.Data
-	successor := rec.Assignments[primary].TakeOver.SwitchoverTo
+	successor := rec.Assignments[primary].Adoption.SwitchoverTo
 	if awaitingFirstReport(rec, obs, successor) {
 		return NextAction{WaitingFor: fmt.Sprintf("ramd on %s has yet to report to this leader", successor)}
 	}

@@ -17,9 +17,9 @@ type ChangedSetting struct{ Name, From, To string }
 // notShown are settings that follow from where the configuration files are, and those by which a standby finds its primary.
 var notShown = []string{"config_file", "data_directory", "external_pid_file", "hba_file", "ident_file", "primary_conninfo", "primary_slot_name"}
 
-// TakenOver returns the settings that change when a server that somebody else has set up is restarted with an assignment, in the
+// Adopted returns the settings that change when a server that somebody else has set up is restarted with an assignment, in the
 // order of running.
-func TakenOver(a state.Assignment, running []pg.RunningSetting) []ChangedSetting {
+func Adopted(a state.Assignment, running []pg.RunningSetting) []ChangedSetting {
 	const ownCertificate = "a certificate of the cluster"
 	entries, err := pg.ParseConf(FilesFor(a, HostValues{Certificate: ownCertificate, ArchiveCommand: "ramd", RestoreCommand: "ramd"}).Managed)
 	if err != nil {
@@ -47,7 +47,7 @@ func TakenOver(a state.Assignment, running []pg.RunningSetting) []ChangedSetting
 	return changed
 }
 
-// KeepSynchronous has commits on a primary wait for standbys that do not have ram's names yet; see state.TakeOver.
+// KeepSynchronous has commits on a primary wait for standbys that do not have ram's names yet; see state.Adoption.
 func KeepSynchronous(settings map[string]string, standbys int) {
 	const anyName = "*"
 	settings[SyncNamesSetting] = pg.SyncNames{K: standbys, Members: []string{anyName}}.String()

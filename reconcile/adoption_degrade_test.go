@@ -13,7 +13,7 @@ import (
 // Patroni's synchronous_mode is when_short = "degrade".
 func TestDegradingPrimaryStaysSynchronousWhileItHasStandbys(t *testing.T) {
 	for _, lost := range []bool{false, true} {
-		c := newTakenOver(t)
+		c := newAdoption(t)
 		c.rec.Spec.Replication.WhenShort = spec.WhenShortDegrade
 		a := c.obs.Nodes["a"]
 		a.Report.Server.Settings["synchronous_standby_names"] = "b"
