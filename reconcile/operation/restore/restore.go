@@ -150,7 +150,7 @@ func next(in operation.Input) (r operation.Result) {
 // planRestore is the whole plan until the restored primary accepts writes.
 func planRestore(in operation.Input) (r operation.Result) {
 	p := operation.Params[Params](in.Operation)
-	view := in.Observed.Nodes[p.Node]
+	view, assigned := in.Observed.Nodes[p.Node], in.Record.Assignments[p.Node]
 	s := operation.Step{
 		ID: state.StepRestore.ID(p.Node), Kind: state.StepRestore, Node: p.Node, From: "repository " + p.Source.Repository,
 		Summary:    fmt.Sprintf("restore %s from %s to %s and make it the primary", p.Node, p.Source.Backup, p.Source.Target),
@@ -161,8 +161,12 @@ func planRestore(in operation.Input) (r operation.Result) {
 	switch {
 	case !view.Reachable:
 		s.WaitingFor = fmt.Sprintf("ramd on %s to answer", p.Node)
-	case restored && !view.Report.Server.Recovery && view.HasApplied(in.Record.Assignments[p.Node]):
+	case restored && !view.Report.Server.Recovery && view.HasApplied(assigned):
 		s.Change = complete(in, p, view.Report.Server)
+	case restored && hasExited(view.Report, assigned):
+		// Failure detection is off, so nothing else permits another start. The leader applies its backoff.
+		assigned.Restart = assigned.Serial + 1
+		s.Change = operation.Reissue(p.Node, assigned)
 	}
 	r.Add(s)
 	if problem := view.Report.Problem; view.Reachable && problem != nil {
@@ -178,6 +182,11 @@ func planRestore(in operation.Input) (r operation.Result) {
 		}
 	}
 	return r
+}
+
+// hasExited reports whether a primary has used its permit to start, and has stopped since.
+func hasExited(r state.Report, a state.Assignment) bool {
+	return r.Serial == a.Serial && r.Activity == nil && r.Server.State == pg.ServerStopped && !a.MayStart(r.UsedStartPermit)
 }
 
 // complete returns the change that records the restored primary.

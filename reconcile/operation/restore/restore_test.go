@@ -162,3 +162,15 @@ func TestASecondRestoreIsRefused(t *testing.T) {
 		t.Error("it was not")
 	}
 }
+
+func TestARestoredPrimaryThatExitsIsStartedAgain(t *testing.T) {
+	_, rec, obs := restoring(t, "b")
+	v, assigned := obs.Nodes["b"], rec.Assignments["b"]
+	v.Report.Data.Generation, v.Report.Server = rec.MinGeneration, pg.Server{State: pg.ServerStopped}
+	v.Report.Serial, v.Report.UsedStartPermit = assigned.Serial, assigned.Serial
+	obs.Nodes["b"] = v
+	steps := reconcile.ReadySteps(reconcile.Diff(rec.Spec, rec, obs))
+	if len(steps) != 1 || !steps[0].Change().Assignments[0].Assignment.MayStart(v.Report.UsedStartPermit) {
+		t.Errorf("ready steps: %+v", steps)
+	}
+}
