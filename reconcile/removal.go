@@ -136,7 +136,7 @@ func (d *planner) copiesBeforeRetiring(name string) (ids []string) {
 	for _, n := range d.nodes {
 		hasCopy := d.rec.Assignments[n.Name].Role != "" && d.obs.Nodes[n.Name].Report.Data.State == pg.DirCluster
 		if !hasCopy && !d.needsPlaceOf(n, name) {
-			ids = append(ids, d.planned(state.StepClone.ID(n.Name), state.StepTakeOver.ID(n.Name))...)
+			ids = append(ids, d.planned(state.StepClone.ID(n.Name), state.StepAdopt.ID(n.Name))...)
 		}
 	}
 	return ids
