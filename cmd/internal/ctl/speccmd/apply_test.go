@@ -224,6 +224,16 @@ func TestASavedPlanIsAppliedOnlyAsItWasShown(t *testing.T) {
 		"nothing has changed":                    {now: onePlan("x"), applies: 1},
 		"the cluster has changed":                {now: onePlan("later"), want: "the saved plan is stale"},
 		"the cluster changes at the last moment": {onePlan("x"), ctltest.Refusal{Status: http.StatusConflict, Message: "made from another observation"}, 1, "made from another observation"},
+		"a maintenance window has closed": {now: func() reconcile.Plan {
+			p := onePlan("x")
+			p.Steps[0].Deferred, p.Steps[0].WaitingFor = true, "a maintenance window"
+			return p
+		}(), applies: 1},
+		"the file hides an interruption": {now: func() reconcile.Plan {
+			p := onePlan("x")
+			p.Steps[0].Interrupts = "writes"
+			return p
+		}(), want: "it was altered after it was saved"},
 		"the file shows other changes": {now: func() reconcile.Plan {
 			p := onePlan("x")
 			p.Changes = append(p.Changes, reconcile.Change{Action: reconcile.ActionUpdate, Object: "access"})
