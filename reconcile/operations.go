@@ -91,10 +91,11 @@ func (d *planner) addResult(op state.Operation, r operation.Result) {
 		if len(s.Settings) > 0 {
 			d.addSettingChanges(s.Node, s.Settings)
 		}
+		begun := s.Change == nil && s.WaitingFor == "" && len(s.After) == 0
 		d.addStep(Step{
 			ID: s.ID, Kind: s.Kind, Node: s.Node, From: s.From, Summary: s.Summary, Reason: s.Reason,
 			Interrupts: s.Interrupts, Details: s.Details, After: d.planned(s.After...), WaitingFor: s.WaitingFor,
-			change: s.Change,
+			change: s.Change, elective: op.Elective() && !begun,
 		})
 	}
 	for _, b := range r.Blocked {

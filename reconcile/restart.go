@@ -87,7 +87,7 @@ func (d *planner) planRestart(n spec.Node, view state.NodeView, current, target 
 		Interrupts: d.interruptionBy(n),
 	}
 	needing := d.settingsNeedingRestart(current.Settings, target.Settings)
-	urgent := d.rec.Requests[n.Name].Restart || d.restartIsRepair(n)
+	urgent := d.rec.UrgentRestart(n.Name) || d.restartIsRepair(n)
 	if urgent && d.closedWindow() != nil {
 		// The restart does not wait for settings that are withheld until the window opens.
 		needing = d.settingsNeedingRestart(current.Settings, d.assignableNow(n, d.nextAssignment(n, target)).Settings)

@@ -19,10 +19,7 @@ func (p Plan) AwaitsWindow() bool {
 // for all nodes, so that the window does not change the order of restarts.
 func (d *planner) closedWindow() *state.WindowWait {
 	if !d.windowKnown {
-		windows := d.accepted.MaintenanceWindows
-		if rollout := d.rec.RolloutOf(d.accepted, d.obs.IgnoreWindows); rollout != nil {
-			windows = rollout.Windows
-		}
+		windows := d.rec.Windows(d.accepted, d.obs.IgnoreWindows)
 		d.window, d.windowKnown = state.AwaitWindow(windows, d.obs.Now, d.rec.ExpectedRestart()), true
 	}
 	return d.window

@@ -114,6 +114,7 @@ type StateChange struct {
 	// BeginRun begins a run, unless one is in progress.
 	BeginRun Trigger `json:"begin_run,omitempty"`
 	// RequestRestart adds restarts of nodes to Record.Requests, and WithdrawRestart removes them.
+	// RequestRestart requires an Operation that has started.
 	RequestRestart  []string `json:"request_restart,omitempty"`
 	WithdrawRestart []string `json:"withdraw_restart,omitempty"`
 	// BeginFailover begins a switchover or a failover.

@@ -34,6 +34,8 @@ type Operation struct {
 	// By is the author. Revision is the revision of the spec when the operation started.
 	By       string `json:"by"`
 	Revision uint64 `json:"revision"`
+	// Immediate is set if an operator has exempted the operation from maintenance windows.
+	Immediate bool `json:"immediate,omitempty"`
 	// Phase is the current phase, or the last one of a finished operation.
 	Phase Phase `json:"phase"`
 	// History lists the phases that the operation has entered, in order. The last one is Phase.
@@ -60,6 +62,8 @@ type Phase struct {
 	// Cancel permits cancelling the operation.
 	Cancel     bool       `json:"cancel"`
 	Disruption Disruption `json:"disruption,omitempty"`
+	// Elective makes the disruptive steps of the phase, and the restarts that it requests, wait for a maintenance window.
+	Elective bool `json:"elective,omitempty"`
 	// Outcome is set in a final phase, which only waits for standbys to catch up. The operation has taken effect, and
 	// has this outcome even if it is superseded.
 	Outcome Outcome `json:"outcome,omitempty"`
@@ -87,6 +91,8 @@ type OperationUpdate struct {
 	Outcome Outcome         `json:"outcome,omitempty"`
 	Message string          `json:"message,omitempty"`
 	Warning string          `json:"warning,omitempty"`
+	// Immediate sets Operation.Immediate.
+	Immediate bool `json:"immediate,omitempty"`
 	// Event replaces the generic event that reports the start or the outcome.
 	Event *Event `json:"event,omitempty"`
 }
@@ -96,6 +102,14 @@ const maxFinishedOperations = 50
 
 // InProgress reports whether the operation has no outcome yet.
 func (o Operation) InProgress() bool { return o.Outcome == "" }
+
+// Elective reports whether maintenance windows apply to the operation now.
+func (o Operation) Elective() bool { return o.InProgress() && o.Phase.Elective && !o.Immediate }
+
+// Expedite returns the update that exempts the operation from maintenance windows.
+func (o Operation) Expedite() *OperationUpdate {
+	return &OperationUpdate{ID: o.ID, From: o.Phase.Name, Immediate: true}
+}
 
 // Title names the operation in a sentence: "operation 3 (restore)".
 func (o Operation) Title() string { return fmt.Sprintf("operation %d (%s)", o.ID, o.Kind) }
@@ -204,6 +218,7 @@ func (o *Operation) apply(at time.Time, u OperationUpdate) {
 	if u.Params != nil {
 		o.Params = u.Params
 	}
+	o.Immediate = o.Immediate || u.Immediate
 	o.Message, o.Warning = cmp.Or(u.Message, o.Message), cmp.Or(u.Warning, o.Warning)
 	if u.Outcome != "" {
 		o.Outcome, o.Finished = u.Outcome, at

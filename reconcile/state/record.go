@@ -219,6 +219,8 @@ type Request struct {
 	Restart bool `json:"restart,omitempty"`
 	Reload  bool `json:"reload,omitempty"`
 	Reinit  bool `json:"reinit,omitempty"`
+	// RestartFor is the ID of the operation that requested the restart; zero if an operator did.
+	RestartFor uint64 `json:"restart_for,omitempty"`
 	// Restore is the backup from which a Reinit makes the new copy; nil copies the primary.
 	Restore *RestoreSource `json:"restore,omitempty"`
 }

@@ -208,7 +208,11 @@ func (r *Record) applyOperationChange(at time.Time, by string, change StateChang
 	}
 	for _, node := range slices.Concat(change.RequestRestart, change.WithdrawRestart) {
 		request := r.Requests[node]
-		request.Restart = slices.Contains(change.RequestRestart, node)
+		if wanted := slices.Contains(change.RequestRestart, node); !wanted {
+			request.Restart, request.RestartFor = false, 0
+		} else if !request.Restart {
+			request.Restart, request.RestartFor = true, change.Operation.ID
+		}
 		r.setRequest(node, request)
 	}
 	if change.BeginFailover != nil {
@@ -304,6 +308,9 @@ func (r *Record) assign(a NodeAssignment) error {
 	unfulfilled := Request{
 		Restart: request.Restart && a.Assignment.Restart == before.Restart,
 		Reinit:  request.Reinit && a.Assignment.Generation == before.Generation,
+	}
+	if unfulfilled.Restart {
+		unfulfilled.RestartFor = request.RestartFor
 	}
 	if unfulfilled.Reinit {
 		unfulfilled.Restore = request.Restore
@@ -405,7 +412,7 @@ func (r *Record) requestAction(at time.Time, by string, cmd RequestAction) error
 		request := r.Requests[node]
 		switch cmd.Trigger {
 		case TriggerRestart:
-			request.Restart = true
+			request.Restart, request.RestartFor = true, 0
 		case TriggerReload:
 			request.Reload = true
 		case TriggerReinit:

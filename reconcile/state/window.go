@@ -47,6 +47,20 @@ func (r *Record) RolloutOf(next *spec.Cluster, immediate bool) *Rollout {
 	return &Rollout{Windows: windows}
 }
 
+// Windows returns the maintenance windows that apply once next is accepted; see RolloutOf. Next may be r.Spec.
+func (r *Record) Windows(next *spec.Cluster, immediate bool) []spec.MaintenanceWindow {
+	if rollout := r.RolloutOf(next, immediate); rollout != nil {
+		return rollout.Windows
+	}
+	return next.MaintenanceWindows
+}
+
+// UrgentRestart reports whether a restart of a node has been requested that does not wait for a maintenance window.
+func (r *Record) UrgentRestart(node string) bool {
+	request := r.Requests[node]
+	return request.Restart && r.findActive(func(o *Operation) bool { return o.ID == request.RestartFor && o.Elective() }) == nil
+}
+
 // WindowWait describes the wait for a maintenance window. It is comparable.
 type WindowWait struct {
 	// Window is the name of the next window that is long enough. It is empty if there is none.

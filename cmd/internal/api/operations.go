@@ -16,7 +16,7 @@ type OperationResponse struct {
 	// Elapsed is the duration of the operation so far, by the leader's clock.
 	Elapsed time.Duration `json:"elapsed_ns"`
 	// Progress has the steps that the cluster has taken during the operation, and those that remain. They may belong to
-	// several runs, so only the steps of Progress.Run are set.
+	// several runs, so only the steps of Progress.Run are set, and its Window while the operation waits for one.
 	Progress RunAnswer `json:"progress"`
 }
 
@@ -32,6 +32,8 @@ type CancelOperationRequest struct {
 type MinorUpgradeRequest struct {
 	// DryRun only returns the plan.
 	DryRun bool `json:"dry_run,omitempty"`
+	// Now exempts the upgrade from maintenance windows, also one that is in progress.
+	Now bool `json:"now,omitempty"`
 	// Confirmed is the plan that the operator has seen. If it is set, the request fails unless that is still the plan.
 	Confirmed *minorupgrade.Plan `json:"confirmed,omitempty"`
 	By        string             `json:"by,omitempty"`
@@ -42,6 +44,8 @@ type MinorUpgradeResponse struct {
 	Plan minorupgrade.Plan `json:"plan"`
 	// Preflight is the preview of the switchover, if the plan has one.
 	Preflight *failover.Preview `json:"preflight,omitempty"`
+	// Window is the maintenance window that the upgrade waits for; nil if it need not wait.
+	Window *state.WindowWait `json:"window,omitempty"`
 	// Operation is the ID of the upgrade that was started or, in a dry run, is in progress. It is zero for none.
 	Operation uint64 `json:"operation,omitempty"`
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -104,7 +105,8 @@ func restartsRequested(t *testing.T) (*state.Record, state.Observed) {
 		t.Fatal(err)
 	}
 	rec = advance(t, reconciletest.Apply(t, rec, state.Command{Operate: &change}), obs)
-	if diff := cmp.Diff(map[string]state.Request{"b": {Restart: true}, "c": {Restart: true}}, rec.Requests); diff != "" {
+	requested := state.Request{Restart: true, RestartFor: rec.LastOperation}
+	if diff := cmp.Diff(map[string]state.Request{"b": requested, "c": requested}, rec.Requests); diff != "" {
 		t.Fatal(diff)
 	}
 	return rec, obs
@@ -146,6 +148,45 @@ func TestStandbysRestartBeforeThePrimaryIsReplaced(t *testing.T) {
 		got := slices.DeleteFunc(w.SeenSteps, func(id string) bool { return !strings.HasPrefix(id, "restart/") && id != "switchover" })
 		if strings.Join(got, " ") != want || w.Record.Operations[0].Outcome != state.OutcomeDone {
 			t.Errorf("%s: steps %v, %+v", nodes, got, w.Record.Operations)
+		}
+	}
+}
+
+func TestUpgradeWaitsForAMaintenanceWindow(t *testing.T) {
+	const window = "; window=0 2 * * * for 2h"
+	expedite := func(rec *state.Record, _ state.Observed) (state.StateChange, error) {
+		return state.StateChange{Operation: rec.ActiveOperation(minorupgrade.Name).Expedite()}, nil
+	}
+	for _, c := range []struct {
+		rule, nodes string
+		// meanwhile happens while the upgrade waits. Then the steps must have begun, and it must be done or still wait.
+		meanwhile func(w *sim.World) error
+		steps     string
+		done      bool
+	}{
+		{"closed", "a b c", func(*sim.World) error { return nil }, "", false},
+		{"closed, one server", "a", func(*sim.World) error { return nil }, "", false},
+		{"open", "a b c", func(w *sim.World) error { w.SetClock(2 * time.Hour); return nil }, "restart/b restart/c switchover", true},
+		{"--now", "a b c", func(w *sim.World) error { return w.Operate(expedite) }, "restart/b restart/c switchover", true},
+		{"the switchover waits by itself", "a b c", func(w *sim.World) error { return w.Ask(state.TriggerRestart, "b", "c") }, "restart/b restart/c", false},
+	} {
+		w := reconciletest.SettledWorld(t, c.nodes+window)
+		w.InstallRelease()
+		w.Rounds(2)
+		w.SeenSteps = nil
+		err := w.Operate(func(rec *state.Record, obs state.Observed) (state.StateChange, error) {
+			return minorupgrade.Start(rec, minorupgrade.PlanOf(rec, obs), nil)
+		})
+		w.Rounds(20)
+		err = errors.Join(err, c.meanwhile(w))
+		w.Rounds(200)
+		if err := errors.Join(err, w.Err()); err != nil {
+			t.Fatal(err)
+		}
+		got := slices.DeleteFunc(w.SeenSteps, func(id string) bool { return !strings.HasPrefix(id, "restart/") && id != "switchover" })
+		done, waits := w.Record.Operations[0].Outcome == state.OutcomeDone, w.Record.Run != nil && w.Record.Run.Window != nil
+		if strings.Join(got, " ") != c.steps || done != c.done || waits == c.done {
+			t.Errorf("%s: steps %v, done %v, waits %v", c.rule, got, done, waits)
 		}
 	}
 }

@@ -3,6 +3,7 @@ package failovercmd
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"time"
 
@@ -17,7 +18,7 @@ import (
 )
 
 func (a app) upgradeCommand() *cobra.Command {
-	var minor bool
+	var minor, now bool
 	var f follow.Flags
 	cmd := &cobra.Command{
 		Use:   "upgrade --minor",
@@ -31,6 +32,9 @@ one of them becomes the primary, and the old primary starts with the new program
 it comes back as a standby. Clients of the poolers wait for a moment, without an error;
 others are disconnected from the old primary. A cluster of one server restarts in place.
 
+If the spec has maintenance windows, the restarts and the switchover wait for one, and
+ramctrl returns with exit code 0. --now does not wait, also if an upgrade already does.
+
 ramctrl first shows what would happen. The cluster then carries out the upgrade, also if
 ramctrl exits: see ramctrl operation. If an upgrade is in progress, this command follows
 it. Without a terminal, it changes nothing unless --auto-approve is given.`,
@@ -39,19 +43,20 @@ it. Without a terminal, it changes nothing unless --auto-approve is given.`,
 		Args: cobra.NoArgs,
 	}
 	cmd.Flags().BoolVar(&minor, "minor", false, "upgrade to the installed minor release of the same major version")
+	cmd.Flags().BoolVar(&now, "now", false, "do not wait for a maintenance window")
 	f.Add(cmd)
 	f.AddApprove(cmd)
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
 		if !minor {
 			return cli.Usagef("write ramctrl upgrade --minor: this version of ram does no major upgrades")
 		}
-		return a.upgradeMinor(ctx, f)
+		return a.upgradeMinor(ctx, f, now)
 	})
 	return cmd
 }
 
 // upgradeMinor shows the plan of a minor upgrade, asks for confirmation, starts the upgrade and follows it.
-func (a app) upgradeMinor(ctx context.Context, f follow.Flags) error {
+func (a app) upgradeMinor(ctx context.Context, f follow.Flags, now bool) error {
 	client, err := a.Client()
 	if err != nil {
 		return err
@@ -61,6 +66,11 @@ func (a app) upgradeMinor(ctx context.Context, f follow.Flags) error {
 		return err
 	}
 	if preview.Operation != 0 {
+		if now {
+			if err := a.expediteUpgrade(ctx, client, preview.Operation, f); err != nil {
+				return err
+			}
+		}
 		return follow.Operation{Flags: f, ID: preview.Operation}.Run(ctx, a.App, client)
 	}
 	current, err := client.Status(ctx)
@@ -78,14 +88,27 @@ func (a app) upgradeMinor(ctx context.Context, f follow.Flags) error {
 		a.Say("\nNothing to do: every server runs what is installed.")
 		return follow.OperationResult{Outcome: follow.Nothing, Plan: preview}.Print(a.App, nil)
 	}
-	if err := a.Confirm(ctx, "\nUpgrade now?", f.AutoApprove); err != nil {
+	question := "\nUpgrade now?"
+	if preview.Window != nil && !now {
+		question = fmt.Sprintf("\nThe upgrade waits for %s. Schedule it?", preview.Window)
+	}
+	if err := a.Confirm(ctx, question, f.AutoApprove); err != nil {
 		return err
 	}
-	started, err := client.UpgradeMinor(ctx, api.MinorUpgradeRequest{Confirmed: &preview.Plan, By: a.Sys.User})
+	started, err := client.UpgradeMinor(ctx, api.MinorUpgradeRequest{Confirmed: &preview.Plan, Now: now, By: a.Sys.User})
 	if err != nil {
 		return err
 	}
 	return follow.Operation{Flags: f, ID: started.Operation, Plan: preview}.Run(ctx, a.App, client)
+}
+
+// expediteUpgrade exempts the upgrade in progress from maintenance windows.
+func (a app) expediteUpgrade(ctx context.Context, client *api.Client, id uint64, f follow.Flags) error {
+	if err := a.Confirm(ctx, fmt.Sprintf("Continue operation %d outside of maintenance windows?", id), f.AutoApprove); err != nil {
+		return err
+	}
+	_, err := client.UpgradeMinor(ctx, api.MinorUpgradeRequest{Now: true, By: a.Sys.User})
+	return err
 }
 
 // comparisonDelay is the time after which the leader knows of packages that were installed just before the command.

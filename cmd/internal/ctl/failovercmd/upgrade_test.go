@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -106,4 +107,26 @@ func TestUpgradeOutcomes(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestUpgradeWaitsForAWindowUnlessNow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		preview, waiting := outdated, ctltest.Operation7("")
+		preview.Window = &state.WindowWait{Window: "nightly", Until: time.Now()}
+		waiting.Progress.Run.Window = preview.Window
+		f, started := upgradable(t, preview)
+		f.Always("GET /operations/7", waiting)
+		got := ctltest.Operator{Cluster: f}.Run(t.Context(), "upgrade", "--minor", "--auto-approve", "-o", "json")
+		var result follow.OperationResult
+		ctltest.DecodeOnly(t, got.Stdout, &result)
+		if got.Code != 0 || started.Now || result.Outcome != follow.Waiting || result.Window == nil {
+			t.Errorf("%+v after %+v", got, started)
+		}
+
+		preview.Operation = 7
+		f, started = upgradable(t, preview)
+		if got = (ctltest.Operator{Cluster: f}).Run(t.Context(), "upgrade", "--minor", "--auto-approve", "--now"); got.Code != 0 || !started.Now {
+			t.Errorf("--now for a waiting upgrade: %+v after %+v", got, started)
+		}
+	})
 }

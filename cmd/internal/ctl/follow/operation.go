@@ -22,6 +22,8 @@ type OperationResult struct {
 	ElapsedMS int64            `json:"elapsed_ms,omitempty"`
 	Operation *state.Operation `json:"operation,omitempty"`
 	Steps     []state.RunStep  `json:"steps,omitempty"`
+	// Window is set if the outcome is Waiting.
+	Window *state.WindowWait `json:"window,omitempty"`
 	// Plan is the preview that the command has shown. Its form depends on the command.
 	Plan any `json:"plan,omitempty"`
 }
@@ -43,7 +45,7 @@ type Operation struct {
 }
 
 // Run shows the progress of the operation until it ends or is stuck, and reports the outcome. It returns an error
-// unless the operation has the wanted outcome, or Detach is set.
+// unless the operation has the wanted outcome, waits for a maintenance window, or Detach is set.
 func (o Operation) Run(ctx context.Context, a *cli.App, client *api.Client) error {
 	if o.Detach {
 		a.Say("Operation %d is in progress. Follow it with: ramctrl operation follow %[1]d", o.ID)
@@ -70,6 +72,11 @@ func (o Operation) Run(ctx context.Context, a *cli.App, client *api.Client) erro
 	result := OperationResult{
 		Outcome: end.Outcome, Reason: end.Reason, ElapsedMS: w.last.Elapsed.Milliseconds(),
 		Operation: &op, Steps: w.last.Progress.Run.Steps, Plan: o.Plan,
+	}
+	if end.Outcome == Waiting {
+		result.Window = w.last.Progress.Run.Window
+		a.Say("Waiting: %s.\nTo continue at once, repeat the command that started it with --now.", end.Reason)
+		return result.Print(a, nil)
 	}
 	if end.Outcome != string(cmp.Or(o.Want, state.OutcomeDone)) {
 		return result.Print(a, operationError(op, end))
@@ -129,6 +136,8 @@ func (w *operationWatcher) read(now time.Time, r api.OperationResponse) End {
 	switch op := r.Operation; {
 	case !op.InProgress():
 		return End{Outcome: string(op.Outcome), Reason: op.Message}
+	case r.Progress.Run.Window != nil && len(r.Progress.Blocked) == 0:
+		return End{Outcome: Waiting, Reason: fmt.Sprintf("%s waits for %s", op.Title(), r.Progress.Run.Window)}
 	case !isStuck(r.Progress):
 		w.stuck = Obstacle{}
 	case w.stuck.Lasts(now, op.Phase.Name, w.timing.Stuck):

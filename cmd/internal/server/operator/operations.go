@@ -50,6 +50,9 @@ func (b *Backend) Operation(_ context.Context, id uint64) (api.OperationResponse
 	}
 	run, end := state.Run{Steps: stepsDuring(rec, op)}, cmp.Or(op.Finished, now)
 	progress := api.RunAnswer{Run: run, StepElapsed: stepTimes(run, end)}
+	if op.Elective() && rec.Run != nil {
+		run.Window = rec.Run.Window
+	}
 	if op.InProgress() {
 		progress = b.progressOf(rec, run, now)
 	}
@@ -120,9 +123,13 @@ func (b *Backend) UpgradeMinor(ctx context.Context, r api.MinorUpgradeRequest) (
 		return out, errNewLeader
 	}
 	out.Plan = minorupgrade.PlanOf(rec, obs)
-	if active := rec.ActiveOperation(minorupgrade.Name); active != nil && r.DryRun {
+	out.Window = state.AwaitWindow(rec.Windows(rec.Spec, r.Now), obs.Now, rec.ExpectedRestart())
+	if active := rec.ActiveOperation(minorupgrade.Name); active != nil && (r.DryRun || r.Now) {
 		out.Operation = active.ID
-		return out, nil
+		if !r.DryRun {
+			_, err = b.operate(ctx, r.By, state.StateChange{Operation: active.Expedite()})
+		}
+		return out, err
 	}
 	if out.Plan.Primary != "" && !out.Plan.InPlace && len(out.Plan.Refusals) == 0 {
 		preview, err := b.Preflight(ctx, state.KindSwitchover, api.FailoverRequest{})
@@ -141,6 +148,7 @@ func (b *Backend) UpgradeMinor(ctx context.Context, r api.MinorUpgradeRequest) (
 	if out.Plan.Empty() {
 		return out, nil
 	}
+	change.Operation.Immediate = r.Now
 	if rec, err = b.operate(ctx, r.By, change); err == nil {
 		out.Operation = rec.LastOperation
 	}
