@@ -62,8 +62,9 @@ func (d *planner) assignableNow(n spec.Node, next state.Assignment) state.Assign
 	if len(d.settingsNeedingRestart(current.Settings, next.Settings)) == 0 || d.closedWindow() == nil {
 		return next
 	}
-	cannotStart := view.Report.Rejected != nil || !view.Running() && view.Report.Problem != nil
-	if cannotStart || d.listensElsewhere(n) {
+	// The new settings may be the remedy for a server that cannot start.
+	problem := view.Report.Problem
+	if view.Report.Rejected != nil || problem != nil && problem.Step == state.StepStart && !view.Running() || d.listensElsewhere(n) {
 		return next
 	}
 	next.Settings, next.Server.Port = d.deferRestartSettings(current.Settings, next.Settings), current.Server.Port
