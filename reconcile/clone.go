@@ -167,6 +167,9 @@ func (d *planner) planClone(n spec.Node, view state.NodeView, current state.Assi
 	target := d.targetAssignment(n)
 	target.Rewind = false // the data that would have to be rewound is replaced
 	a := d.nextAssignment(n, target)
+	if current.Role == state.RoleStandby { // a new node has no earlier settings to keep
+		a = d.assignableNow(n, a)
+	}
 	a.Server.DataDir, a.Adoption = target.Server.DataDir, nil
 	a.ReplacesCopy = data.Copied
 	d.setCopySource(n, view, current, &a, &s)

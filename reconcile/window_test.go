@@ -66,6 +66,7 @@ func TestASlowRestartNeedsMoreOfTheWindow(t *testing.T) {
 	rec, obs := *w.Record, w.Observed()
 	rec.Runs = []state.Run{{Steps: []state.RunStep{
 		{Kind: state.StepRestart, State: state.StepDone, Started: obs.Now, Finished: obs.Now.Add(10 * time.Minute)},
+		{Kind: state.StepRestart, State: state.StepDone, Started: obs.Now, Finished: obs.Now.Add(24 * time.Hour)}, // an outage
 	}}, {}}
 	for left, waits := range map[time.Duration]bool{21 * time.Minute: false, 19 * time.Minute: true} {
 		obs.Now = reconciletest.ParseTime(t, "2026-11-22 04:00:00").Add(-left)

@@ -101,6 +101,8 @@ func (w WindowWait) String() string {
 // Expected durations of a restart.
 const (
 	minRestart = time.Minute
+	// maxRestart excludes restarts that an outage has interrupted. One of those would exceed every later window.
+	maxRestart = 30 * time.Minute
 	// restartMargin is the factor by which a restart may take longer than the last one.
 	restartMargin = 2
 )
@@ -111,8 +113,8 @@ func (r *Record) ExpectedRestart() time.Duration {
 	var longest time.Duration
 	for _, run := range slices.Backward(r.Runs) {
 		for _, s := range run.Steps {
-			if s.Kind == StepRestart && s.State == StepDone {
-				longest = max(longest, s.Finished.Sub(s.Started))
+			if took := s.Finished.Sub(s.Started); s.Kind == StepRestart && s.State == StepDone && took <= maxRestart {
+				longest = max(longest, took)
 			}
 		}
 		if longest > 0 {
