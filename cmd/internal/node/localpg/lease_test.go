@@ -1,9 +1,15 @@
 package localpg
 
 import (
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/ramhq/ram/cmd/internal/node/repositories"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 func TestTimeSpentWaitingCountsAgainstTheLease(t *testing.T) {
@@ -50,4 +56,17 @@ func TestGuardIsOnlyToldOfLeasesThatChangeMuch(t *testing.T) {
 			t.Error("the guard is not told of a lease although it has none that is valid")
 		}
 	})
+}
+
+func TestARestartDoesNotHoldAStandbyThatConnectsFromAnotherAddress(t *testing.T) {
+	rec := &state.Record{Spec: &spec.Cluster{Nodes: []spec.Node{{Name: "a", Host: "10.0.0.1"}, {Name: "b", Host: "10.0.0.2"}}}}
+	m := &Manager{repositories: repositories.New(func() *state.Record { return rec }, t.TempDir())}
+	m.recordSenderAddrs([]pg.WALSender{
+		{Application: pg.ApplicationName("b"), ClientAddr: "192.168.0.2"},
+		{Application: "barman", ClientAddr: "192.168.0.9"},
+	})
+	m.recordSenderAddrs(nil) // the server has stopped
+	if got, want := fmt.Sprint(m.hold(t.Context()).Except), "[10.0.0.1 192.168.0.2 10.0.0.2]"; got != want {
+		t.Errorf("exempt addresses are %s, want %s", got, want)
+	}
 }
