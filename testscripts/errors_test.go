@@ -31,6 +31,8 @@ func TestRamdThatCannotStartSaysWhatToDo(t *testing.T) {
 			t.Cleanup(func() { l.Close() })
 		}
 	}
+	key := filepath.Join(t.TempDir(), "cluster.key")
+	c.CtlOK("keygen", key)
 	good, root := oneNode("", "").String(), os.Geteuid() == 0
 	if root {
 		c.GiveSmallDisk("a")
@@ -64,11 +66,11 @@ func TestRamdThatCannotStartSaysWhatToDo(t *testing.T) {
 		{
 			name: "an address that others reach, without a cluster key", node: "a",
 			spec: strings.ReplaceAll(good, `"@a"`, `"192.0.2.1"`),
-			want: []string{"192.0.2.1", "run ramctrl keygen /etc/ram/", "--insecure"},
+			want: []string{"192.0.2.1", "run ramctrl keygen /etc/ram/", "not a loopback address"},
 		},
 		{
 			name: "an address of another host", node: "a",
-			spec: strings.ReplaceAll(good, `"@a"`, `"192.0.2.1"`), flags: []string{"--insecure"},
+			spec: strings.ReplaceAll(good, `"@a"`, `"192.0.2.1"`), flags: []string{"--key-file", key},
 			want: []string{"node a has host 192.0.2.1", "not an address of this host", "--node"},
 		},
 		{

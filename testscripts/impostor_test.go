@@ -13,7 +13,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -21,7 +20,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -49,7 +48,7 @@ func (i impostor) run() error {
 	}
 	nonce := strings.Repeat("0", 64)
 	sum := sha256.Sum256([]byte(nonce))
-	info := map[string]any{"cluster": i.Cluster, "node": i.Node, "incarnation": "impostor", "record_format": 2, "joining": hex.EncodeToString(sum[:])}
+	info := map[string]any{"cluster": i.Cluster, "node": i.Node, "incarnation": "impostor", "record_format": state.RecordFormat, "join_fingerprint": hex.EncodeToString(sum[:])}
 	server := http.Server{
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if secret := r.Header.Get("Authorization"); secret != "" {
@@ -64,7 +63,7 @@ func (i impostor) run() error {
 		},
 	}
 	go func() {
-		request, _ := json.Marshal(map[string]string{"cluster": i.Cluster, "node": i.Node, "incarnation": "impostor", "key": nonce})
+		request, _ := json.Marshal(map[string]string{"cluster": i.Cluster, "node": i.Node, "incarnation": "impostor", "nonce": nonce})
 		for ; ; time.Sleep(200 * time.Millisecond) {
 			answer, err := http.Post("http://"+i.Leader+"/internal/v1/join", "application/json", strings.NewReader(string(request)))
 			if err != nil {
@@ -147,7 +146,7 @@ func checkImpostor(t *testing.T, c *cluster.Cluster, node string) {
 	told := map[string]int{}
 	for _, line := range impersonate(t, c, node) {
 		told[line]++
-		if line != calledLine && !strings.Contains(line, "run ramctrl nodes admit "+node) {
+		if line != calledLine && !strings.Contains(line, "does not prove that it has the same cluster key") {
 			t.Errorf("another user was told %s", line)
 		}
 	}
@@ -175,47 +174,5 @@ func checkRaftIsEncrypted(t *testing.T, c *cluster.Cluster, node string) {
 	}
 	if answer, err := io.ReadAll(conn); len(answer) > 0 || err != nil && !errors.Is(err, syscall.ECONNRESET) {
 		t.Errorf("it is answered with %q, %v", answer, err)
-	}
-}
-
-// checkAdmit wipes a node whose ramd cannot prove that root has started it.
-func checkAdmit(t *testing.T, c *cluster.Cluster, node string) {
-	t.Helper()
-	before := incarnations(t, c)
-	c.KillTree(node)
-	c.WipeRamd(node)
-	for port := 1; port < 1024; port++ { // root's ports are all taken
-		addr := net.JoinHostPort(c.Host(node), strconv.Itoa(port))
-		c.Until(addr+" is taken", cluster.Patience, func() bool {
-			l, err := net.Listen("tcp", addr)
-			if err == nil {
-				t.Cleanup(func() { l.Close() })
-				return true
-			}
-			// Another program may listen there. What a connection of the killed ramd has is free again in a moment.
-			conn, err := net.Dial("tcp", addr)
-			if err == nil {
-				conn.Close()
-			}
-			return err == nil
-		})
-	}
-	c.Start(node)
-	c.AwaitLog(node, "this ramd does not prove to be the same")
-	c.Await("status says who waits, and what to do", func(s status.Status) error {
-		if text := strings.Join(s.Warnings, "\n"); !strings.Contains(text, "ramctrl nodes admit "+node) {
-			return fmt.Errorf("warnings are %q", text)
-		}
-		return nil
-	})
-	if now := incarnations(t, c); now[node] != before[node] {
-		t.Error("it has joined without a proof")
-	}
-	if r := c.Ctl("nodes", "admit", node, "--auto-approve"); r.Code != 0 {
-		t.Error(r)
-	}
-	c.CheckHealthy()
-	if now := incarnations(t, c); now[node] == before[node] {
-		t.Error("it has not joined anew")
 	}
 }

@@ -48,22 +48,26 @@ func secretsOf(t *testing.T, c *cluster.Cluster) secrets {
 // opens returns the names of those secrets with which a, the primary, lets somebody in.
 func (s secrets) opens(t *testing.T, c *cluster.Cluster) (valid []string) {
 	t.Helper()
-	for name, request := range map[string]struct{ method, path, token string }{
-		"admin token": {http.MethodGet, "/api/v1/status", s.admin}, "peer token": {http.MethodPost, "/internal/v1/report", s.peer},
-	} {
-		r, err := http.NewRequestWithContext(t.Context(), request.method, "http://"+c.Addr("a")+request.path, strings.NewReader("{}"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		r.Header.Set("Authorization", "Bearer "+request.token)
-		answer, err := http.DefaultClient.Do(r)
-		if err != nil {
-			t.Fatal(err)
-		}
-		answer.Body.Close()
-		if answer.StatusCode != http.StatusUnauthorized {
-			valid = append(valid, name)
-		}
+	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+c.Addr("a")+"/api/v1/status", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.Header.Set("Authorization", "Bearer "+s.admin)
+	answer, err := http.DefaultClient.Do(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	answer.Body.Close()
+	if answer.StatusCode != http.StatusUnauthorized {
+		valid = append(valid, "admin token")
+	}
+	// A peer token is never sent. Members accept certificates of the CAs that the tokens in this file derive.
+	identity, err := os.ReadFile(filepath.Join(c.StateDir("a"), "identity.json"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if strings.Contains(string(identity), s.peer) {
+		valid = append(valid, "peer token")
 	}
 	for user, password := range map[string]string{"postgres": s.superuser, "ram_superuser": s.superuser, "ram_replication": s.replication} {
 		to := pg.Conninfo{"host": c.Host("a"), "port": "5432", "user": user, "password": password, "dbname": "postgres", "sslmode": "require"}

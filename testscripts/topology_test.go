@@ -155,7 +155,13 @@ func incarnations(t *testing.T, c *cluster.Cluster) map[string]string {
 
 func TestTopologyWipedDisks(t *testing.T) {
 	t.Parallel()
-	c := applied(t, withFailover(threeNodes))
+	c := cluster.New(t, withFailover(threeNodes).String())
+	key := filepath.Join(t.TempDir(), "cluster.key")
+	c.CtlOK("keygen", key)
+	c.Setenv("RAMD_KEY_FILE", key)
+	c.Start(threeNodes.Nodes...)
+	c.Apply("")
+	c.CheckHealthy()
 	systemID := c.Query("a", "SELECT system_identifier::text FROM pg_control_system()")[0]
 
 	wiped := func(part, name string, wipe func()) {
@@ -164,9 +170,6 @@ func TestTopologyWipedDisks(t *testing.T) {
 			wipe()
 			c.Start(name)
 			c.Await("node "+name+" is a new member", func(status.Status) error {
-				if os.Geteuid() != 0 { // what a ramd of an ordinary user needs
-					_ = c.Ctl("nodes", "admit", name, "--auto-approve")
-				}
 				if now := incarnations(t, c); now[name] == before[name] || now[name] == "" {
 					return fmt.Errorf("incarnations %v", now)
 				}
@@ -206,9 +209,6 @@ func TestTopologyWipedDisks(t *testing.T) {
 	})
 	c.Part("another user of a host takes the port of its stopped ramd, and is told nothing", func(t *testing.T) {
 		checkImpostor(t, c, "b")
-	})
-	c.Part("a ramd without a proof waits for the operator's word", func(t *testing.T) {
-		checkAdmit(t, c, "b")
 	})
 	wiped("ramd's directory of the Raft leader", "c", func() {
 		c.MoveLeader("c")

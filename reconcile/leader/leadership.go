@@ -102,7 +102,7 @@ func (l *Leader) Run(ctx context.Context) error {
 // one decides again, from the record and the reports of then.
 func (l *leadership) reconcile(ctx context.Context) {
 	rec := l.cfg.Store.Record()
-	if rec.Spec == nil {
+	if !rec.Formed() || rec.Spec == nil {
 		return
 	}
 	obs := l.Observed()

@@ -1,7 +1,6 @@
 package faults
 
 import (
-	"fmt"
 	"os"
 	"slices"
 	"strings"
@@ -9,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -39,16 +37,11 @@ var unhurried = Pace{Timeout: cluster.Patience}
 // TestFaultsWithoutFailover does what is no reason for another primary, or leaves none
 // that could become it.
 func TestFaultsWithoutFailover(t *testing.T) {
-	c := parallel(t, threeNodes, LongLease)
-	for _, name := range c.Nodes() {
-		c.SetFlags(name, "--insecure") // instead of the cluster key
-	}
-	c.Form()
+	c := formed(t, threeNodes, LongLease)
 	for _, p := range []struct {
 		rule string
 		part func(c *Cluster)
 	}{
-		{"the hosts get a cluster key: writes go on", hostsGetKey},
 		{"standby cut off: writes go on", standbyCutOff},
 		{"a commit without its standby is not acknowledged", commitWithoutStandby},
 		{"ramd of the primary replaced: its PostgreSQL goes on", ramdReplaced},
@@ -58,34 +51,6 @@ func TestFaultsWithoutFailover(t *testing.T) {
 		{"all hosts lose power", allHostsLosePower},
 	} {
 		c.Part(p.rule, func(*testing.T) { p.part(c) })
-	}
-}
-
-// hostsGetKey gives each host the cluster's key and starts its ramd again, one after the other, as the guide says. They are not killed:
-// voters that have just started renew no lease, so that the primary's would depend on how soon they elect another leader.
-func hostsGetKey(c *Cluster) {
-	c.T().Helper()
-	watch := c.Watch(unhurried)
-	c.AwaitAcknowledged(watch.Writer, 20)
-	before := c.AwaitConverged()
-	for at, name := range c.Nodes() {
-		c.stopRamd(name)
-		c.GiveKey(name)
-		c.Start(name)
-		c.Await("status names who has no key yet", func(s status.Status) error {
-			missing := c.Nodes()[at+1:]
-			if got := strings.Join(s.Warnings, "\n"); len(missing) > 0 && !strings.Contains(got, strings.Join(missing, ", ")+" ha") || len(missing) == 0 && got != "" {
-				return fmt.Errorf("it warns: %q", got)
-			}
-			return nil
-		})
-	}
-	if after := c.AwaitConverged(); after.Primary != before.Primary || after.Term != before.Term {
-		c.T().Errorf("the primary has changed: %s in term %d, %s in term %d\n%s", before.Primary, before.Term, after.Primary, after.Term, c.Picture())
-	}
-	l := watch.Check()
-	if refused, unsure := l.numbers(Refused), l.numbers(Maybe); len(refused)+len(unsure) > 1 { // the last one is cut off
-		c.T().Errorf("%d writes were refused, and of %d nobody knows", len(refused), len(unsure))
 	}
 }
 

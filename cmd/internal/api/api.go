@@ -132,12 +132,6 @@ type CleanAnswer struct {
 	InProgress bool `json:"in_progress,omitempty"`
 }
 
-// AdmitRequest lets the ramd that asks to take the place of a node do so.
-type AdmitRequest struct {
-	Node string `json:"node"`
-	By   string `json:"by,omitempty"`
-}
-
 // RunStarted is the number of the run that a request started.
 type RunStarted struct {
 	Run uint64 `json:"run"`

@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"crypto/subtle"
 	"fmt"
 	"net/http"
 	"reflect"
@@ -69,16 +68,6 @@ func SecretIn(r *http.Request) string {
 	}
 	secret, _ := transport.SplitToken(token)
 	return secret
-}
-
-// HasToken reports whether the request has one of the valid bearer tokens. An empty one matches none. The comparison
-// takes the same time for every token.
-func HasToken(r *http.Request, valid ...string) bool {
-	got, found := SecretIn(r), false
-	for _, want := range valid {
-		found = found || want != "" && subtle.ConstantTimeCompare([]byte(got), []byte(want)) == 1
-	}
-	return found
 }
 
 // WithHolder returns a context for a request that was authenticated as holder. See HolderIn.

@@ -44,8 +44,6 @@ type Backend interface {
 	Ask(ctx context.Context, cause state.Trigger, r NodesRequest) (RunStarted, error)
 	// Clean deletes what a node keeps and does not use.
 	Clean(ctx context.Context, r CleanRequest) (CleanAnswer, error)
-	// Admit lets a ramd that has lost its state take its place in the cluster again.
-	Admit(ctx context.Context, r AdmitRequest) error
 	// RotateSecrets begins to replace the cluster's tokens and passwords.
 	RotateSecrets(ctx context.Context, r RotateSecretsRequest) (RotationStarted, error)
 	Pause(ctx context.Context, r PauseRequest) error

@@ -251,12 +251,6 @@ func (c *Client) Clean(ctx context.Context, request CleanRequest) (CleanAnswer, 
 	return post[CleanAnswer](ctx, c, "/clean", request)
 }
 
-// Admit lets a ramd that has lost its state take its place in the cluster again.
-func (c *Client) Admit(ctx context.Context, request AdmitRequest) error {
-	_, err := post[struct{}](ctx, c, "/admit", request)
-	return err
-}
-
 // Pause stops the cluster's decisions until Resume.
 func (c *Client) Pause(ctx context.Context, request PauseRequest) error {
 	_, err := post[struct{}](ctx, c, "/pause", request)

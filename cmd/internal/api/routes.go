@@ -94,7 +94,6 @@ var Routes = []Route{
 	{"POST", "/reinit", Operator, Leader, body(onNodes(state.TriggerReinit)), "Replace the data of a standby with a new copy."},
 	{"POST", "/secrets/rotate", Admin, Leader, body(Backend.RotateSecrets), "Replace the cluster's tokens and passwords."},
 	{"POST", "/clean", Admin, Leader, body(Backend.Clean), "Delete files that a node keeps and does not use."},
-	{"POST", "/admit", Admin, Leader, command(Backend.Admit), "Let a ramd that has lost its disk take its node's place in the cluster again."},
 	{"POST", "/pause", Operator, Leader, command(Backend.Pause).repeatable(), "Pause the cluster's decisions."},
 	{"POST", "/resume", Operator, Leader, command(Backend.Resume).repeatable(), "End a pause, unless the request has to name the primary to continue with."},
 

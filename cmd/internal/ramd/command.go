@@ -135,7 +135,7 @@ func runtimeEnvironment() []string {
 var variables = map[string]string{
 	"spec": "RAMD_SPEC", "node": "RAMD_NODE", "node-id": "RAMD_NODE_ID", "address": "RAMD_ADDRESS", "port": "RAMD_API_PORT",
 	"cluster-name": "RAMD_CLUSTER_NAME", "var": "RAMD_VAR", "var-file": "RAMD_VAR_FILE", "data-dir": "RAMD_DATA_DIR", "watch": "RAMD_WATCH",
-	"insecure": "RAMD_INSECURE", "watchdog": "RAMD_WATCHDOG", "host-file": "RAMD_HOST_FILE", "key-file": "RAMD_KEY_FILE",
+	"watchdog": "RAMD_WATCHDOG", "host-file": "RAMD_HOST_FILE", "key-file": "RAMD_KEY_FILE",
 	"spec-root": "RAMD_SPEC_ROOT",
 	"log-level": "RAMD_LOG_LEVEL", "log-format": "RAMD_LOG_FORMAT", "log-file": "RAMD_LOG_FILE", "daemonize": "RAMD_DAEMONIZE",
 }

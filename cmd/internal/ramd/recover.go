@@ -283,7 +283,6 @@ func (r *recovery) prepare() (*raftstore.NewGroup, peer.Identity, error) {
 	}
 	id = peer.Identity{
 		ClusterID: peer.NewSecret()[:16], PeerToken: peer.NewSecret(), SystemID: cmp.Or(r.record.SystemID, id.SystemID),
-		Encrypted: true,
 	}
 	next, err := r.oldGroup.CreateGroup(transport.Address(r.self.Host, r.self.RaftPort), func(self raftstore.Member) ([]byte, error) {
 		member := r.self

@@ -64,7 +64,6 @@ At SIGHUP, ramd opens the file of --log-file again, as logrotate needs it.`,
 	fs.StringVar(&f.HostFile, "host-file", "", "file of root's with what a spec may ask of this host beyond the usual (default /etc/ram/host.hcl)")
 	fs.StringVar(&f.KeyFile, "key-file", "", "file with the cluster's key, from ramctrl keygen (default /etc/ram/CLUSTER.key, if it exists)")
 	fs.StringVar(&f.Watchdog, "watchdog", "", "watchdog device, such as /dev/watchdog, with which the kernel resets this host if the guard of a primary hangs")
-	fs.BoolVar(&f.Insecure, "insecure", false, "listen on addresses other than loopback without a cluster key, for trials")
 	fs.StringVar(&f.log.Level, "log-level", "info", "trace, debug, info, warn or error; change it at run time with ramctrl log-level")
 	fs.StringVar(&f.log.Format, "log-format", "auto", "json, text, or auto, which is text on a terminal and json otherwise")
 	fs.StringVar(&f.log.File, "log-file", "", "file that gets the log too, as JSON")

@@ -56,7 +56,6 @@ shows the mistakes in a spec one by one, with file and line.`,
 	addSpecFlags(cmd, &l.Options)
 	cmd.Flags().StringVar(&l.DataDir, "data-dir", "", "the --data-dir of ramd start")
 	cmd.Flags().StringVar(&l.KeyFile, "key-file", "", "the --key-file of ramd start")
-	cmd.Flags().BoolVar(&l.Insecure, "insecure", false, "the --insecure of ramd start")
 	l.addOutput(cmd, outputText)
 	return cmd
 }

@@ -1,10 +1,12 @@
 package transport
 
 import (
+	"context"
 	"fmt"
 	"net"
 	"net/netip"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -55,4 +57,10 @@ func ParseAddress(addr, defaultPort string) (string, error) {
 		return "", fmt.Errorf("address %q is not of the form host:port", addr)
 	}
 	return joined, nil
+}
+
+// IsHost reports whether an IP address is one of a host, which is a host name or an IP address.
+func IsHost(ctx context.Context, ip netip.Addr, host string) bool {
+	addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+	return err == nil && slices.ContainsFunc(addrs, func(a netip.Addr) bool { return a.Unmap() == ip.Unmap().WithZone("") })
 }

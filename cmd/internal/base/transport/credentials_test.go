@@ -12,7 +12,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -222,16 +221,14 @@ func TestNobodyWaitsForASilentServer(t *testing.T) {
 	}
 }
 
-func TestPortOfMembersTakesClearTextOnlyForAWhile(t *testing.T) {
+func TestPortOfMembersRejectsClearText(t *testing.T) {
 	b := credentials("demo", "b", secretA)
 	l, err := Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	var plain atomic.Bool
-	plain.Store(true)
-	port := b.OnlyTLS(l, plain.Load)
+	port := b.OnlyTLS(l)
 	go func() {
 		for {
 			conn, err := port.Accept()
@@ -257,13 +254,8 @@ func TestPortOfMembersTakesClearTextOnlyForAWhile(t *testing.T) {
 		t.Cleanup(func() { conn.Close() })
 		return conn
 	}
-	before := dial()
-	if !echo(before) {
-		t.Error("an older member is refused")
-	}
-	plain.Store(false)
-	if echo(before) || echo(dial()) {
-		t.Error("clear text is accepted when all members know TLS")
+	if echo(dial()) {
+		t.Error("clear text is accepted")
 	}
 	member, err := credentials("demo", "a", secretA).DialMember(t.Context(), l.Addr().String(), "b")
 	if err != nil {

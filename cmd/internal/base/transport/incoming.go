@@ -17,20 +17,19 @@ const tlsHandshake = 22
 // otherwise. The first Read finds out which, so the deadlines of the HTTP server hold for the handshake too, and
 // Accept waits for nobody. joining are the credentials for ramds that are no members yet; nil if this host has no key.
 func (c *Credentials) WithTLS(l net.Listener, joining *Credentials) net.Listener {
-	return &listener{Listener: l, credentials: c, joining: joining, plain: func() bool { return true }}
+	return &listener{Listener: l, credentials: c, joining: joining, plain: true}
 }
 
-// OnlyTLS is WithTLS for a port that only members use. Connections without TLS are accepted, and go on, while plain
-// returns true.
-func (c *Credentials) OnlyTLS(l net.Listener, plain func() bool) net.Listener {
-	return &listener{Listener: l, credentials: c, plain: plain}
+// OnlyTLS is WithTLS for a port that only members use. It closes connections without TLS.
+func (c *Credentials) OnlyTLS(l net.Listener) net.Listener {
+	return &listener{Listener: l, credentials: c}
 }
 
 type listener struct {
 	net.Listener
 	credentials *Credentials
 	joining     *Credentials // see WithTLS
-	plain       func() bool  // see OnlyTLS
+	plain       bool         // clear text is accepted too
 }
 
 // Accept implements net.Listener.
@@ -47,7 +46,7 @@ type incoming struct {
 	net.Conn
 	credentials *Credentials
 	joining     *Credentials // see WithTLS
-	plain       func() bool  // see OnlyTLS
+	plain       bool         // clear text is accepted too
 	// stream is what is read and written; nil until the first Read.
 	stream atomic.Pointer[net.Conn]
 	// caller is who has proved to be a member; nil if nobody has.
@@ -62,11 +61,7 @@ type caller struct {
 // Read implements net.Conn. The first call must have returned before another begins.
 func (i *incoming) Read(p []byte) (int, error) {
 	if s := i.stream.Load(); s != nil {
-		n, err := (*s).Read(p)
-		if _, isPlain := (*s).(*prefixed); isPlain && !i.plain() {
-			return 0, io.EOF
-		}
-		return n, err
+		return (*s).Read(p)
 	}
 	first := make([]byte, 1)
 	if _, err := io.ReadFull(i.Conn, first); err != nil {
@@ -79,7 +74,7 @@ func (i *incoming) Read(p []byte) (int, error) {
 			return 0, io.EOF // An HTTP server would answer other errors in clear text.
 		}
 		stream = encrypted
-	} else if !i.plain() {
+	} else if !i.plain {
 		return 0, io.EOF
 	}
 	i.stream.Store(&stream)

@@ -3,7 +3,6 @@ package peer
 import (
 	"cmp"
 	"context"
-	"net"
 	"net/http"
 
 	"github.com/ramhq/ram/cmd/internal/api"
@@ -20,7 +19,7 @@ const (
 
 // Caller is who has made a call.
 type Caller struct {
-	// Node is the member that has proved to have made the call. It is empty for others, and while calls are not encrypted.
+	// Node is the member that has proved to have made the call. It is empty for others.
 	Node string
 	// Addr is the host:port that the call came from.
 	Addr string
@@ -37,17 +36,14 @@ func SetForwarded(out *http.Request, node string, in *http.Request) {
 	}
 }
 
-// RemoveClaims removes from a request what only ramds may say of where it comes from. The ramds of a
-// cluster that does not encrypt its calls yet cannot be told from others.
-func RemoveClaims(r *http.Request, plain bool) {
+// RemoveClaims removes the forwarding headers from a request, unless it comes from a member.
+func RemoveClaims(r *http.Request) {
 	if _, isMember := transport.CallerOf(r.Context()); isMember {
 		return
 	}
 	r.Header.Del(memberHeader)
-	if !plain {
-		r.Header.Del(ForwardedHeader)
-		r.Header.Del(api.ClientHeader)
-	}
+	r.Header.Del(ForwardedHeader)
+	r.Header.Del(api.ClientHeader)
 }
 
 func callerOf(r *http.Request) Caller {
@@ -68,10 +64,4 @@ func withCaller(r *http.Request) context.Context {
 func CallerOf(ctx context.Context) Caller {
 	c, _ := ctx.Value(callerKey{}).(Caller)
 	return c
-}
-
-// Host returns the host part of Addr.
-func (c Caller) Host() string {
-	host, _, _ := net.SplitHostPort(c.Addr)
-	return host
 }

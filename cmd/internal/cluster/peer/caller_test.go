@@ -11,32 +11,29 @@ import (
 )
 
 func TestOnlyRamdsSayWhereARequestComesFrom(t *testing.T) {
-	id := Identity{PeerToken: secret, Encrypted: true}
+	id := Identity{PeerToken: secret}
 	r := startRamd(t, id, func(http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			RemoveClaims(r, r.Header.Get("Plain") != "")
+			RemoveClaims(r)
 			_, _ = io.WriteString(w, callerOf(r).Node+" "+cmp.Or(r.Header.Get(api.ClientHeader), "-")+" "+cmp.Or(r.Header.Get(ForwardedHeader), "-"))
 		})
 	})
 	members := newTestClient(t, id)
-	encrypted, member := members.Transport(r.node())
+	member := members.Transport(r.node())
 	for _, c := range []struct {
 		who, scheme string
 		transport   http.RoundTripper
-		plain, want string
+		want        string
 	}{
-		{"a member that forwards a request of node c", encrypted, member, "", "c 10.0.0.9:1 a"},
-		{"a stranger", transport.Scheme, members.HTTP.Transport, "", " - -"},
-		{"a ramd that does not encrypt yet", transport.Scheme, members.HTTP.Transport, "yes", " 10.0.0.9:1 a"},
+		{"a member that forwards a request of node c", transport.MemberScheme, member, "c 10.0.0.9:1 a"},
+		{"a stranger", transport.Scheme, members.HTTP.Transport, " - -"},
 	} {
 		request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, c.scheme+"://"+r.node().Addr, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		for name, value := range map[string]string{api.ClientHeader: "10.0.0.9:1", ForwardedHeader: "a", memberHeader: "c", "Plain": c.plain} {
-			if value != "" {
-				request.Header.Set(name, value)
-			}
+		for name, value := range map[string]string{api.ClientHeader: "10.0.0.9:1", ForwardedHeader: "a", memberHeader: "c"} {
+			request.Header.Set(name, value)
 		}
 		answer, err := c.transport.RoundTrip(request)
 		if err != nil {

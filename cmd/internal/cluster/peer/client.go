@@ -33,6 +33,8 @@ func HasStatus(err error, status int) bool {
 // Node is the ramd of a node, and the host:port of its API.
 type Node struct{ Name, Addr string }
 
+func (n Node) url(path string) string { return transport.MemberScheme + "://" + n.Addr + path }
+
 // Client calls other ramds. One that is not made by NewClient can only use Call and NodeInfo.
 type Client struct {
 	HTTP    *http.Client
@@ -41,7 +43,7 @@ type Client struct {
 
 // NewClient returns a client for the calls between members. It connects to them with dial. Its owner closes it.
 func NewClient(client *http.Client, identity *IdentityFile, dial transport.MemberDialer) Client {
-	m := &members{plain: client.Transport, identity: identity, dial: dial, encrypted: map[string]encrypted{}}
+	m := &members{identity: identity, dial: dial, encrypted: map[string]encrypted{}}
 	m.conns.members = m
 	return Client{HTTP: client, members: m}
 }
@@ -59,10 +61,10 @@ const callTimeout = 30 * time.Second
 // Call makes an HTTP request with in as its body, and decodes the data of the answer into
 // out, which may be nil. Nobody knows who answers, so the request carries no token.
 func (c Client) Call(ctx context.Context, addr, method, path string, in, out any) error {
-	return call(ctx, c.HTTP, transport.URL(addr, path), "", method, in, out)
+	return call(ctx, c.HTTP, transport.URL(addr, path), method, in, out)
 }
 
-func call(ctx context.Context, client *http.Client, url, token, method string, in, out any) error {
+func call(ctx context.Context, client *http.Client, url, method string, in, out any) error {
 	if _, limited := ctx.Deadline(); !limited {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, callTimeout)
@@ -79,9 +81,6 @@ func call(ctx context.Context, client *http.Client, url, token, method string, i
 	r, err := http.NewRequestWithContext(ctx, method, url, body)
 	if err != nil {
 		return err
-	}
-	if token != "" {
-		r.Header.Set("Authorization", "Bearer "+token)
 	}
 	answer, err := client.Do(r)
 	if err != nil {
@@ -108,19 +107,17 @@ func readEnvelope(addr string, answer *http.Response) (e api.Envelope, err error
 
 // CallNode sends a POST to a member, which has to prove first that it is that node.
 func (c Client) CallNode(ctx context.Context, to Node, path string, in, out any) error {
-	way := c.members.way(to)
-	return call(ctx, &http.Client{Transport: way.transport}, way.url(path), way.token, http.MethodPost, in, out)
+	return call(ctx, &http.Client{Transport: c.Transport(to)}, to.url(path), http.MethodPost, in, out)
 }
 
 // CallMember is CallNode over a persistent connection, for what members send each other all
 // the time. The call may be sent twice, so it must be idempotent. HTTP is used instead if
-// the other ramd is too old for persistent connections, and if it has to forward the call to
-// the leader.
+// the other ramd has to forward the call to the leader.
 func (c Client) CallMember(ctx context.Context, to Node, path string, in, out any) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	err := c.members.conns.call(ctx, to, path, in, out)
-	if HasStatus(err, http.StatusNotFound) || HasStatus(err, http.StatusMisdirectedRequest) {
+	if HasStatus(err, http.StatusMisdirectedRequest) {
 		return c.CallNode(ctx, to, path, in, out)
 	}
 	return err
@@ -146,19 +143,15 @@ func ProvenNodeInfo(ctx context.Context, to Node, joining *transport.Credentials
 	t := joining.MemberTransport(to.Name)
 	defer t.CloseIdleConnections()
 	var info NodeInfo
-	err := call(ctx, &http.Client{Transport: t}, transport.MemberScheme+"://"+to.Addr+PathNodeInfo, "", http.MethodGet, nil, &info)
+	err := call(ctx, &http.Client{Transport: t}, to.url(PathNodeInfo), http.MethodGet, nil, &info)
 	return info, err
 }
 
-// Transport returns the URL scheme and the transport for HTTP requests that are forwarded to a member.
-func (c Client) Transport(to Node) (scheme string, rt http.RoundTripper) {
-	way := c.members.way(to)
-	return way.scheme, way.transport
-}
+// Transport returns the transport for requests to a member, whose URLs have transport.MemberScheme.
+func (c Client) Transport(to Node) http.RoundTripper { return c.members.transport(to) }
 
 // members knows how to reach the other members. Its methods may be called concurrently.
 type members struct {
-	plain    http.RoundTripper
 	identity *IdentityFile
 	dial     transport.MemberDialer
 	conns    pool
@@ -173,23 +166,9 @@ type encrypted struct {
 	secret string
 }
 
-// way is how to send a request to a member.
-type way struct {
-	Node
-	scheme    string
-	transport http.RoundTripper
-	token     string // only for calls in clear text
-}
-
-func (w way) url(path string) string { return w.scheme + "://" + w.Addr + path }
-
-// way returns how to reach a member. It depends on what the cluster has agreed on, and never on who answers: somebody
-// who has taken the port of a stopped ramd could otherwise ask for a call in clear text, and be shown the token.
-func (m *members) way(to Node) way {
+// transport returns the mutually authenticated connections to a member.
+func (m *members) transport(to Node) *http.Transport {
 	id := m.identity.Get()
-	if !id.Encrypted {
-		return way{to, transport.Scheme, m.plain, id.PeerToken}
-	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	e, ok := m.encrypted[to.Name]
@@ -200,7 +179,7 @@ func (m *members) way(to Node) way {
 		e = encrypted{transport.NewToMember(to.Name, m.dial), id.PeerToken}
 		m.encrypted[to.Name] = e
 	}
-	return way{to, transport.MemberScheme, e.Transport, ""}
+	return e.Transport
 }
 
 func (m *members) close() {

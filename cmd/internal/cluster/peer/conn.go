@@ -55,7 +55,6 @@ type conn struct {
 	stream io.ReadWriteCloser
 	in     *json.Decoder
 	cancel context.CancelFunc // of the HTTP request that it began as
-	scheme string             // see way
 }
 
 func (c *conn) close() {
@@ -107,18 +106,13 @@ type pool struct {
 // call makes a call over an idle connection, or over a new one. If the other ramd has closed an
 // idle connection in the meantime, the call is sent again over the next one.
 func (p *pool) call(ctx context.Context, to Node, path string, in, out any) error {
-	way := p.members.way(to)
 	for c := p.takeIdle(to); c != nil; c = p.takeIdle(to) {
-		if c.scheme != way.scheme { // the members encrypt their calls by now
-			c.close()
-			continue
-		}
 		err := c.call(ctx, path, in, out)
 		if p.release(to, c, err) || ctx.Err() != nil {
 			return err
 		}
 	}
-	c, err := p.connect(ctx, way)
+	c, err := p.connect(ctx, to)
 	if err != nil {
 		return err
 	}
@@ -163,21 +157,18 @@ func (p *pool) takeIdle(to Node) *conn {
 	return c
 }
 
-func (p *pool) connect(ctx context.Context, way way) (*conn, error) {
+func (p *pool) connect(ctx context.Context, to Node) (*conn, error) {
 	// The connection outlives the call that opens it.
 	lasting, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, cancel)
-	r, err := http.NewRequestWithContext(lasting, http.MethodGet, way.url(pathConnect), nil)
+	r, err := http.NewRequestWithContext(lasting, http.MethodGet, to.url(pathConnect), nil)
 	if err != nil {
 		cancel()
 		return nil, err
 	}
 	r.Header.Set("Connection", "Upgrade")
 	r.Header.Set("Upgrade", protocol)
-	if way.token != "" {
-		r.Header.Set("Authorization", "Bearer "+way.token)
-	}
-	answer, err := way.transport.RoundTrip(r)
+	answer, err := p.members.transport(to).RoundTrip(r)
 	if err != nil {
 		cancel()
 		if ctx.Err() != nil {
@@ -189,10 +180,10 @@ func (p *pool) connect(ctx context.Context, way way) (*conn, error) {
 	if answer.StatusCode != http.StatusSwitchingProtocols || !ok {
 		defer cancel()
 		defer answer.Body.Close()
-		_, err := readEnvelope(way.Addr, answer)
-		return nil, &StatusError{answer.StatusCode, fmt.Sprintf("ramd at %s refuses a persistent connection: %s: %v", way.Addr, answer.Status, err)}
+		_, err := readEnvelope(to.Addr, answer)
+		return nil, &StatusError{answer.StatusCode, fmt.Sprintf("ramd at %s refuses a persistent connection: %s: %v", to.Addr, answer.Status, err)}
 	}
-	c := &conn{stream: stream, in: json.NewDecoder(stream), cancel: cancel, scheme: way.scheme}
+	c := &conn{stream: stream, in: json.NewDecoder(stream), cancel: cancel}
 	if !stop() {
 		c.close()
 		return nil, ctx.Err()

@@ -54,7 +54,7 @@ const incarnation = "0123abcd"
 func startRamd(t *testing.T, id Identity, wrap func(http.Handler) http.Handler) *ramd {
 	t.Helper()
 	r := &ramd{identity: identityOf(t, id)}
-	s := NewServer(r.identity, follower{})
+	s := NewServer(follower{})
 	s.Handle(PathRefuseLeases, Members, Decoded(func(_ context.Context, in RefuseLeases) (uint64, error) {
 		if err := CheckReceiver(in.Receiver, incarnation); err != nil {
 			return 0, err
@@ -91,165 +91,139 @@ func newTestClient(t *testing.T, id Identity) Client {
 	return c
 }
 
-// inBothWays runs a test with calls in clear text, as before all ramds are upgraded, and with encrypted ones.
-func inBothWays(t *testing.T, test func(t *testing.T, id Identity)) {
-	t.Run("in clear text", func(t *testing.T) { test(t, Identity{PeerToken: secret}) })
-	t.Run("encrypted", func(t *testing.T) { test(t, Identity{PeerToken: secret, Encrypted: true}) })
-}
-
 func TestOneConnectionCarriesManyCalls(t *testing.T) {
-	inBothWays(t, func(t *testing.T, id Identity) {
-		r, c := startRamd(t, id, unchanged), newTestClient(t, id)
-		for term := range uint64(20) {
-			var got uint64
-			if err := c.CallMember(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{Term: term}, &got); err != nil || got != term {
-				t.Fatalf("the answer for term %d is %d, %v", term, got, err)
+	id := Identity{PeerToken: secret}
+	r, c := startRamd(t, id, unchanged), newTestClient(t, id)
+	for term := range uint64(20) {
+		var got uint64
+		if err := c.CallMember(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{Term: term}, &got); err != nil || got != term {
+			t.Fatalf("the answer for term %d is %d, %v", term, got, err)
+		}
+	}
+	if n := r.connections.Load(); n != 1 {
+		t.Errorf("%d connections were made", n)
+	}
+	var all sync.WaitGroup
+	for range 20 {
+		all.Go(func() {
+			err := context.DeadlineExceeded // 2 s are not always enough for twenty connections on a busy machine
+			for errors.Is(err, context.DeadlineExceeded) {
+				err = c.CallMember(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{}, nil)
 			}
-		}
-		if n := r.connections.Load(); n != 1 {
-			t.Errorf("%d connections were made", n)
-		}
-		var all sync.WaitGroup
-		for range 20 {
-			all.Go(func() {
-				err := context.DeadlineExceeded // 2 s are not always enough for twenty connections on a busy machine
-				for errors.Is(err, context.DeadlineExceeded) {
-					err = c.CallMember(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{}, nil)
-				}
-				if err != nil {
-					t.Error(err)
-				}
-			})
-		}
-		all.Wait()
-		if n := len(c.members.conns.idle[r.node()]); n < 1 || n > maxIdle {
-			t.Errorf("%d idle connections are kept", n)
-		}
-	})
+			if err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	all.Wait()
+	if n := len(c.members.conns.idle[r.node()]); n < 1 || n > maxIdle {
+		t.Errorf("%d idle connections are kept", n)
+	}
 }
 
 func TestEachCallNeedsTheTokenOfTheCurrentMembership(t *testing.T) {
-	inBothWays(t, func(t *testing.T, id Identity) {
-		r := startRamd(t, id, unchanged)
-		another := id
-		another.PeerToken = strings.Repeat("another", 6)
-		refused := func(err error) bool { // the server refuses a wrong token, and the client a wrong certificate
-			return HasStatus(err, http.StatusUnauthorized) || id.Encrypted && err != nil && strings.Contains(err.Error(), "does not prove")
-		}
-		if err := newTestClient(t, another).CallMember(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{Term: 9}, nil); !refused(err) {
-			t.Errorf("a call with a wrong token gets %v", err)
-		}
-		c := newTestClient(t, id)
-		if err := c.CallMember(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{}, nil); err != nil {
-			t.Fatal(err)
-		}
-		if err := r.identity.Set(another); err != nil {
-			t.Fatal(err)
-		}
-		if err := c.CallMember(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{Term: 9}, nil); !refused(err) {
-			t.Errorf("a connection of an earlier membership gets %v", err)
-		}
-		if r.term.Load() != 0 {
-			t.Error("a call without the token was answered")
-		}
-	})
+	id := Identity{PeerToken: secret}
+	r := startRamd(t, id, unchanged)
+	another := id
+	another.PeerToken = strings.Repeat("another", 6)
+	refused := func(err error) bool { // the server refuses a wrong token, and the client a wrong certificate
+		return HasStatus(err, http.StatusUnauthorized) || err != nil && strings.Contains(err.Error(), "does not prove")
+	}
+	if err := newTestClient(t, another).CallMember(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{Term: 9}, nil); !refused(err) {
+		t.Errorf("a call with a wrong token gets %v", err)
+	}
+	c := newTestClient(t, id)
+	if err := c.CallMember(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{}, nil); err != nil {
+		t.Fatal(err)
+	}
+	if err := r.identity.Set(another); err != nil {
+		t.Fatal(err)
+	}
+	if err := c.CallMember(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{Term: 9}, nil); !refused(err) {
+		t.Errorf("a connection of an earlier membership gets %v", err)
+	}
+	if r.term.Load() != 0 {
+		t.Error("a call without the token was answered")
+	}
 }
 
 func TestCallIsRepeatedWhenItsConnectionIsBroken(t *testing.T) {
-	inBothWays(t, func(t *testing.T, id Identity) {
-		r, c := startRamd(t, id, unchanged), newTestClient(t, id)
-		if err := c.CallMember(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{}, nil); err != nil {
-			t.Fatal(err)
-		}
-		for _, idle := range c.members.conns.idle[r.node()] {
-			idle.stream.Close()
-		}
-		if err := c.CallMember(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{Term: 3}, nil); err != nil || r.term.Load() != 3 {
-			t.Errorf("the other ramd has term %d, %v", r.term.Load(), err)
-		}
-	})
+	id := Identity{PeerToken: secret}
+	r, c := startRamd(t, id, unchanged), newTestClient(t, id)
+	if err := c.CallMember(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{}, nil); err != nil {
+		t.Fatal(err)
+	}
+	for _, idle := range c.members.conns.idle[r.node()] {
+		idle.stream.Close()
+	}
+	if err := c.CallMember(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{Term: 3}, nil); err != nil || r.term.Load() != 3 {
+		t.Errorf("the other ramd has term %d, %v", r.term.Load(), err)
+	}
 }
 
 func TestAConnectionToAnotherIncarnationIsNotKept(t *testing.T) {
-	inBothWays(t, func(t *testing.T, id Identity) {
-		r, c := startRamd(t, id, unchanged), newTestClient(t, id)
-		if err := c.CallMember(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{Receiver: incarnation}, nil); err != nil {
-			t.Fatal(err)
-		}
-		if err := c.CallMember(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{Receiver: "another"}, nil); !HasStatus(err, http.StatusPreconditionFailed) {
-			t.Errorf("a call for another incarnation: %v", err)
-		}
-		if idle := len(c.members.conns.idle[r.node()]); idle != 0 {
-			t.Errorf("%d connections are kept, and the next call would go there too", idle)
-		}
-	})
+	id := Identity{PeerToken: secret}
+	r, c := startRamd(t, id, unchanged), newTestClient(t, id)
+	if err := c.CallMember(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{Receiver: incarnation}, nil); err != nil {
+		t.Fatal(err)
+	}
+	if err := c.CallMember(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{Receiver: "another"}, nil); !HasStatus(err, http.StatusPreconditionFailed) {
+		t.Errorf("a call for another incarnation: %v", err)
+	}
+	if idle := len(c.members.conns.idle[r.node()]); idle != 0 {
+		t.Errorf("%d connections are kept, and the next call would go there too", idle)
+	}
 }
 
 func TestCallWithoutAnAnswerEndsWithItsContext(t *testing.T) {
-	inBothWays(t, func(t *testing.T, id Identity) {
-		c := newTestClient(t, id)
-		listener, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
+	id := Identity{PeerToken: secret}
+	c := newTestClient(t, id)
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer listener.Close() // it accepts, and answers nothing
+	r := startRamd(t, id, unchanged)
+	if err := c.CallMember(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{}, nil); err != nil {
+		t.Fatal(err)
+	}
+	// The idle connection now leads to somebody who reads once and answers nothing.
+	there, here := net.Pipe()
+	defer there.Close()
+	go func() { _, _ = there.Read(make([]byte, 1<<10)) }()
+	idle := c.members.conns.idle[r.node()][0]
+	idle.stream.Close()
+	idle.stream, idle.in = here, json.NewDecoder(here)
+	for _, to := range []Node{{"b", listener.Addr().String()}, r.node()} {
+		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+		if err := c.CallMember(ctx, to, PathRefuseLeases, RefuseLeases{}, nil); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("%s: %v", to, err)
 		}
-		defer listener.Close() // it accepts, and answers nothing
-		r := startRamd(t, id, unchanged)
-		if err := c.CallMember(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{}, nil); err != nil {
-			t.Fatal(err)
-		}
-		// The idle connection now leads to somebody who reads once and answers nothing.
-		there, here := net.Pipe()
-		defer there.Close()
-		go func() { _, _ = there.Read(make([]byte, 1<<10)) }()
-		idle := c.members.conns.idle[r.node()][0]
-		idle.stream.Close()
-		idle.stream, idle.in = here, json.NewDecoder(here)
-		for _, to := range []Node{{"b", listener.Addr().String()}, r.node()} {
-			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-			if err := c.CallMember(ctx, to, PathRefuseLeases, RefuseLeases{}, nil); !errors.Is(err, context.DeadlineExceeded) {
-				t.Errorf("%s: %v", to, err)
-			}
-			cancel()
-		}
-		if len(c.members.conns.idle[r.node()]) != 0 {
-			t.Error("the connection is kept: the next call would get the answer to this one")
-		}
-	})
+		cancel()
+	}
+	if len(c.members.conns.idle[r.node()]) != 0 {
+		t.Error("the connection is kept: the next call would get the answer to this one")
+	}
 }
 
 func TestCallsFallBackToHTTP(t *testing.T) {
-	inBothWays(t, func(t *testing.T, id Identity) {
-		t.Run("when the other ramd is older than persistent connections", func(t *testing.T) {
-			r := startRamd(t, id, func(h http.Handler) http.Handler {
-				return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-					if r.URL.Path == pathConnect {
-						http.NotFound(w, r)
-						return
-					}
-					h.ServeHTTP(w, r)
-				})
+	id := Identity{PeerToken: secret}
+	t.Run("when a follower has to forward the call to the leader", func(t *testing.T) {
+		var byHTTP atomic.Bool
+		r := startRamd(t, id, func(h http.Handler) http.Handler {
+			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if r.URL.Path == PathReport {
+					byHTTP.Store(true)
+					http.Error(w, `{"success": false, "message": "forwarded"}`, http.StatusServiceUnavailable)
+					return
+				}
+				h.ServeHTTP(w, r)
 			})
-			if err := newTestClient(t, id).CallMember(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{Term: 4}, nil); err != nil || r.term.Load() != 4 {
-				t.Errorf("the older ramd has term %d, %v", r.term.Load(), err)
-			}
 		})
-		t.Run("when a follower has to forward the call to the leader", func(t *testing.T) {
-			var byHTTP atomic.Bool
-			r := startRamd(t, id, func(h http.Handler) http.Handler {
-				return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-					if r.URL.Path == PathReport {
-						byHTTP.Store(true)
-						http.Error(w, `{"success": false, "message": "forwarded"}`, http.StatusServiceUnavailable)
-						return
-					}
-					h.ServeHTTP(w, r)
-				})
-			})
-			err := newTestClient(t, id).CallMember(t.Context(), r.node(), PathReport, struct{}{}, nil)
-			if err == nil || !strings.Contains(err.Error(), "forwarded") || !byHTTP.Load() {
-				t.Errorf("a report to a follower: %v", err)
-			}
-		})
+		err := newTestClient(t, id).CallMember(t.Context(), r.node(), PathReport, struct{}{}, nil)
+		if err == nil || !strings.Contains(err.Error(), "forwarded") || !byHTTP.Load() {
+			t.Errorf("a report to a follower: %v", err)
+		}
 	})
 }
 
@@ -268,7 +242,7 @@ func TestWhoTakesAPortIsShownNoToken(t *testing.T) {
 		http.Error(w, `{"success": false, "message": "in clear text, please"}`, http.StatusUpgradeRequired)
 	}))
 	defer impostor.Close()
-	c := newTestClient(t, Identity{PeerToken: secret, Encrypted: true})
+	c := newTestClient(t, Identity{PeerToken: secret})
 	to := Node{"b", impostor.Listener.Addr().String()}
 	for range 3 {
 		if err := c.CallMember(t.Context(), to, PathRefuseLeases, RefuseLeases{}, nil); err == nil {
@@ -284,7 +258,7 @@ func TestWhoTakesAPortIsShownNoToken(t *testing.T) {
 }
 
 func TestCallsGoOnWhenTheSecretIsReplaced(t *testing.T) {
-	id := Identity{PeerToken: secret, Encrypted: true}
+	id := Identity{PeerToken: secret}
 	r, c := startRamd(t, id, unchanged), newTestClient(t, id)
 	call := func() {
 		t.Helper()
@@ -295,9 +269,9 @@ func TestCallsGoOnWhenTheSecretIsReplaced(t *testing.T) {
 	call()
 	next := strings.Repeat("next", 8)
 	for _, now := range []Identity{
-		{PeerToken: secret, OtherToken: next, Encrypted: true},
-		{PeerToken: next, OtherToken: secret, Encrypted: true},
-		{PeerToken: next, Encrypted: true},
+		{PeerToken: secret, OtherToken: next},
+		{PeerToken: next, OtherToken: secret},
+		{PeerToken: next},
 	} {
 		for _, f := range []*IdentityFile{c.members.identity, r.identity} {
 			if err := f.Set(now); err != nil {
@@ -307,33 +281,5 @@ func TestCallsGoOnWhenTheSecretIsReplaced(t *testing.T) {
 		if now.OtherToken == "" {
 			call() // the first call since the replacement began
 		}
-	}
-}
-
-func TestCallsInClearTextEndWithTheUpgrade(t *testing.T) {
-	old := Identity{PeerToken: secret}
-	r, c := startRamd(t, old, unchanged), newTestClient(t, old)
-	call := func() error {
-		return c.CallMember(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{}, nil)
-	}
-	if err := call(); err != nil {
-		t.Fatal(err)
-	}
-	encrypt := func(id *Identity) { id.Encrypted = true }
-	if err := r.identity.Update(encrypt); err != nil {
-		t.Fatal(err)
-	}
-	if err := call(); err != nil {
-		t.Errorf("a ramd that has not heard yet that calls are encrypted gets %v", err)
-	}
-	r.identity.encryptedSince = r.identity.encryptedSince.Add(-plainGrace)
-	if err := call(); !HasStatus(err, http.StatusUnauthorized) {
-		t.Errorf("a call in clear text gets %v", err)
-	}
-	if err := c.members.identity.Update(encrypt); err != nil {
-		t.Fatal(err)
-	}
-	if err := call(); err != nil {
-		t.Errorf("an encrypted call gets %v", err)
 	}
 }

@@ -12,7 +12,6 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/google/renameio/v2"
 
@@ -33,9 +32,6 @@ type Identity struct {
 	// is removed while it is down never sees the record again, and must still be able to
 	// tell its cluster's data from that of others.
 	SystemID pg.SystemID `json:"system_id,omitempty"`
-	// Encrypted is set once every member understands encrypted calls. It is never reset, so nobody can talk a ramd
-	// into showing its peer token again.
-	Encrypted bool `json:"encrypted,omitempty"`
 }
 
 // IdentityPath returns the file that holds the identity in ramd's data directory.
@@ -81,10 +77,8 @@ type IdentityFile struct {
 	dataDir string
 	writing sync.Mutex // held while the file is written
 
-	mu sync.Mutex // guards what follows
+	mu sync.Mutex // guards id
 	id Identity
-	// encryptedSince is when Encrypted was set; zero if that was before this process started.
-	encryptedSince time.Time
 }
 
 // OpenIdentity reads the identity from ramd's data directory.
@@ -122,22 +116,8 @@ func (f *IdentityFile) Update(change func(*Identity)) error {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if id.Encrypted && !f.id.Encrypted && f.id.PeerToken != "" {
-		f.encryptedSince = time.Now()
-	}
 	f.id = id
 	return nil
-}
-
-// plainGrace is how long calls in clear text are still answered after the members have begun to encrypt them. They do
-// so when they read it in Raft's log, and not all at once.
-const plainGrace = 10 * time.Second
-
-// AcceptsPlain reports whether other ramds may still make their calls in clear text, with the peer token.
-func (f *IdentityFile) AcceptsPlain() bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return !f.id.Encrypted || !f.encryptedSince.IsZero() && time.Since(f.encryptedSince) < plainGrace
 }
 
 // Token returns the peer token; empty before this ramd has joined a cluster.

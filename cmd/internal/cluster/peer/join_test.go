@@ -1,6 +1,9 @@
 package peer
 
-import "testing"
+import (
+	"bytes"
+	"testing"
+)
 
 func TestOnlyWhoAsksCanReadTheIdentity(t *testing.T) {
 	key, err := NewJoinKey()
@@ -11,10 +14,10 @@ func TestOnlyWhoAsksCanReadTheIdentity(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	id := Identity{ClusterID: "id", PeerToken: secret, Encrypted: true}
+	id := Identity{ClusterID: "id", PeerToken: secret}
 	sealed, err := SealIdentity(id, key.Public())
-	if err != nil || sealed.PeerToken != "" {
-		t.Errorf("the answer shows %+v, %v", sealed.Identity, err)
+	if err != nil || bytes.Contains(sealed.Sealed, []byte(secret)) {
+		t.Errorf("the response shows %q, %v", sealed.Sealed, err)
 	}
 	if got, err := key.Open(sealed); err != nil || got != id {
 		t.Errorf("the ramd that asked reads %+v, %v", got, err)
@@ -22,27 +25,7 @@ func TestOnlyWhoAsksCanReadTheIdentity(t *testing.T) {
 	if got, err := other.Open(sealed); err == nil || got != (Identity{}) {
 		t.Errorf("somebody else reads %+v", got)
 	}
-	plain, err := SealIdentity(id, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got, err := key.Open(plain); err != nil || got != id {
-		t.Errorf("the answer of an earlier version: %+v, %v", got, err)
-	}
-}
-
-func TestProofBelongsToItsRequest(t *testing.T) {
-	r := JoinRequest{Cluster: "demo", Node: "b", Incarnation: "1", Nonce: "nonce"}
-	r.Prove(secret)
-	if !r.ProvesAnyOf([]string{"another", secret}) || r.ProvesAnyOf([]string{"another"}) || r.ProvesAnyOf(nil) {
-		t.Error("the proof does not show which token is known")
-	}
-	r.Node = "c"
-	if r.ProvesAnyOf([]string{secret}) {
-		t.Error("the proof of node b is one of node c")
-	}
-	r.Proof = ""
-	if r.ProvesAnyOf([]string{secret, ""}) {
-		t.Error("no proof is one")
+	if _, err := SealIdentity(id, nil); err == nil {
+		t.Error("the identity is handed out without a key")
 	}
 }

@@ -80,11 +80,10 @@ type NodeInfo struct {
 // BootstrapRequest gives the cluster's identity to another initial voter, before the Raft
 // group is made.
 type BootstrapRequest struct {
-	Cluster  string   `json:"cluster"`
-	Founder  string   `json:"founder"` // the node that bootstraps the cluster
-	Voters   []string `json:"voters"`
-	Identity Identity `json:"identity"`
-	Sealed   []byte   `json:"sealed,omitempty"` // as in JoinAnswer
+	Cluster string   `json:"cluster"`
+	Founder string   `json:"founder"` // the node that bootstraps the cluster
+	Voters  []string `json:"voters"`
+	Sealed  []byte   `json:"sealed"` // as in JoinAnswer
 }
 
 // SpecFileChange tells the leader that a watched spec file was edited. The answer says what

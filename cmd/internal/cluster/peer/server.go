@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"slices"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
@@ -18,7 +17,7 @@ var ErrStarting = api.Errorf(http.StatusServiceUnavailable, "this ramd is starti
 
 // CheckReceiver returns an error if a call was meant for another incarnation of this node. A machine that was replaced may
 // still run, be reached at its old address and prove by its certificate that it has the node's name, but it no longer speaks for
-// the node. Earlier versions of ramd do not say whom they mean.
+// the node. An empty meant matches any incarnation.
 func CheckReceiver(meant, own string) error {
 	if meant == "" || meant == own {
 		return nil
@@ -51,10 +50,9 @@ const (
 // Server answers the calls of other ramds in the name of one membership. Add all handlers
 // before the first call.
 type Server struct {
-	identity *IdentityFile
-	leader   api.Forwarder
-	http     *http.ServeMux
-	calls    map[string]memberCall // by path
+	leader api.Forwarder
+	http   *http.ServeMux
+	calls  map[string]memberCall // by path
 }
 
 // memberCall is a call that may also come over a persistent connection.
@@ -64,8 +62,8 @@ type memberCall struct {
 }
 
 // NewServer returns a server without handlers. leader forwards the calls that only the leader answers.
-func NewServer(identity *IdentityFile, leader api.Forwarder) *Server {
-	return &Server{identity: identity, leader: leader, http: http.NewServeMux(), calls: map[string]memberCall{}}
+func NewServer(leader api.Forwarder) *Server {
+	return &Server{leader: leader, http: http.NewServeMux(), calls: map[string]memberCall{}}
 }
 
 // Handle has a call answered by the ramd that receives it.
@@ -89,7 +87,7 @@ func (s *Server) HandleNodeInfo(info func() NodeInfo) {
 	s.http.HandleFunc("GET "+PathNodeInfo, func(w http.ResponseWriter, _ *http.Request) { api.WriteData(w, info()) })
 }
 
-// maxRequest is how many bytes a call may have, and maxOpenRequest how many it may have without a token.
+// maxRequest is how many bytes a call may have, and maxOpenRequest how many it may have from a client that is not a member.
 const (
 	maxRequest     = 16 << 20
 	maxOpenRequest = 64 << 10
@@ -100,7 +98,7 @@ func (s *Server) admit(who Access, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		limit := int64(maxOpenRequest)
 		if who == Members {
-			if err := s.authorise(r, r.URL.Path); err != nil {
+			if err := authorise(r); err != nil {
 				refuse(w, err)
 				return
 			}
@@ -134,15 +132,9 @@ func byHTTP(answer Answer) http.Handler {
 	})
 }
 
-// authorise returns an error unless a member has sent the request for a path. Members prove who they are by TLS. The
-// peer token is accepted from ramds that do not know that yet, until the cluster has none of them any more. After that
-// it is enough for a report only, from which a node learns that it was removed while it was down.
-func (s *Server) authorise(r *http.Request, path string) error {
+// authorise returns an error unless the request comes from a member that TLS has authenticated.
+func authorise(r *http.Request) error {
 	if _, ok := transport.CallerOf(r.Context()); ok {
-		return nil
-	}
-	plain := s.identity.AcceptsPlain() || path == PathReport || path == pathConnect
-	if plain && slices.ContainsFunc(s.identity.Accepted(), func(token string) bool { return api.HasToken(r, token) }) {
 		return nil
 	}
 	return api.Errorf(http.StatusUnauthorized, "this path is for ramds of the same cluster")
@@ -157,7 +149,7 @@ func Handler(current func() *Server) http.Handler {
 		case s == nil:
 			api.WriteError(w, ErrStarting)
 		case r.Method == http.MethodGet && r.URL.Path == pathConnect:
-			if err := s.authorise(r, pathConnect); err != nil {
+			if err := authorise(r); err != nil {
 				refuse(w, err)
 				return
 			}
@@ -207,7 +199,7 @@ func answerCall(r *http.Request, s *Server, path string, body []byte) (any, erro
 	if s == nil {
 		return nil, ErrStarting
 	}
-	if err := s.authorise(r, path); err != nil {
+	if err := authorise(r); err != nil {
 		return nil, err
 	}
 	call, ok := s.calls[path]

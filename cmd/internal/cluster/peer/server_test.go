@@ -23,7 +23,7 @@ func (l *reader) Forward(w http.ResponseWriter, r *http.Request) bool {
 
 func TestStrangersCanSendLittle(t *testing.T) {
 	leader := &reader{}
-	s := NewServer(identityOf(t, Identity{PeerToken: "token"}), leader)
+	s := NewServer(leader)
 	ignore := Decoded(func(context.Context, struct{}) (struct{}, error) { return struct{}{}, nil })
 	s.HandleAtLeader(PathJoin, Anybody, ignore)
 	s.HandleAtLeader(PathReport, Members, ignore)
@@ -36,7 +36,7 @@ func TestStrangersCanSendLittle(t *testing.T) {
 		{PathJoin, "", http.StatusOK, maxOpenRequest},
 		{PathBootstrap, "", http.StatusBadRequest, 0},
 		{PathReport, "", http.StatusUnauthorized, 0},
-		{PathReport, "token", http.StatusOK, 1 << 20},
+		{PathReport, "token", http.StatusUnauthorized, 0},
 	} {
 		leader.read = 0
 		request := httptest.NewRequest(http.MethodPost, test.path, strings.NewReader(strings.Repeat("x", 1<<20)))
@@ -51,7 +51,7 @@ func TestStrangersCanSendLittle(t *testing.T) {
 
 // The reverse proxy reads the body in one goroutine and writes the response in another.
 func TestReadingAnOversizedBodyDoesNotModifyTheResponse(t *testing.T) {
-	s := NewServer(identityOf(t, Identity{PeerToken: "token"}), &reader{})
+	s := NewServer(&reader{})
 	modified := make(chan http.Header, 1)
 	server := httptest.NewServer(s.admit(Anybody, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if _, err := io.Copy(io.Discard, r.Body); err == nil {

@@ -26,7 +26,7 @@ shows the state of the nodes. -o json adds the whole report of every node.`,
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
 		return a.nodes(ctx)
 	})
-	cmd.AddCommand(a.cleanCommand(), a.admitCommand())
+	cmd.AddCommand(a.cleanCommand())
 	return cmd
 }
 

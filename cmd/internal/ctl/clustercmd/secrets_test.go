@@ -19,7 +19,7 @@ func TestARotationIsFollowedWithTheNewToken(t *testing.T) {
 			f.Always("GET /status", ctltest.Status())
 			f.Always("POST /secrets/rotate", api.RotationStarted{Operation: 7, AdminToken: "new"})
 			f.On("GET /operations/7", func(before int, r *http.Request) (any, error) {
-				if before < 3 || !api.HasToken(r, "new") {
+				if before < 3 || api.SecretIn(r) != "new" {
 					return nil, ctltest.Refusal{Status: http.StatusUnauthorized, Message: "old token"}
 				}
 				return ctltest.Operation7(state.OutcomeDone), nil

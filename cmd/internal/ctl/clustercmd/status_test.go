@@ -273,23 +273,6 @@ func TestCleanDeletesWhatStatusShows(t *testing.T) {
 	}
 }
 
-func TestAdmitAsksWhetherTheOperatorHasStartedTheRamd(t *testing.T) {
-	f := newCluster(t)
-	f.Always("GET /status", ctltest.Status())
-	f.Always("POST /admit", struct{}{})
-	if got := ctltest.Typing(f, "no\n").Run(t.Context(), "nodes", "admit", "b"); got.Code == 0 || f.Made("POST /admit") != 0 {
-		t.Errorf("after no: %+v", got)
-	}
-	if got := ctltest.Typing(f, "yes\n").Run(t.Context(), "nodes", "admit", "b"); got.Code != 0 || !strings.Contains(got.Stdout, "Node b may join.") {
-		t.Errorf("after yes: %+v", got)
-	}
-	var request api.AdmitRequest
-	f.Sent("POST /admit", &request)
-	if want := (api.AdmitRequest{Node: "b", By: "ann@desk"}); request != want {
-		t.Errorf("%+v was sent, want %+v", request, want)
-	}
-}
-
 func someEvents(from, to uint64) []state.Event {
 	var events []state.Event
 	for seq := from; seq <= to; seq++ {

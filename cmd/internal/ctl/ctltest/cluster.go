@@ -83,7 +83,7 @@ func (f *Cluster) RoundTrip(r *http.Request) (*http.Response, error) {
 		}
 		f.bodies[call] = body
 	}
-	if !api.HasToken(r, Token, f.OtherToken) {
+	if got := api.SecretIn(r); got == "" || got != Token && got != f.OtherToken {
 		return respond(nil, Refusal{http.StatusUnauthorized, "the token is wrong"})
 	}
 	answer, known := f.answers[call]

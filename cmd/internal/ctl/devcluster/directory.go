@@ -53,6 +53,7 @@ func (p *clusterDir) tokenFile() string     { return filepath.Join(p.dir, "admin
 func (p *clusterDir) token(n string) string { return filepath.Join(p.dir, n, "admin.token") }
 func (p *clusterDir) guard(n string) string { return filepath.Join(p.dir, n, "guard.sock") }
 func (p *clusterDir) hostFile() string      { return filepath.Join(p.dir, "host.hcl") }
+func (p *clusterDir) keyFile() string       { return filepath.Join(p.dir, "cluster.key") }
 
 // base is where dev clusters are kept by name.
 func (d *dev) base() (string, error) {

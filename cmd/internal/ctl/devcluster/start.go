@@ -3,6 +3,7 @@ package devcluster
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -10,6 +11,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/ramhq/ram/cmd/internal/base/clusterkey"
 	"github.com/ramhq/ram/spec/hostfile"
 	"github.com/ramhq/ram/spec/specfile"
 )
@@ -66,6 +68,10 @@ func (p *clusterDir) start(program, node string, environ []string) (*started, er
 	if err := os.WriteFile(p.hostFile(), []byte(hostfile.AllowAll), 0o644); err != nil {
 		return nil, fmt.Errorf("allow the spec all of this host: %w", err)
 	}
+	// Without a key, other users of this host could join in the name of a stopped node.
+	if err := clusterkey.Create(p.keyFile()); err != nil && !errors.Is(err, fs.ErrExist) {
+		return nil, fmt.Errorf("create the cluster key: %w", err)
+	}
 	cmd := exec.Command(program, p.arguments(node)...)
 	cmd.Dir = "/"
 	cmd.Env = ramdEnviron(environ)
@@ -84,6 +90,7 @@ func (p *clusterDir) start(program, node string, environ []string) (*started, er
 
 func (p *clusterDir) arguments(node string) []string {
 	args := []string{"start", "--spec", p.Spec, "--node", node, "--data-dir", p.data(node), "--host-file", p.hostFile(), "--log-format", "text"}
+	args = append(args, "--key-file", p.keyFile())
 	if root := specfile.WorkTree(p.Spec); root != "" {
 		args = append(args, "--spec-root", root)
 	}

@@ -42,16 +42,13 @@ func (m *membership) applyFileChange(ctx context.Context, change peer.SpecFileCh
 	return waitsFor, err
 }
 
-// mayChangeSpec returns an error if a node does not watch a spec file. Ramds of earlier versions do not say whether
-// they do.
+// mayChangeSpec returns an error if a node does not watch a spec file.
 func (m *membership) mayChangeSpec(ctx context.Context, node string) error {
 	if err := checkSender(ctx, node); err != nil {
 		return err
 	}
 	view := m.leader.Observed().Nodes[node]
 	switch {
-	case !m.identity.Get().Encrypted:
-		return nil
 	case !view.Reported:
 		return peer.ErrStarting
 	case !view.Report.WatchesSpec:

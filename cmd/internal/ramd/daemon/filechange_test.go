@@ -17,11 +17,11 @@ type auditor struct{ entries []api.AuditEntry }
 
 func (a *auditor) Audit(e api.AuditEntry) { a.entries = append(a.entries, e) }
 
-// formEncrypted makes a the leader of a cluster in which b is a member too.
-func formEncrypted(t *testing.T) (a, b *membership) {
+// formWithTwo makes a the leader of a cluster in which b is a member too.
+func formWithTwo(t *testing.T) (a, b *membership) {
 	t.Helper()
 	a, b = openTwo(t)
-	if err := a.identity.Set(peer.Identity{ClusterID: "id", PeerToken: peer.NewSecret(), Encrypted: true}); err != nil {
+	if err := a.identity.Set(peer.Identity{ClusterID: "id", PeerToken: peer.NewSecret()}); err != nil {
 		t.Fatal(err)
 	}
 	form(t, a)
@@ -32,7 +32,7 @@ func formEncrypted(t *testing.T) (a, b *membership) {
 }
 
 func TestOnlyNodesThatWatchAFileChangeTheSpec(t *testing.T) {
-	a, b := formEncrypted(t)
+	a, b := formWithTwo(t)
 	log := &auditor{}
 	a.audit = log
 	change := func(node string) error {
@@ -73,7 +73,7 @@ func TestOnlyNodesThatWatchAFileChangeTheSpec(t *testing.T) {
 }
 
 func TestMembersSpeakInTheirOwnNameOnly(t *testing.T) {
-	a, b := formEncrypted(t)
+	a, b := formWithTwo(t)
 	to := ramdIn(a.start.Node)
 	for path, call := range map[string]any{peer.PathReport: state.Report{Node: "c"}, peer.PathLease: failover.LeaseRequest{Node: "c"}} {
 		if err := b.client.CallMember(t.Context(), to, path, call, nil); !peer.HasStatus(err, http.StatusForbidden) {
@@ -86,15 +86,11 @@ func TestMembersSpeakInTheirOwnNameOnly(t *testing.T) {
 }
 
 // Its ramd was not there when the others began to encrypt their calls.
-func TestANodeThatWasRemovedBeforeTheUpgradeLearnsSo(t *testing.T) {
-	a, b := formEncrypted(t)
-	if err := b.identity.Set(peer.Identity{ClusterID: "id", PeerToken: a.identity.Token()}); err != nil {
-		t.Fatal(err)
-	}
-	for incarnation, want := range map[string]int{b.raft.Incarnation(): http.StatusUnauthorized, "an earlier one": http.StatusGone} {
-		report := state.Report{Node: "b", Incarnation: incarnation}
-		if err := b.client.CallMember(t.Context(), ramdIn(a.start.Node), peer.PathReport, report, nil); !peer.HasStatus(err, want) {
-			t.Errorf("a report in clear text from incarnation %s: %v, want status %d", incarnation, err, want)
-		}
+func TestARemovedIncarnationLearnsOfItsRemoval(t *testing.T) {
+	a, b := formWithTwo(t)
+	report := state.Report{Node: "b", Incarnation: "an earlier one"}
+	err := b.client.CallMember(t.Context(), ramdIn(a.start.Node), peer.PathReport, report, nil)
+	if !peer.HasStatus(err, http.StatusGone) {
+		t.Errorf("got %v, want status %d", err, http.StatusGone)
 	}
 }

@@ -36,8 +36,6 @@ type joiner struct {
 
 	nonce string // see peer.JoinRequest
 	key   peer.JoinKey
-	// fromRoot makes connections that show that this ramd runs as root, if it does.
-	fromRoot *http.Transport
 	// credentials are for the calls between members.
 	credentials *transport.Credentials
 	// joining are the credentials of this host's cluster key; nil if it has none.
@@ -46,8 +44,6 @@ type joiner struct {
 	asked int
 	// otherHasKey reports whether the host of another member has a cluster key, as far as this node knows as the leader.
 	otherHasKey func() bool
-	// admissions are those of the leader.
-	admissions admissions
 	// bootstrapFingerprint is the fingerprint of the peer token with which this node bootstraps the
 	// cluster; empty if it does not.
 	bootstrapFingerprint atomicString
@@ -84,7 +80,6 @@ const (
 
 // run returns when this node is a member.
 func (j *joiner) run(ctx context.Context) error {
-	defer j.fromRoot.CloseIdleConnections()
 	for first := true; !j.raft.IsMember(); first = false {
 		if !first && !clock.Sleep(ctx, joinInterval) {
 			return nil
@@ -198,7 +193,6 @@ func (j *joiner) bootstrap(ctx context.Context, answers map[string]peer.NodeInfo
 	if id.ClusterID == "" {
 		id = peer.Identity{ClusterID: peer.NewSecret()[:16], PeerToken: peer.NewSecret()}
 	}
-	id.Encrypted = true
 	j.bootstrapFingerprint.Store(peer.Fingerprint(id.PeerToken))
 	voters := j.start.Spec.Voters()
 	var members []raftstore.Member
@@ -213,7 +207,7 @@ func (j *joiner) bootstrap(ctx context.Context, answers map[string]peer.NodeInfo
 			if err != nil {
 				return fmt.Sprintf("node %s shows a key that is not valid: %s", name, err), nil
 			}
-			request := peer.BootstrapRequest{Cluster: j.start.Spec.Name, Founder: j.start.Node.Name, Voters: voters, Identity: given.Identity, Sealed: given.Sealed}
+			request := peer.BootstrapRequest{Cluster: j.start.Spec.Name, Founder: j.start.Node.Name, Voters: voters, Sealed: given.Sealed}
 			if err := j.client.Call(ctx, transport.Address(n.Host, n.Ports.API), http.MethodPost, peer.PathBootstrap, request, nil); err != nil {
 				return fmt.Sprintf("node %s does not take part in the new cluster yet: %s", name, err), nil
 			}
@@ -243,7 +237,7 @@ func (j *joiner) acceptBootstrap(ctx context.Context, r peer.BootstrapRequest) (
 	case r.Cluster != j.start.Spec.Name || r.Founder != voters[0] || !slices.Equal(r.Voters, voters):
 		return none, api.Errorf(http.StatusConflict, "node %s was started with another spec", j.start.Node.Name)
 	}
-	id, err := j.key.Open(peer.JoinAnswer{Identity: r.Identity, Sealed: r.Sealed})
+	id, err := j.key.Open(peer.JoinAnswer{Sealed: r.Sealed})
 	if err != nil {
 		return none, api.Errorf(http.StatusConflict, "%s", err)
 	}
@@ -255,15 +249,14 @@ func (j *joiner) acceptBootstrap(ctx context.Context, r peer.BootstrapRequest) (
 	return none, j.identity.Set(id)
 }
 
-// join asks a member to add this node to its cluster. The other nodes' answers must fit.
+// join asks a member to add this node to its cluster. With a cluster key, the identity that it returns must
+// match the member's authenticated NodeInfo in answers.
 func (j *joiner) join(ctx context.Context, member spec.Node, answers map[string]peer.NodeInfo) (reason string) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	var answer peer.JoinAnswer
 	r := peer.JoinRequest{Cluster: j.start.Spec.Name, Node: j.start.Node.Name, Incarnation: j.raft.Incarnation(), Nonce: j.nonce}
-	r.Prove(j.identity.Token())
-	client := peer.Client{HTTP: &http.Client{Transport: j.fromRoot}}
-	err := client.Call(ctx, transport.Address(member.Host, member.Ports.API), http.MethodPost, peer.PathJoin, r, &answer)
+	err := j.client.Call(ctx, transport.Address(member.Host, member.Ports.API), http.MethodPost, peer.PathJoin, r, &answer)
 	if peer.HasStatus(err, http.StatusServiceUnavailable) || peer.HasStatus(err, http.StatusMisdirectedRequest) {
 		return "the cluster has no leader yet"
 	}
@@ -278,8 +271,8 @@ func (j *joiner) join(ctx context.Context, member spec.Node, answers map[string]
 		return err.Error()
 	}
 	authority, err := transport.AuthorityOf(id.PeerToken)
-	if err != nil || !isAuthorityOfMost(authority, answers) || j.joining != nil && authority != answers[member.Name].Authority {
-		return fmt.Sprintf("%s at %s gives another identity of the cluster than other nodes show: look whether ramd listens on ports.api of each node", member.Name, member.Host)
+	if err != nil || j.joining != nil && authority != answers[member.Name].Authority {
+		return fmt.Sprintf("%s at %s returned another identity of the cluster than it shows: check that ramd listens on ports.api of each node", member.Name, member.Host)
 	}
 	if err := j.identity.Set(id); err != nil {
 		return err.Error()
@@ -291,7 +284,7 @@ func (j *joiner) join(ctx context.Context, member spec.Node, answers map[string]
 // addMember is the leader's answer to a JoinRequest. The node must be in the spec, and the ramd
 // at the node's address must confirm that it made the request.
 func (j *joiner) addMember(ctx context.Context, r peer.JoinRequest) (answer peer.JoinAnswer, err error) {
-	rec, id := j.store.Record(), j.identity.Get()
+	rec := j.store.Record()
 	if !rec.Formed() {
 		return answer, peer.ErrStarting
 	}
@@ -299,8 +292,8 @@ func (j *joiner) addMember(ctx context.Context, r peer.JoinRequest) (answer peer
 	if !ok || r.Cluster != rec.Cluster {
 		return answer, api.Errorf(http.StatusForbidden, "node %s is not in revision %d of the spec of cluster %q: apply a spec that has it", r.Node, rec.Revision, rec.Cluster)
 	}
-	if j.joining == nil && j.otherHasKey() {
-		return answer, api.Errorf(http.StatusForbidden, "the host of the Raft leader, node %s, has no cluster key, and others have one: copy it there, and start its ramd again", j.start.Node.Name)
+	if err := j.checkKeyless(n); err != nil {
+		return answer, err
 	}
 	addr := transport.Address(n.Host, n.Ports.API)
 	info, err := j.askNode(ctx, n)
@@ -316,12 +309,6 @@ func (j *joiner) addMember(ctx context.Context, r peer.JoinRequest) (answer peer
 	if info.RecordFormat < rec.Format {
 		return answer, api.Errorf(http.StatusConflict, "the ramd of node %s is too old for this cluster: install version %s on it", r.Node, buildinfo.Short())
 	}
-	if _, isMember := rec.Members[n.Name]; isMember && id.Encrypted && j.joining == nil {
-		if err := j.admissions.check(ctx, r, n, j.identity.Accepted()); err != nil {
-			return answer, err
-		}
-	}
-	j.admissions.admit(n.Name, info.JoinFingerprint) // it asks again if this answer is lost
 	m := raftstore.Member{Name: n.Name, Incarnation: r.Incarnation, Address: transport.Address(n.Host, n.Ports.Raft)}
 	if err := j.raft.AddNonvoter(ctx, m); err != nil {
 		return answer, err
@@ -361,4 +348,12 @@ func (j *joiner) createRecord(ctx context.Context) error {
 		}
 	}
 	return j.store.Propose(ctx, state.Command{At: now, By: j.start.Node.Name, Bootstrap: &first})
+}
+
+// specInForce returns the accepted spec, or before there is one, the spec that ramd was started with.
+func (j *joiner) specInForce() *spec.Cluster {
+	if c := j.store.Record().Spec; c != nil {
+		return c
+	}
+	return j.start.Spec
 }

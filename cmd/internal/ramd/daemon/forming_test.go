@@ -69,6 +69,15 @@ func apiAddress(m *membership) string {
 	return transport.Address(m.start.Node.Host, m.start.Node.Ports.API)
 }
 
+// serveAs starts a server that authenticates as a node of m's cluster. The caller closes it.
+func serveAs(m *membership, node string, handler http.Handler) *httptest.Server {
+	server := httptest.NewUnstartedServer(handler)
+	credentials := transport.NewCredentials(transport.Member{Cluster: "demo", Node: node}, m.identity.Accepted)
+	server.Listener = credentials.OnlyTLS(server.Listener)
+	server.Start()
+	return server
+}
+
 // form makes a node the only member, and the leader, of a cluster.
 func form(t testing.TB, m *membership) {
 	t.Helper()
@@ -97,10 +106,10 @@ func TestOnlyTheNodeThatAskedToJoinIsGivenThePeerToken(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			var id peer.Identity
+			var response peer.JoinAnswer
 			r := peer.JoinRequest{Cluster: "demo", Node: "b", Incarnation: shown.Incarnation, Nonce: nonce}
-			if err := b.client.Call(t.Context(), apiAddress(a), http.MethodPost, peer.PathJoin, r, &id); !peer.HasStatus(err, http.StatusForbidden) || id != (peer.Identity{}) {
-				t.Errorf("somebody who asks in the name of b gets %v, %v", id.ClusterID, err)
+			if err := b.client.Call(t.Context(), apiAddress(a), http.MethodPost, peer.PathJoin, r, &response); !peer.HasStatus(err, http.StatusForbidden) || response.Sealed != nil {
+				t.Errorf("somebody who asks in the name of b gets %v, %v", response.Sealed, err)
 			}
 		})
 	}
@@ -118,7 +127,11 @@ func TestOnlyTheFounderCanGiveAVoterItsPeerToken(t *testing.T) {
 	id := peer.Identity{ClusterID: "id", PeerToken: peer.NewSecret()}
 	a.joiner.bootstrapFingerprint.Store(peer.Fingerprint(id.PeerToken))
 	offer := func(id peer.Identity) error {
-		r := peer.BootstrapRequest{Cluster: "demo", Founder: "a", Voters: b.start.Spec.Voters(), Identity: id}
+		given, err := peer.SealIdentity(id, b.joiner.key.Public())
+		if err != nil {
+			return err
+		}
+		r := peer.BootstrapRequest{Cluster: "demo", Founder: "a", Voters: b.start.Spec.Voters(), Sealed: given.Sealed}
 		return a.client.Call(t.Context(), apiAddress(b), http.MethodPost, peer.PathBootstrap, r, nil)
 	}
 	if err := offer(peer.Identity{ClusterID: id.ClusterID, PeerToken: peer.NewSecret()}); !peer.HasStatus(err, http.StatusForbidden) || b.identity.Token() != "" {
@@ -168,7 +181,7 @@ func TestForwardedRequestSaysWhereItCameFrom(t *testing.T) {
 	a, _ := openTwo(t)
 	form(t, a)
 	var client string
-	leader := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { client = r.Header.Get(api.ClientHeader) }))
+	leader := serveAs(a, "a", http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { client = r.Header.Get(api.ClientHeader) }))
 	defer leader.Close()
 	at := netip.MustParseAddrPort(leader.Listener.Addr().String())
 	rec := *a.store.Record()
@@ -188,12 +201,12 @@ func TestAReadThatALostLeaderHasGoesToTheNextOne(t *testing.T) {
 	form(t, a)
 	b.joiner.join(t.Context(), a.start.Node, nil)
 	asked := make(chan struct{})
-	lost := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+	lost := serveAs(a, "a", http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		close(asked)
 		<-r.Context().Done()
 	}))
 	defer lost.Close()
-	next := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "from the next one") }))
+	next := serveAs(a, "b", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "from the next one") }))
 	defer next.Close()
 	if err := a.raft.Promote(t.Context(), "b"); err != nil {
 		t.Fatal(err)
@@ -285,7 +298,7 @@ func TestANodeLearnsThatItWasRemovedAlthoughItsTokenIsRefused(t *testing.T) {
 		}
 	}
 	_, err := b.sendReport(t.Context(), state.Report{Node: "b", Incarnation: b.raft.Incarnation()})
-	if !peer.HasStatus(err, http.StatusUnauthorized) {
+	if !isUnproven(err) {
 		t.Errorf("its report gets %v", err)
 	}
 	if a.identity.Token() != next.PeerToken || len(a.identity.Accepted()) != 1 {

@@ -6,11 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net/http"
 	"os"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/base/clusterkey"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
@@ -19,13 +21,13 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// findKey adds the cluster's key to a Start. Without --key-file, a host may have none.
+// findKey adds the cluster's key to a Start. Without --key-file, a node on a loopback address may have none.
 func (o Options) findKey(s Start) (Start, error) {
 	path, missing := o.KeyFile, error(nil)
 	if path == "" {
 		path = clusterkey.DefaultPath(s.Spec.Name)
 		if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
-			if missing = o.withoutKey(s.Node, path); missing == nil {
+			if missing = requireKey(s.Node, path); missing == nil {
 				return s, nil
 			}
 		}
@@ -49,13 +51,14 @@ func (o Options) isMember(s Start) bool {
 	return err == nil && id.PeerToken != ""
 }
 
-// withoutKey returns an error if ramd must not run without the cluster's key: on every address but those of loopback,
-// somebody else could take part in forming the cluster.
-func (o Options) withoutKey(n spec.Node, path string) error {
-	if o.Insecure || transport.IsLoopback(n.Host) {
+// requireKey returns an error unless n may take part without a cluster key, which only loopback addresses may. path is
+// the missing key file.
+func requireKey(n spec.Node, path string) error {
+	if transport.IsLoopback(n.Host) {
 		return nil
 	}
-	return fmt.Errorf("node %s has host %s, which others can reach, and this host has no cluster key: run ramctrl keygen %s on one host and copy the file to every other (--insecure starts without a key, for trials)", n.Name, n.Host, path)
+	return fmt.Errorf("node %s has host %s, which is not a loopback address, so a cluster key is required: "+
+		"run ramctrl keygen %s on one host and copy the file to all others", n.Name, n.Host, path)
 }
 
 // keys returns the cluster keys that this ramd accepts.
@@ -101,6 +104,21 @@ func (j *joiner) askNode(ctx context.Context, n spec.Node) (peer.NodeInfo, error
 		return j.client.NodeInfo(ctx, ramdIn(n).Addr)
 	}
 	return peer.ProvenNodeInfo(ctx, ramdIn(n), j.joining)
+}
+
+// checkKeyless returns an error if this leader has no cluster key, and needs one to admit n.
+func (j *joiner) checkKeyless(n spec.Node) error {
+	switch {
+	case j.joining != nil:
+		return nil
+	case j.otherHasKey():
+		return api.Errorf(http.StatusForbidden, "the host of the Raft leader, node %s, has no cluster key, and others "+
+			"have one: copy it there, and start its ramd again", j.start.Node.Name)
+	}
+	if err := requireKey(n, clusterkey.DefaultPath(j.start.Spec.Name)); err != nil {
+		return api.Errorf(http.StatusForbidden, "the Raft leader, node %s, admits no node: %s", j.start.Node.Name, err)
+	}
+	return nil
 }
 
 // missingKey says that this host needs the key that others have; empty if it does not.

@@ -3,6 +3,7 @@ package daemon
 import (
 	"net/http"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -89,9 +90,6 @@ func TestWithTheKeyANodeThatHasLostItsDiskJoinsAgain(t *testing.T) {
 	key := newKeyFile(t)
 	a, b := openTwo(t, key, key)
 	form(t, a)
-	if err := a.identity.Update(func(id *peer.Identity) { id.Encrypted = true }); err != nil {
-		t.Fatal(err)
-	}
 	for range 2 {
 		request := peer.JoinRequest{Cluster: "demo", Node: "b", Incarnation: b.raft.Incarnation(), Nonce: b.joiner.nonce}
 		if err := b.client.Call(t.Context(), apiAddress(a), http.MethodPost, peer.PathJoin, request, nil); err != nil {
@@ -103,9 +101,9 @@ func TestWithTheKeyANodeThatHasLostItsDiskJoinsAgain(t *testing.T) {
 func TestAddressesThatOthersReachNeedAKey(t *testing.T) {
 	c := spec.NewCluster("demo")
 	c.Nodes = []spec.Node{{Name: "a", Host: "192.0.2.1"}, {Name: "b", Host: "127.0.0.1"}}
-	for _, o := range []Options{{Node: "a"}, {Node: "a", Insecure: true}, {Node: "b"}, {Node: "a", KeyFile: newKeyFile(t)}, {Node: "b", KeyFile: "/nonexistent/key"}} {
+	for _, o := range []Options{{Node: "a"}, {Node: "b"}, {Node: "a", KeyFile: newKeyFile(t)}, {Node: "b", KeyFile: "/nonexistent/key"}} {
 		_, err := o.findKey(Start{Spec: c, Node: c.Nodes[strings.Index("ab", o.Node)]})
-		wantError := o.Node == "a" && !o.Insecure && o.KeyFile == "" || o.KeyFile == "/nonexistent/key"
+		wantError := o.Node == "a" && o.KeyFile == "" || o.KeyFile == "/nonexistent/key"
 		if (err != nil) != wantError {
 			t.Errorf("%+v: %v", o, err)
 		}
@@ -153,5 +151,33 @@ func TestAnOldKeyIsRefusedOnceEveryMemberHasTheLatest(t *testing.T) {
 		if got := acceptedKeys([]string{latest, old}, func(key string) bool { return key == c.members }); len(got) != c.want || got[0] != latest {
 			t.Errorf("when the members have the key %s, %d keys are valid", c.members, len(got))
 		}
+	}
+}
+
+func TestAJoiningNodeRejectsAnIdentityOfAnotherCluster(t *testing.T) {
+	key := newKeyFile(t)
+	a, b := openTwo(t, key, key)
+	form(t, a)
+	answers := map[string]peer.NodeInfo{"a": {HasState: true, Authority: "of another cluster"}}
+	reason := b.joiner.join(t.Context(), a.start.Node, answers)
+	if b.identity.Token() != "" || !strings.Contains(reason, "another identity") {
+		t.Errorf("b joins: %s", reason)
+	}
+	answers["a"] = a.joiner.nodeInfo()
+	if reason := b.joiner.join(t.Context(), a.start.Node, answers); b.identity.Get() != a.identity.Get() {
+		t.Errorf("b does not join: %s", reason)
+	}
+}
+
+func TestALeaderWithoutAKeyAdmitsOnlyLoopbackAddresses(t *testing.T) {
+	a, b := openTwo(t)
+	form(t, a)
+	remote := *a.start.Spec
+	remote.Nodes = slices.Clone(remote.Nodes)
+	remote.Nodes[1].Host = "192.0.2.1"
+	a.joiner.start.Spec = &remote
+	request := peer.JoinRequest{Cluster: "demo", Node: "b", Incarnation: b.raft.Incarnation(), Nonce: b.joiner.nonce}
+	if _, err := a.joiner.addMember(t.Context(), request); err == nil || !strings.Contains(err.Error(), "ramctrl keygen") {
+		t.Errorf("got %v, want an error that requires a key", err)
 	}
 }

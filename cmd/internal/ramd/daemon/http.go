@@ -32,8 +32,7 @@ func (d *Daemon) requestHandler() http.Handler {
 		Backend: none, Access: none, Forward: none, Audit: d.audit, Local: none.localState, Metrics: d.answerMetrics,
 	}).Handler()
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		m := d.membership.Load()
-		peer.RemoveClaims(r, m != nil && m.identity.AcceptsPlain())
+		peer.RemoveClaims(r)
 		if strings.HasPrefix(r.URL.Path, peer.Prefix) {
 			peers.ServeHTTP(w, r)
 			return

@@ -99,7 +99,7 @@ func identityIn(rec *state.Record, id peer.Identity) peer.Identity {
 	}
 	lost := id.PeerToken == ""
 	if lost {
-		id.ClusterID, id.Encrypted = rec.ClusterID, true
+		id.ClusterID = rec.ClusterID
 	}
 	if lost || rec.Rotation.Version > id.SecretsVersion {
 		id.SecretsVersion, id.PeerToken, id.OtherToken = rec.Rotation.Version, rec.Secrets.PeerToken, ""
@@ -134,21 +134,6 @@ func (m *membership) saveAdminToken(rec *state.Record) error {
 		token = transport.JoinToken(token, authority)
 	}
 	return writeSecret(filepath.Join(m.dataDir, statedir.AdminToken), token)
-}
-
-// encryptCalls has the calls between members encrypted from when all of them understand that.
-func (m *membership) encryptCalls(ctx context.Context) error {
-	for {
-		changed := m.store.Changed()
-		if m.store.Record().Formed() {
-			return m.identity.Update(func(id *peer.Identity) { id.Encrypted = true })
-		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-changed:
-		}
-	}
 }
 
 // writeSecret writes a file that only its owner can read. It leaves a file with the same content

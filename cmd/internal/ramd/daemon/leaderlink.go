@@ -154,11 +154,10 @@ func (l *leaderLink) Forward(w http.ResponseWriter, r *http.Request) bool {
 		ctx, cancel = l.whileLeader(ctx, leader.Name)
 		defer cancel()
 	}
-	scheme, transport := l.client.Transport(leader)
 	proxy := httputil.ReverseProxy{
-		Transport: transport,
+		Transport: l.client.Transport(leader),
 		Rewrite: func(p *httputil.ProxyRequest) {
-			p.SetURL(&url.URL{Scheme: scheme, Host: leader.Addr})
+			p.SetURL(&url.URL{Scheme: transport.MemberScheme, Host: leader.Addr})
 			peer.SetForwarded(p.Out, l.start.Node.Name, p.In)
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {

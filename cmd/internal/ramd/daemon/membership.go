@@ -112,7 +112,6 @@ func (m *membership) run(ctx context.Context) error {
 	group.Go(func() error { return m.raft.Lead(ctx, m.lead) })
 	group.Go(func() error { return m.agent.Run(ctx) })
 	group.Go(func() error { return m.saveSecrets(ctx) })
-	group.Go(func() error { return m.encryptCalls(ctx) })
 	group.Go(func() error { return m.followLeader(ctx) })
 	group.Go(func() error { return m.voter.monitor(ctx) })
 	group.Go(func() error { return m.awaitNewTimeouts(ctx) })

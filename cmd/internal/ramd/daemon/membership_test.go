@@ -14,14 +14,14 @@ func TestAnIdentityFollowsTheRecord(t *testing.T) {
 		Format: state.RecordFormat, ClusterID: "c1", SystemID: 7,
 		Secrets: secrets("current"), Rotation: state.Rotation{Version: 3, Next: &next},
 	}
-	whole := peer.Identity{ClusterID: "c1", PeerToken: "current", OtherToken: "next", SecretsVersion: 3, SystemID: 7, Encrypted: true}
+	whole := peer.Identity{ClusterID: "c1", PeerToken: "current", OtherToken: "next", SecretsVersion: 3, SystemID: 7}
 	recovered := peer.Identity{ClusterID: "c2", PeerToken: "new", SecretsVersion: 3, SystemID: 7}
 	for _, rule := range []struct {
 		name       string
 		have, want peer.Identity
 	}{
 		{"all of it, if the file was lost", peer.Identity{}, whole},
-		{"newer tokens", peer.Identity{ClusterID: "c1", PeerToken: "old", SecretsVersion: 1, SystemID: 7, Encrypted: true}, whole},
+		{"newer tokens", peer.Identity{ClusterID: "c1", PeerToken: "old", SecretsVersion: 1, SystemID: 7}, whole},
 		{"no older ones", peer.Identity{ClusterID: "c1", PeerToken: "newer", SecretsVersion: 4, SystemID: 7}, peer.Identity{ClusterID: "c1", PeerToken: "newer", SecretsVersion: 4, SystemID: 7}},
 		{"not after a recovery that was killed before it replaced the record", recovered, recovered},
 	} {

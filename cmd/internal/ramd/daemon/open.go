@@ -63,7 +63,7 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 		return nil, err
 	}
 	m.joiner = &joiner{
-		key: key, credentials: d.credentials, joining: d.joining, fromRoot: transport.NewReserved(d.start.Node.Host),
+		key: key, credentials: d.credentials, joining: d.joining,
 		start: d.start, raft: m.raft, store: m.store, client: m.client, identity: m.identity, log: d.log, nonce: peer.NewSecret(),
 		dataDir: d.dataDir,
 		otherHasKey: func() bool {
@@ -93,7 +93,7 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 	m.notifier = notifier.New(notifier.Config{Node: name, Store: m.store, Send: m.sender.Send, Logger: m.logs.Component(logs.Leader)})
 	m.operator = &operator.Backend{
 		Store: m.store, Leader: m.leader, Repositories: repos,
-		StartSpec: d.start.Spec, StartSource: d.start.loaded.Text(), Joins: m.joiner, Notifier: m.notifier,
+		StartSpec: d.start.Spec, StartSource: d.start.loaded.Text(), Notifier: m.notifier,
 		Raft: m.raftStatus, LastReport: m.agent.CurrentReport, Push: push, PushPause: m.pushPause, TryStart: m.askToTryStart, CheckHosts: m.checkHosts, AskPrimary: m.askPrimary,
 		RemoveKept: m.removeKeptOn, CheckRestore: m.askToCheckRestore,
 	}
@@ -104,7 +104,7 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 		Nodes:           m.addresses,
 		AskedForPrimary: func(r *http.Request) { m.balancers.Add(r.RemoteAddr, time.Now()) },
 		InClearText: func(r *http.Request) bool {
-			return transport.InClearText(r.Context()) && !clients.IsLocal(r) && !m.identity.AcceptsPlain()
+			return transport.InClearText(r.Context()) && !clients.IsLocal(r)
 		},
 	}).Handler()
 	m.peerServer = m.newPeerServer()
@@ -142,14 +142,9 @@ func (m *membership) openRaft(ctx context.Context, fsm *statestore.FSM, dialer m
 			if err != nil {
 				return nil, err
 			}
-			return m.credentials.OnlyTLS(l, m.identity.AcceptsPlain), nil
+			return m.credentials.OnlyTLS(l), nil
 		},
-		Dial: dialer.to(raftPort, func(ctx context.Context, addr, node string) (net.Conn, error) {
-			if m.identity.Get().Encrypted {
-				return m.credentials.DialMember(ctx, addr, node)
-			}
-			return transport.Dial(ctx, addr)
-		}),
+		Dial: dialer.to(raftPort, m.credentials.DialMember),
 		NodeOf: func(conn net.Conn) string {
 			member, _ := transport.MemberOf(conn)
 			return member.Node
@@ -210,7 +205,7 @@ func (m *membership) openAgent(repos repositories.Set, host hostfile.Host) {
 
 // newPeerServer lists the calls of other ramds and who answers them.
 func (m *membership) newPeerServer() *peer.Server {
-	s := peer.NewServer(m.identity, m.link)
+	s := peer.NewServer(m.link)
 	s.HandleNodeInfo(m.joiner.nodeInfo)
 	s.Handle(peer.PathBootstrap, peer.Anybody, peer.Decoded(m.joiner.acceptBootstrap))
 	s.HandleAtLeader(peer.PathJoin, peer.Anybody, peer.Decoded(m.joiner.addMember))

@@ -38,9 +38,8 @@ type Options struct {
 	// HostFile is the file with what a spec may ask of this host; empty means hostfile.DefaultPath.
 	HostFile string
 	// KeyFile has the cluster's key; empty means the one at clusterkey.DefaultPath, if there is one.
-	KeyFile  string
-	Watch    bool
-	Insecure bool
+	KeyFile string
+	Watch   bool
 	// Watchdog is the kernel's watchdog device; empty for none. It resets the host if the guard of
 	// a primary stops responding.
 	Watchdog string

@@ -19,7 +19,7 @@ import (
 // A machine that was replaced while it was cut off does not know it. If it is all that the primary can reach, it must not
 // give the primary a majority while the new machine gives one to another primary.
 func TestAReplacedMachineDoesNotSpeakForItsNode(t *testing.T) {
-	a, b := formEncrypted(t)
+	a, b := formWithTwo(t)
 	lease := failover.LeaseRequest{Node: "a", Incarnation: a.raft.Incarnation(), Term: 3}
 	if _, err := a.voter.RequestLease(t.Context(), "b", lease); err != nil {
 		t.Fatalf("before it was replaced: %v", err)

@@ -91,7 +91,7 @@ func (m *membership) takeReport(ctx context.Context, r state.Report) (agent.Inst
 		}
 		return agent.Instructions{}, api.Errorf(http.StatusGone, "node %s (incarnation %s) is not a member of cluster %q", r.Node, r.Incarnation, rec.Cluster)
 	}
-	if caller := peer.CallerOf(ctx); caller.Addr != "" && caller.Node == "" && !m.identity.AcceptsPlain() {
+	if caller := peer.CallerOf(ctx); caller.Addr != "" && caller.Node == "" {
 		return agent.Instructions{}, api.Errorf(http.StatusUnauthorized, "node %s has not proved that this report is its own", r.Node)
 	}
 	if !m.leader.Report(r) {

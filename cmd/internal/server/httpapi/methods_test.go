@@ -115,11 +115,6 @@ func (m *methods) Clean(_ context.Context, _ api.CleanRequest) (api.CleanAnswer,
 	return noted[api.CleanAnswer](m, "Clean")
 }
 
-func (m *methods) Admit(_ context.Context, _ api.AdmitRequest) error {
-	_, err := noted[struct{}](m, "Admit")
-	return err
-}
-
 func (m *methods) RotateSecrets(_ context.Context, _ api.RotateSecretsRequest) (api.RotationStarted, error) {
 	return noted[api.RotationStarted](m, "RotateSecrets")
 }

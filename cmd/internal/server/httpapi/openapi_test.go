@@ -34,7 +34,7 @@ func TestOpenAPIIsUpToDate(t *testing.T) {
 
 // topics are the groups of routes in the document, with the first parts of their paths.
 var topics = []struct{ name, about, paths string }{
-	{"cluster", "The state of the cluster and of its nodes, and what happens there.", "status nodes overview preview events runs observed restart reload reinit clean admit pause resume cluster replication notify"},
+	{"cluster", "The state of the cluster and of its nodes, and what happens there.", "status nodes overview preview events runs observed restart reload reinit clean pause resume cluster replication notify"},
 	{"node", "The ramd that receives the request.", "info stop health node log-level"},
 	{"spec", "What the cluster is to be like, and the plans that lead there.", "spec history drift plan apply"},
 	{"failover", "Which node is the primary.", "preflight failover switchover decisions"},

@@ -7,14 +7,6 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 )
 
-// Admit implements api.Backend.
-func (b *Backend) Admit(ctx context.Context, r api.AdmitRequest) error {
-	if _, ok := b.Store.Record().Members[r.Node]; !ok {
-		return api.Errorf(http.StatusNotFound, "there is no node %q: see ramctrl nodes", r.Node)
-	}
-	return b.Joins.Admit(ctx, r.Node)
-}
-
 // Clean implements api.Backend. The node itself checks that it keeps what the request names.
 func (b *Backend) Clean(ctx context.Context, r api.CleanRequest) (api.CleanAnswer, error) {
 	if _, ok := b.Store.Record().Members[r.Node]; !ok {

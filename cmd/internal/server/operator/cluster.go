@@ -36,7 +36,7 @@ func (b *Backend) statusAndPlan(rec *state.Record, obs state.Observed, raft stat
 	}
 	s := status.Of(rec, obs, plan, raft)
 	s.Notify = b.Notifier.Status(rec)
-	s.Warnings = slices.Concat(s.Warnings, b.Joins.Warnings(), status.ReceiverWarnings(s.Notify))
+	s.Warnings = slices.Concat(s.Warnings, status.ReceiverWarnings(s.Notify))
 	if !s.Raft.HasQuorum {
 		s.Converged = false
 		s.Warnings = append(s.Warnings, "no majority of the voters is up: this is what the node knew last, and nothing can be changed until more of them run")

@@ -39,14 +39,6 @@ type Leader interface {
 	ResumeClients(ctx context.Context)
 }
 
-// Joins are the requests of ramds to take the place of a member whose state they do not have.
-type Joins interface {
-	// Admit lets the one join that listens at the node's address now.
-	Admit(ctx context.Context, node string) error
-	// Warnings says whose places are asked for.
-	Warnings() []string
-}
-
 // Notifier tells the receivers of the spec's notify blocks what happens.
 type Notifier interface {
 	// Status says how the receivers are, if this node leads.
@@ -60,7 +52,6 @@ type Backend struct {
 	Store        statestore.Store
 	Leader       Leader
 	Repositories repositories.Set
-	Joins        Joins
 	Notifier     Notifier
 
 	// StartSpec and StartSource are the spec that ramd was started with, and its text. They

@@ -21,11 +21,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-type noJoins struct{}
-
-func (noJoins) Admit(context.Context, string) error { return nil }
-func (noJoins) Warnings() []string                  { return nil }
-
 type noNotifier struct{ Notifier }
 
 func (noNotifier) Status(*state.Record) []status.Receiver { return nil }
@@ -39,7 +34,7 @@ func settled(t *testing.T, change func(*state.Record)) (*Backend, *httptest.Serv
 	fsm.Set(w.Record)
 	b := &Backend{
 		Repositories: repositories.New(fsm.Record, t.TempDir()),
-		Store:        statestore.Store{FSM: fsm}, Leader: fixedLeader{w.Observed()}, Joins: noJoins{}, Notifier: noNotifier{},
+		Store:        statestore.Store{FSM: fsm}, Leader: fixedLeader{w.Observed()}, Notifier: noNotifier{},
 		Raft: func() status.RaftStatus {
 			return status.RaftStatus{Leader: "a", Voters: []string{"a", "b", "c"}, HasQuorum: true}
 		},
