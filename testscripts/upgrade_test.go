@@ -38,7 +38,6 @@ func TestRollingUpgrade(t *testing.T) {
 		return backedUp(s, encryptedRepository(url, key)).String()
 	}
 	c.SetSpec(spec(4))
-	c.Setenv("RAMD_HOST_FILE", "/nowhere/host.hcl") // what is in use needs no permission
 	c.CtlOK("backup", "keygen", "--out", key)
 	for _, node := range threeNodes.Nodes {
 		c.Install(node, previous)
@@ -47,6 +46,7 @@ func TestRollingUpgrade(t *testing.T) {
 	c.Apply("")
 	c.CheckHealthy()
 	ofBefore := backUp(c)
+	c.Setenv("RAMD_HOST_FILE", "/nowhere/host.hcl") // what is in use needs no permission
 	primary := primaryOf(c)
 	started := c.StartedAt(threeNodes.Nodes...)
 	stop := writeAllTheTime(t, c, primary)
