@@ -1,6 +1,6 @@
 #!/bin/bash
 # Installs PostgreSQL from Debian's packages, unless a supported version (13 to
-# 19) is present. With --integration it also installs the other programs that
+# 19) is present, and git. With --integration it also installs the programs that
 # make test-integration runs. It prints nothing if nothing is missing. Run as an
 # ordinary user, it prints the command for root and fails.
 #
@@ -11,8 +11,8 @@
 set -euo pipefail
 
 readonly oldest=13 newest=19
-# The programs that integration tests run, and their packages.
-declare -A others=()
+# The other programs that tests run, and their packages.
+declare -A others=([git]=git)
 if [[ ${1:-} == --integration ]]; then
   others=(
     [pgbouncer]=pgbouncer [haproxy]=haproxy [patroni]=patroni [etcd]=etcd-server [repmgr]=repmgr

@@ -173,6 +173,9 @@ func specObjects(c *spec.Cluster) map[string]any {
 	for _, r := range c.Repositories {
 		objects["repository "+r.Name] = r
 	}
+	if c.Source != nil {
+		objects["source"] = *c.Source
+	}
 	if c.API != nil {
 		objects["api"] = *c.API
 	}

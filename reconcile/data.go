@@ -73,6 +73,9 @@ func (d *planner) planInit() {
 	if source != nil {
 		s.Kind, s.From = state.StepRestore, "repository "+source.Repository
 		s.Summary = fmt.Sprintf("restore %s from backup %s of repository %s to %s and start it as primary", name, source.Backup, source.Repository, source.Target)
+		if source.IfExists {
+			s.Summary += "; initialize it if the repository has no backup"
+		}
 	}
 	switch {
 	case !d.isMember(name):

@@ -171,6 +171,8 @@ type Obstacle struct {
 	// AwaitsApply is set when the node gets no data until an operator applies a spec. What is in the
 	// way belongs to somebody, who does not expect a new server when it is gone.
 	AwaitsApply bool `json:"awaits_apply,omitempty"`
+	// StartFails is set if PostgreSQL on the node does not start with the settings of the spec.
+	StartFails bool `json:"start_fails,omitempty"`
 }
 
 // Summary counts what is in a plan.

@@ -56,6 +56,7 @@ func (d *planner) planRejected(n spec.Node, s Step, rejected state.RejectedSetti
 	s.Reason = what
 	s.WaitingFor = fmt.Sprintf("other settings, or ramctrl restart %s", n.Name)
 	d.block(n.Name, "node %s: %s; %s: change the spec, or repair the host and then run ramctrl restart %s", n.Name, rejected.Reason, kept, n.Name)
+	d.plan.Blocked[len(d.plan.Blocked)-1].StartFails = true
 	d.addStep(s)
 	if n.Name != d.primary.Name {
 		d.standbyRestarts = append(d.standbyRestarts, s.ID)
@@ -86,7 +87,7 @@ func StartTrials(desired *spec.Cluster, rec *state.Record, obs state.Observed) m
 func Refuse(p Plan, reasons map[string]string) Plan {
 	p.Steps = []Step{}
 	for _, node := range slices.Sorted(maps.Keys(reasons)) {
-		p.Blocked = append(p.Blocked, Obstacle{Node: node, Refused: true, Reason: fmt.Sprintf("node %s: %s: change the spec, or repair the host", node, reasons[node])})
+		p.Blocked = append(p.Blocked, Obstacle{Node: node, Refused: true, StartFails: true, Reason: fmt.Sprintf("node %s: %s: change the spec, or repair the host", node, reasons[node])})
 	}
 	p.Summary = Summary{Create: p.Summary.Create, Update: p.Summary.Update, Destroy: p.Summary.Destroy}
 	return p

@@ -20,6 +20,9 @@ type Restore struct {
 	//
 	// Default: the end of the archived WAL
 	TargetTime string `json:"target_time,omitempty"`
+	// IfExists initializes an empty cluster if the repository has no backup, so that one spec serves both the first
+	// installation and a rebuild. A repository that cannot be read is an error, not an empty one.
+	IfExists bool `json:"if_exists,omitempty"`
 }
 
 // Existing says that the data directories of the nodes hold a running PostgreSQL cluster already. ram takes it over

@@ -32,6 +32,7 @@ import (
 // Further paragraphs are for programmers.
 type Cluster struct {
 	Name        string      `json:"name"`
+	Source      *Source     `json:"source,omitempty"`
 	Postgres    Postgres    `json:"postgres"`
 	Nodes       []Node      `json:"nodes"`
 	Replication Replication `json:"replication"`

@@ -27,9 +27,15 @@ type Notify struct {
 	URLFile string `json:"url_file,omitempty"`
 	// Format is what the requests contain: "json" has all that ramd knows of the events, "slack" is also for Mattermost and
 	// others that understand Slack's webhooks, and "alertmanager" is for the address /api/v2/alerts of Prometheus' Alertmanager.
+	// "github", "gitlab" and "gitea" set the status of the source's commits; URL is then the repository in the forge's API.
 	//
-	// Allowed: "json", "slack", "alertmanager"
+	// Allowed: "json", "slack", "alertmanager", "github", "gitlab", "gitea"
 	Format string `json:"format"`
+	// TokenFile is the absolute path of a file with an access token, which is sent as a bearer token. Commit statuses need
+	// one. Every voter needs the file, only its owner may read it, and its name must contain "token".
+	//
+	// Default: none
+	TokenFile string `json:"token_file,omitempty"`
 	// Command is a program with its arguments, which gets the events as JSON on its standard input. Each host has to allow it. It
 	// runs as PostgreSQL's user, for 30 seconds at most.
 	//
@@ -37,7 +43,7 @@ type Notify struct {
 	Command []string `json:"command,omitempty"`
 	// Events are those to tell. "backup" and "sync" are about trouble, and "all" is whatever ramctrl events shows.
 	//
-	// Allowed: "failover", "switchover", "quorum", "sync", "node", "backup", "archive", "disk", "health", "all"
+	// Allowed: "failover", "switchover", "quorum", "sync", "node", "backup", "archive", "disk", "health", "source", "all"
 	Events []string `json:"events"`
 }
 
@@ -46,6 +52,9 @@ const (
 	NotifyJSON         = "json"
 	NotifySlack        = "slack"
 	NotifyAlertmanager = "alertmanager"
+	NotifyGitHub       = "github"
+	NotifyGitLab       = "gitlab"
+	NotifyGitea        = "gitea"
 )
 
 // The values of Notify.Events.
@@ -59,6 +68,7 @@ const (
 	NotifyArchive    = "archive"
 	NotifyDisk       = "disk"
 	NotifyHealth     = "health"
+	NotifySource     = "source"
 	NotifyAll        = "all"
 )
 
@@ -67,6 +77,26 @@ func NewNotify(name string) Notify {
 	return Notify{
 		Name: name, Format: NotifyJSON,
 		Events: []string{NotifyFailover, NotifyQuorum, NotifySync, NotifyBackup, NotifyArchive, NotifyDisk, NotifyHealth},
+	}
+}
+
+// SetsCommitStatus reports whether the receiver is a Git forge, which gets the status of commits instead of events.
+func (n Notify) SetsCommitStatus() bool {
+	return n.Format == NotifyGitHub || n.Format == NotifyGitLab || n.Format == NotifyGitea
+}
+
+func (n Notify) validateToken(p *problems, at string) {
+	const example = `write token_file = "/etc/ram/forge.token"`
+	switch {
+	case n.TokenFile == "" && n.SetsCommitStatus():
+		p.errorf(at, example, "notify %q needs a token to set commit statuses", n.Name)
+	case n.TokenFile != "" && !path.IsAbs(n.TokenFile):
+		p.errorf(at+".token_file", example, "token_file %q is not an absolute path", n.TokenFile)
+	case n.TokenFile != "" && len(n.Command) > 0:
+		p.errorf(at+".token_file", "remove it", "a command gets no token")
+	}
+	if n.SetsCommitStatus() && !slices.Equal(n.Events, NewNotify(n.Name).Events) {
+		p.errorf(at+".events", "remove it", "the format %q reports commit statuses, not events", n.Format)
 	}
 }
 
@@ -83,6 +113,7 @@ func (c *Cluster) validateNotify(p *problems) {
 		}
 		names[n.Name] = true
 		n.validateReceiver(p, at)
+		n.validateToken(p, at)
 		n.validateEvents(p, at+".events")
 	}
 }
@@ -104,7 +135,7 @@ func (n Notify) validateReceiver(p *problems, at string) {
 		p.errorf(at+".url_file", `write the whole path, such as "/etc/ram/slack.url"`, "url_file %q is not an absolute path", n.URLFile)
 	}
 	validateCommand(p, at+".command", n.Command)
-	switch known := []string{NotifyJSON, NotifySlack, NotifyAlertmanager}; {
+	switch known := []string{NotifyJSON, NotifySlack, NotifyAlertmanager, NotifyGitHub, NotifyGitLab, NotifyGitea}; {
 	case !slices.Contains(known, n.Format):
 		p.errorf(at+".format", "write one of "+quotedList(known), "unknown format %q", n.Format)
 	case len(n.Command) > 0 && n.Format != NotifyJSON:
@@ -128,7 +159,7 @@ func (n Notify) validateEvents(p *problems, at string) {
 	if len(n.Events) == 0 {
 		p.errorf(at, "remove it for those for which people want to be woken", "events is empty, so this receiver would be told nothing")
 	}
-	known := []string{NotifyFailover, NotifySwitchover, NotifyQuorum, NotifySync, NotifyNode, NotifyBackup, NotifyArchive, NotifyDisk, NotifyHealth, NotifyAll}
+	known := []string{NotifyFailover, NotifySwitchover, NotifyQuorum, NotifySync, NotifyNode, NotifyBackup, NotifyArchive, NotifyDisk, NotifyHealth, NotifySource, NotifyAll}
 	for i, event := range n.Events {
 		if !slices.Contains(known, event) {
 			p.errorf(indexPath(at, i), "write some of "+quotedList(known), "there are no events %q", event)

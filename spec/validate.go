@@ -26,6 +26,9 @@ func (c *Cluster) Validate() []Problem {
 	if why := nameProblem(c.Name); why != "" {
 		p.errorf("name", nameHint(c.Name), "cluster name %q cannot be used: %s", c.Name, why)
 	}
+	if c.Source != nil {
+		c.Source.validate(&p)
+	}
 	c.validatePostgres(&p)
 	c.validateNodes(&p)
 	c.validateReplication(&p)

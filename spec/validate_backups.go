@@ -243,6 +243,9 @@ func (c *Cluster) validateBootstrap(p *problems) {
 	if r.Backup == "" {
 		p.errorf("bootstrap.restore.backup", `write "latest" or the identifier of a backup`, "backup is empty")
 	}
+	if r.IfExists && r.Backup != NewRestore().Backup {
+		p.errorf("bootstrap.restore.if_exists", "remove backup or if_exists", "if_exists applies only to the latest backup")
+	}
 	if _, err := pg.ParseTimestamp(r.TargetTime, nil); r.TargetTime != "" && err != nil {
 		p.errorf("bootstrap.restore.target_time", `write date, time and offset, such as "2026-11-20 12:00:00+00"`, "%s", err)
 	}

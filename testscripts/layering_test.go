@@ -31,26 +31,27 @@ var levels = [][]string{
 	5:  {"reconcile/operation"},
 	6:  {"reconcile/operation/..."},
 	7:  {"reconcile"},
-	8:  {"reconcile/status", "reconcile/preview", "reconcile/sim"},
-	9:  {"spec/hclspec", "raftstore", "pg/guard", "pg/backup", "spec/ramdconf", "spec/hostfile"},
-	10: {"pg/backup/...", "pg/instance/...", "spec/specfile", "spec/gitrepo"},
-	11: {"pg/instance", "pg/pgraft"},
-	12: {"reconcile/agent", "reconcile/leader"},
-	13: {"cmd/internal/base/..."},
-	14: {"cmd/internal/api"},
-	15: {"cmd/internal/render", "cmd/internal/cluster/...", "cmd/internal/node/..."},
-	16: {"cmd/internal/server/..."},
-	17: {"cmd/internal/ramd/...", "cmd/internal/ctl/..."},
-	18: {"cmd/internal/ramd", "cmd/internal/ctl"},
-	19: {"cmd/ramctrl", "cmd/ramd", "cmd/packages"},
+	8:  {"reconcile/gitsync"},
+	9:  {"reconcile/status", "reconcile/preview", "reconcile/sim"},
+	10: {"spec/hclspec", "raftstore", "pg/guard", "pg/backup", "spec/ramdconf", "spec/hostfile"},
+	11: {"pg/backup/...", "pg/instance/...", "spec/specfile", "spec/gitrepo"},
+	12: {"pg/instance", "pg/pgraft"},
+	13: {"reconcile/agent", "reconcile/leader"},
+	14: {"cmd/internal/base/..."},
+	15: {"cmd/internal/api"},
+	16: {"cmd/internal/render", "cmd/internal/cluster/...", "cmd/internal/node/..."},
+	17: {"cmd/internal/server/..."},
+	18: {"cmd/internal/ramd/...", "cmd/internal/ctl/..."},
+	19: {"cmd/internal/ramd", "cmd/internal/ctl"},
+	20: {"cmd/ramctrl", "cmd/ramd", "cmd/packages"},
 }
 
 // Packages of the levels from firstIO to lastIO touch files, processes and the network. The loops on the level
 // above them declare the methods that they need instead of importing them.
 const (
-	firstIO = 9
-	lastIO  = 11
-	loops   = 12
+	firstIO = 10
+	lastIO  = 12
+	loops   = 13
 )
 
 // sameLevel lists the imports within one level that are meant.
@@ -73,7 +74,7 @@ var testOnly = []string{"reconcile/sim", "reconcile/reconciletest", "pg/pgtest",
 var pure = map[string]bool{
 	"spec": false, "pg": false, "reconcile": false, "reconcile/access": false, "reconcile/state": false, "reconcile/pooling": false, "reconcile/pgconf": false, "reconcile/nodeplan": false,
 	"reconcile/backups": false, "reconcile/failover": false, "reconcile/filechange": false, "reconcile/notify": false, "reconcile/status": false, "reconcile/preview": false, "reconcile/sim": true,
-	"reconcile/operation": false, "reconcile/operation/minorupgrade": false, "reconcile/operation/restore": false,
+	"reconcile/gitsync": false, "reconcile/operation": false, "reconcile/operation/minorupgrade": false, "reconcile/operation/restore": false,
 	"reconcile/operation/secrets": false, "reconcile/operation/tlsrollout": false,
 	"reconcile/operation/release": false, "reconcile/operation/adopt": false,
 }

@@ -7,7 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/reconcile/gitsync"
 	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/spec/gitrepo/gittest"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -94,5 +96,29 @@ func TestMainPathBackup(t *testing.T) {
 		c.Exec(primaryOf(c), "DROP TABLE accounts")
 		restore(t, c, "--to-time", target)
 		holds(t, c, want)
+	})
+}
+
+func TestMainPathGitSource(t *testing.T) {
+	t.Parallel()
+	repo := gittest.New(t)
+	g := &gitCluster{Cluster: cluster.New(t, ""), repo: repo, spec: cluster.Spec{Nodes: abc}}
+	g.source = fmt.Sprintf("url = %q\ninterval = \"1s\"", repo.URL())
+
+	g.Part("empty hosts install the cluster from a commit", func(*testing.T) {
+		first := g.commit("create the cluster")
+		g.startFromGit(repo.URL())
+		g.wait(first)
+		g.CheckHealthy()
+	})
+	g.Part("the next commit is fetched and applied", func(t *testing.T) {
+		g.spec.Parameters = `work_mem = "7MB"`
+		commit := g.commit("raise work_mem")
+		g.wait(commit)
+		checkShown(t, g.Cluster, "work_mem", everywhere("7MB"))
+		if s := g.awaitSource(gitsync.Synced, ""); s.Source.Commit != commit || s.Source.Head != commit || s.Revision != 2 {
+			t.Errorf("revision %d has the source %+v", s.Revision, s.Source)
+		}
+		mustContain(t, g.CtlOK("history"), commit[:10], gittest.Author, "raise work_mem")
 	})
 }

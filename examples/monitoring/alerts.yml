@@ -124,6 +124,30 @@ groups:
           summary: "No backup of cluster {{ $labels.cluster }} was ever restored as a test"
           runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramnoproof
 
+      - alert: RamSourceFailed
+        expr: max by (cluster) (ramd_source_state{state="failed"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Cluster {{ $labels.cluster }} cannot apply the head of its Git source"
+          runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramsourcefailed
+
+      - alert: RamSourceUnreachable
+        expr: max by (cluster) (ramd_source_state{state="unreachable"}) == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "Cluster {{ $labels.cluster }} cannot fetch its Git source"
+          runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramsourceunreachable
+
+      - alert: RamSourceNotSynced
+        expr: max by (cluster) (ramd_source_state{state=~"out_of_sync|awaiting_approval|suspended"}) == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "Cluster {{ $labels.cluster }} has not followed its Git source for an hour"
+          runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramsourcenotsynced
+
       - alert: RamNotifyFailing
         expr: max by (cluster, notify) (ramd_notify_failing) == 1
         for: 10m

@@ -26,6 +26,10 @@ tests:
       - { series: 'ramd_backup_failed{cluster="orders"}', values: "0x9 1x120" }
       - { series: 'ramd_backup_last_timestamp_seconds{cluster="orders"}', values: "-129000x130" }
       - { series: 'ramd_backup_last_proof_timestamp_seconds{cluster="orders"}', values: "-3023400x130" }
+      - { series: 'ramd_source_state{cluster="orders",state="failed"}', values: "0x9 1x120" }
+      - { series: 'ramd_source_state{cluster="billing",state="unreachable"}', values: "0x9 1x120" }
+      - { series: 'ramd_source_state{cluster="search",state="awaiting_approval"}', values: "0x9 1x120" }
+      - { series: 'ramd_source_state{cluster="users",state="awaiting_window"}', values: "1x130" }
       - { series: 'ramd_notify_failing{cluster="orders",notify="chat"}', values: "0x9 1x120" }
       - { series: 'ramd_certificate_expiry_timestamp_seconds{cluster="orders",node="b",use="api"}', values: "700000x9 600000x120" }
       - { series: 'ramd_disk_free_bytes{cluster="orders",node="b",disk="data, WAL"}', values: "21e9x9 19e9x120" }
@@ -60,6 +64,9 @@ tests:
           - { labels: '{alertname="RamBackupFailed"}', value: 1 }
           - { labels: '{alertname="RamBackupOld"}', value: 1 }
           - { labels: '{alertname="RamProofOld"}', value: 1 }
+          - { labels: '{alertname="RamSourceFailed"}', value: 1 }
+          - { labels: '{alertname="RamSourceUnreachable"}', value: 1 }
+          - { labels: '{alertname="RamSourceNotSynced"}', value: 1 }
           - { labels: '{alertname="RamNotifyFailing"}', value: 1 }
           - { labels: '{alertname="RamCertificateExpires"}', value: 1 }
           - { labels: '{alertname="RamDiskFillsUp"}', value: 1 }

@@ -34,6 +34,8 @@ type Message struct {
 	// ResolvedAt. Only the Alertmanager format has them; see WithAlerts.
 	Firing, Resolved []state.Event `json:"-"`
 	ResolvedAt       time.Time     `json:"-"`
+	// Statuses replace Events for a Git forge, oldest first.
+	Statuses []CommitStatus `json:"-"`
 }
 
 const (
@@ -61,6 +63,9 @@ func Next(rec *state.Record, n spec.Notify, told state.Notified) (m Message, aft
 	tooMany := max(0, len(events)-maxEvents)
 	m = Message{Format: messageFormat, Cluster: rec.Cluster, Notify: n.Name, LeftOut: told.LeftOut + tooMany, Events: append([]state.Event{}, events[tooMany:]...)}
 	m.Text = strings.Join(m.lines(), "\n")
+	if n.SetsCommitStatus() && len(m.Events) > 0 {
+		m.Statuses = commitStatuses(rec.Events, m.Events[0].Seq)
+	}
 	return m, state.Notified{Event: rec.LastEvent, LeftOut: told.LeftOut}, true
 }
 

@@ -197,7 +197,7 @@ func LastApplied(rec *state.Record) (last uint64) {
 	}
 	for _, run := range runs {
 		switch run.Trigger {
-		case state.TriggerApply, state.TriggerWatch, state.TriggerRollback, state.TriggerRelease:
+		case state.TriggerApply, state.TriggerWatch, state.TriggerSource, state.TriggerRollback, state.TriggerRelease:
 			last = max(last, run.ID)
 		}
 	}

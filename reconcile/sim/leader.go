@@ -39,6 +39,9 @@ func (w *World) runLeader(h *host) (idle bool) {
 	if h.appliedRecord().Spec == nil || w.decideAboutPrimary(h) || h.ramd.leadership == nil {
 		return false
 	}
+	if w.followSource(h); h.ramd.leadership == nil {
+		return false
+	}
 	rec, obs := h.appliedRecord(), h.observed()
 	if !h.readyToDecide(obs) || !w.soon(30) {
 		return false

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ramhq/ram/reconcile/gitsync"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -27,6 +28,8 @@ type leadership struct {
 	// when a probe was sent that succeeded, and probesFailedAt when the last one ended without
 	// success.
 	lastProbe, lastAnsweredProbe, probesFailedAt time.Duration
+	// fetched is the result of the last fetch of the Git source; nil if there is none.
+	fetched *gitsync.Candidate
 }
 
 type receivedReport struct {

@@ -185,6 +185,9 @@ func (w *World) Ask(cause state.Trigger, nodes ...string) error {
 	return w.propose(w.electedLeader(), state.Command{RequestAction: &state.RequestAction{Trigger: cause, Nodes: nodes}})
 }
 
+// Propose commits a command through the leader.
+func (w *World) Propose(cmd state.Command) error { return w.propose(w.electedLeader(), cmd) }
+
 // Pause pauses or resumes the cluster.
 func (w *World) Pause(paused bool) {
 	w.mustPropose(state.Command{Pause: &state.SetPause{Paused: paused}})

@@ -40,6 +40,8 @@ type World struct {
 	lossPercent      int // per cent of the messages
 	messages         []message
 
+	git *gitRemote // nil unless FollowGit was called
+
 	records     []*state.Record // records[i] is the record after i commands
 	raftTerm    uint64          // Raft's own, not that of the primary
 	uncommitted *uncommitted

@@ -20,6 +20,7 @@ type Command struct {
 	Bootstrap     *Bootstrap     `json:"bootstrap,omitempty"`
 	AcceptSpec    *AcceptSpec    `json:"accept_spec,omitempty"`
 	HoldSpec      *HoldSpec      `json:"hold_spec,omitempty"`
+	UpdateSource  *UpdateSource  `json:"update_source,omitempty"`
 	AddMember     *AddMember     `json:"add_member,omitempty"`
 	BeginStep     *BeginStep     `json:"begin_step,omitempty"`
 	Progress      *Progress      `json:"progress,omitempty"`
@@ -56,6 +57,9 @@ type AcceptSpec struct {
 	Spec    *spec.Cluster `json:"spec"`
 	Source  string        `json:"source,omitempty"`
 	Message string        `json:"message,omitempty"`
+	// Origin is the commit that the spec was read from. Without it, the spec overrides the Git source.
+	Origin *Origin `json:"origin,omitempty"`
+	Inputs Inputs  `json:"inputs,omitzero"`
 	// Base is the revision for which the spec was planned.
 	Base    uint64  `json:"base"`
 	Trigger Trigger `json:"trigger"`

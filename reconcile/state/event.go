@@ -15,6 +15,7 @@ const (
 	EventBootstrap EventKind = "bootstrap"
 	EventSpec      EventKind = "spec"
 	EventSpecFile  EventKind = "watch"
+	EventSource    EventKind = "source"
 	EventRun       EventKind = "run"
 	EventStep      EventKind = "step"
 	EventPrimary   EventKind = "grant"
@@ -47,6 +48,9 @@ type Event struct {
 	Reason   string    `json:"reason,omitempty"`
 	// Planned is set if the primary changes because somebody wanted it, and not because it has failed.
 	Planned bool `json:"planned,omitempty"`
+	// Commit is the ID of the Git commit whose CommitState the event reports.
+	Commit      string      `json:"commit,omitempty"`
+	CommitState CommitState `json:"commit_state,omitempty"`
 }
 
 // Severity is how urgent an event is.
@@ -86,6 +90,9 @@ const EnoughStandbys = "enough standbys are back"
 
 // Concerns reports whether a notify block is for the event.
 func (e Event) Concerns(n spec.Notify) bool {
+	if n.SetsCommitStatus() {
+		return e.CommitState != ""
+	}
 	return slices.Contains(n.Events, spec.NotifyAll) || slices.Contains(n.Events, e.notifyName())
 }
 
@@ -109,6 +116,8 @@ func (e Event) notifyName() string {
 		return spec.NotifyDisk
 	case EventHealth:
 		return spec.NotifyHealth
+	case EventSource:
+		return spec.NotifySource
 	case EventSync:
 		if e.Severity != Info || e.Reason == EnoughStandbys {
 			return spec.NotifySync

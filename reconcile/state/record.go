@@ -35,6 +35,8 @@ type Record struct {
 	History []Revision `json:"history,omitempty"`
 	// Rollout is set while other maintenance windows apply than those of Spec.
 	Rollout *Rollout `json:"rollout,omitempty"`
+	// Source is the state of the spec's Git source.
+	Source Source `json:"source,omitzero"`
 	// PendingSpec is a changed spec file that would destroy something. It waits until an operator
 	// runs ramctrl apply --allow-destroy.
 	PendingSpec *ProposedSpec `json:"pending_spec,omitempty"`
@@ -161,6 +163,9 @@ type Revision struct {
 	By      string        `json:"by"`
 	At      time.Time     `json:"at"`
 	Message string        `json:"message,omitempty"`
+	// Origin is the commit from which the spec was read; nil if it did not come from the Git source.
+	Origin *Origin `json:"origin,omitempty"`
+	Inputs Inputs  `json:"inputs,omitzero"`
 }
 
 // forgetOldSources changes the history so that its sources are not longer than maxSources.

@@ -22,6 +22,8 @@ type RestoreSource struct {
 	// ArchivedUpTo is the last WAL position of the previous primary, which must be archived before
 	// the restore can begin. Zero waits for nothing.
 	ArchivedUpTo pg.LSN `json:"archived_up_to,omitempty"`
+	// IfExists initializes a new cluster if the repository has no backup.
+	IfExists bool `json:"if_exists,omitempty"`
 }
 
 // BackupLatest stands for the latest backup from which the target can be reached.
@@ -146,7 +148,7 @@ func BootstrapSource(c *spec.Cluster) *RestoreSource {
 		return nil
 	}
 	b := c.Bootstrap.Restore
-	source := &RestoreSource{Repository: b.Repository, Backup: b.Backup}
+	source := &RestoreSource{Repository: b.Repository, Backup: b.Backup, IfExists: b.IfExists}
 	if at, err := pg.ParseTimestamp(b.TargetTime, nil); err == nil {
 		source.Target.Time = at
 	}

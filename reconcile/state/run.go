@@ -49,6 +49,7 @@ type Trigger string
 const (
 	TriggerApply     Trigger = "apply"
 	TriggerWatch     Trigger = "watch"
+	TriggerSource    Trigger = "source"
 	TriggerRollback  Trigger = "rollback"
 	TriggerRestart   Trigger = "restart"
 	TriggerReload    Trigger = "reload"

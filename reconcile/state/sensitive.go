@@ -89,6 +89,10 @@ func (s *SensitiveValues) Source(c *spec.Cluster, source string) string {
 // Revision returns a revision for output. Hide replaces the sensitive values of its spec.
 func (s *SensitiveValues) Revision(r Revision, hide func(*spec.Cluster) *spec.Cluster) Revision {
 	if marked := s.Mark(r.Spec); marked.HasSensitive() {
+		if marked != r.Spec { // a variable may have had the value before it was marked
+			r.Inputs = r.Inputs.masked()
+		}
+		r.Inputs.Files = nil // a digest would allow guessing a secret in the file
 		r.Source = s.Source(r.Spec, r.Source)
 		r.Spec, r.Digest = hide(marked), marked.PublicDigest()
 	}
@@ -167,6 +171,7 @@ func (r *Record) Redacted() *Record {
 	s, out := r.SensitiveValues(), *r
 	out.Secrets, out.Rotation, out.Tokens = Secrets{}, r.Rotation.Masked(), nil
 	out.Spec, out.PendingSpec = r.Spec.Redacted(), s.Proposal(r.PendingSpec, (*spec.Cluster).Redacted)
+	out.Source = r.Source.redacted()
 	out.History, out.Assignments = slices.Clone(r.History), maps.Clone(r.Assignments)
 	for i, revision := range out.History {
 		out.History[i] = s.Revision(revision, (*spec.Cluster).Redacted)

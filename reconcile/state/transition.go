@@ -41,6 +41,8 @@ func Transition(rec *Record, cmd Command) (*Record, error) {
 		err = next.acceptSpec(cmd.At, cmd.By, *cmd.AcceptSpec)
 	case cmd.HoldSpec != nil:
 		next.holdSpec(cmd.At, *cmd.HoldSpec)
+	case cmd.UpdateSource != nil:
+		err = next.updateSource(cmd.At, cmd.By, *cmd.UpdateSource)
 	case cmd.AddMember != nil:
 		err = next.addMember(cmd.At, *cmd.AddMember)
 	case cmd.BeginStep != nil:
@@ -125,10 +127,11 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 		r.Revision++
 		r.passOverOthers()
 		r.forgetCatalogs(cmd.Spec)
+		before := r.Spec
 		r.Spec = cmd.Spec
 		r.History = forgetOldSources(appendBounded(r.History, maxHistory, Revision{
 			Number: r.Revision, Digest: digest, Spec: cmd.Spec, Source: cmd.Source,
-			By: by, At: at, Message: cmd.Message,
+			By: by, At: at, Message: cmd.Message, Origin: cmd.Origin, Inputs: cmd.Inputs,
 		}))
 		r.addEvent(at, Event{
 			Kind: EventSpec, Severity: Info,
@@ -136,6 +139,9 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 			Reason:  fmt.Sprintf("%s by %s", cmd.Trigger, by),
 		})
 		r.beginNotified()
+		if cmd.Origin == nil {
+			r.overrideSource(at, by, before)
+		}
 	}
 	r.PendingSpec, r.AwaitingApply = nil, nil
 	r.updateSchedules(at)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/gitsync"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -25,6 +26,8 @@ type Status struct {
 	Timeline  pg.Timeline  `json:"timeline"`
 	Nodes     []NodeStatus `json:"nodes"`
 
+	// Source is the state of the Git source; nil if the cluster follows none.
+	Source *gitsync.Status `json:"source,omitempty"`
 	// Scheduled is the switchover that begins at a given time; nil for none.
 	Scheduled *state.ScheduledSwitchover `json:"scheduled_switchover,omitempty"`
 	// Failover is the failover or switchover in progress; nil for none.

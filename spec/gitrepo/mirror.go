@@ -29,33 +29,41 @@ type Mirror struct {
 // If this process is root, git runs as user 65534 with the group of dir's parent as a supplementary group. That group
 // gets permission to traverse the parent; the directories above it must be traversable already.
 func OpenMirror(dir string) (*Mirror, error) {
-	dir, err := filepath.Abs(dir)
+	repo, err := ReadMirror(dir)
 	if err != nil {
 		return nil, err
 	}
-	m := &Mirror{Repo: Repo{dir: filepath.Join(dir, "repository.git")}, tmp: filepath.Join(dir, "tmp")}
-	m.env = []string{
-		"LC_ALL=C", "HOME=/nonexistent", "GIT_DIR=" + m.dir, "GIT_CONFIG_NOSYSTEM=1", "GIT_TERMINAL_PROMPT=0",
-		"GIT_ALLOW_PROTOCOL=ssh:https:file", "GIT_NO_REPLACE_OBJECTS=1", "GIT_NO_LAZY_FETCH=1", "GIT_ALLOC_LIMIT=512m",
-	}
-	for _, name := range []string{"PATH", "HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy"} {
-		if value, ok := os.LookupEnv(name); ok {
-			m.env = append(m.env, name+"="+value)
-		}
-	}
+	m := &Mirror{Repo: *repo, tmp: filepath.Join(filepath.Dir(repo.dir), "tmp")}
 	if err := os.RemoveAll(m.tmp); err != nil {
 		return nil, err
 	}
 	if err := os.MkdirAll(m.tmp, 0o711); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(os.Chmod(dir, 0o711), os.Chmod(m.tmp, 0o711)); err != nil { // regardless of the umask
+	return m, errors.Join(os.Chmod(dir, 0o711), os.Chmod(m.tmp, 0o711)) // regardless of the umask
+}
+
+// ReadMirror opens the mirror in dir for reading only. It may be used during a Fetch; a command then fails if the mirror
+// is being replaced.
+func ReadMirror(dir string) (*Repo, error) {
+	dir, err := filepath.Abs(dir)
+	if err != nil {
 		return nil, err
 	}
-	if os.Geteuid() == 0 {
-		m.user, err = unprivileged(filepath.Dir(dir))
+	r := &Repo{dir: filepath.Join(dir, "repository.git")}
+	r.env = []string{
+		"LC_ALL=C", "HOME=/nonexistent", "GIT_DIR=" + r.dir, "GIT_CONFIG_NOSYSTEM=1", "GIT_TERMINAL_PROMPT=0",
+		"GIT_ALLOW_PROTOCOL=ssh:https:file", "GIT_NO_REPLACE_OBJECTS=1", "GIT_NO_LAZY_FETCH=1", "GIT_ALLOC_LIMIT=512m",
 	}
-	return m, err
+	for _, name := range []string{"PATH", "HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy"} {
+		if value, ok := os.LookupEnv(name); ok {
+			r.env = append(r.env, name+"="+value)
+		}
+	}
+	if os.Geteuid() == 0 {
+		r.user, err = unprivileged(filepath.Dir(dir))
+	}
+	return r, err
 }
 
 // unprivileged returns the identity of git for a mirror in the directory parent.
@@ -67,6 +75,9 @@ func unprivileged(parent string) (*syscall.Credential, error) {
 	}
 	if gid := info.Sys().(*syscall.Stat_t).Gid; gid != 0 {
 		user.Groups = []uint32{gid}
+		if info.Mode()&0o010 != 0 {
+			return user, nil
+		}
 		return user, os.Chmod(parent, info.Mode()|0o010)
 	}
 	if err := os.Chown(parent, -1, nobody); err != nil {

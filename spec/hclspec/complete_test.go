@@ -2,6 +2,7 @@ package hclspec_test
 
 import (
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"reflect"
 	"slices"
@@ -23,6 +24,9 @@ func TestEveryFieldIsAnAttribute(t *testing.T) {
 	}
 	written, _ := writtenIn(t, hclspec.Encode(changedCluster()))
 	shown, _ := writtenIn(t, wholeLanguage(t))
+	// A source has either a branch or tags, and either SSH or HTTPS credentials.
+	overHTTPS, _ := writtenIn(t, readGolden(t, goldenDir+"/valid-source-tags.txtar").sources[0].Text)
+	maps.Copy(shown, overHTTPS)
 	generated := generatedAttributes(t)
 	comments := specComments(t)
 	for _, f := range specFields() {

@@ -27,6 +27,9 @@ func Encode(c *spec.Cluster) []byte {
 	defaults.Nodes, defaults.Replication.Mode = c.Nodes, c.Replication.Mode
 	defaults.SetDefaultSyncStandbys()
 
+	if c.Source != nil {
+		encodeSource(w.block("source", spec.SourceGit), *c.Source, spec.NewSource())
+	}
 	encodePostgres(w.block("postgres"), c.Postgres, defaults.Postgres)
 	for i, n := range c.Nodes {
 		encodeNode(w.block("node", n.Name), n, spec.NewNode(n.Name, i+1))
@@ -326,6 +329,7 @@ func encodeBootstrap(w writer, b *spec.Bootstrap) {
 		restore.text("repository", b.Restore.Repository)
 		restore.textUnlessDefault("backup", b.Restore.Backup, defaults.Backup)
 		restore.textUnlessDefault("target_time", b.Restore.TargetTime, defaults.TargetTime)
+		restore.booleanUnlessDefault("if_exists", b.Restore.IfExists, false)
 	}
 	if b.Existing != nil {
 		existing := w.block("existing")
@@ -339,6 +343,7 @@ func encodeNotify(w writer, n, defaults spec.Notify) {
 	w.textUnlessDefault("url", n.URL, "")
 	w.textUnlessDefault("url_file", n.URLFile, "")
 	w.textUnlessDefault("format", n.Format, defaults.Format)
+	w.textUnlessDefault("token_file", n.TokenFile, "")
 	if len(n.Command) > 0 {
 		w.strings("command", n.Command)
 	}

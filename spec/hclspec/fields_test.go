@@ -79,6 +79,7 @@ func defaultCluster() *spec.Cluster {
 	c.Pooler = &pooler
 	c.Notify = []spec.Notify{spec.NewNotify("oncall")}
 	c.MaintenanceWindows = []spec.MaintenanceWindow{spec.NewMaintenanceWindow("nightly")}
+	c.Source = new(spec.NewSource())
 	addMissingBlocks(reflect.ValueOf(c).Elem())
 	return c
 }

@@ -14,6 +14,7 @@ import (
 
 func (r *reader) readCluster(name string, b *block) *spec.Cluster {
 	c := spec.NewCluster(name)
+	c.Source = readSourceBlock(b)
 	b.block("postgres", func(b *block) { readPostgres(b, &c.Postgres) })
 	position := 0
 	b.named("node", func(name string, b *block) {
@@ -252,6 +253,7 @@ func readRestore(b *block, restore *spec.Restore) {
 	b.require("repository", `repository = "main"`)
 	b.text("backup", &restore.Backup)
 	b.text("target_time", &restore.TargetTime)
+	b.boolean("if_exists", &restore.IfExists)
 }
 
 func readNotify(b *block, n *spec.Notify) {
@@ -262,6 +264,7 @@ func readNotify(b *block, n *spec.Notify) {
 	}
 	b.text("url_file", &n.URLFile)
 	b.text("format", &n.Format)
+	b.text("token_file", &n.TokenFile)
 	b.command("command", &n.Command, `command = ["/usr/local/bin/page"]`)
 	b.strings("events", &n.Events, `events = ["failover", "backup"]`, nil)
 }

@@ -86,6 +86,7 @@ func (d dice) cluster() *spec.Cluster {
 		if d.chance() {
 			oncall.URL, oncall.URLFile = "", "/etc/ram/slack.url"
 		}
+		oncall.TokenFile = pick(d, "", "/etc/ram/oncall.token")
 		c.Notify = []spec.Notify{oncall, page}
 	}
 	if d.chance() {
@@ -96,10 +97,29 @@ func (d dice) cluster() *spec.Cluster {
 	if d.chance() {
 		c.Drift = &spec.Drift{Report: pick(d, nil, []string{"postgres.*"}), Ignore: pick(d, nil, []string{"postgres.hba"})}
 	}
+	if d.chance() {
+		c.Source = d.source()
+	}
 	c.Protect = pick(d, []string{}, []string{"data"}, []string{"data", "backups"})
 	c.ReleaseTo = pick(d, "", spec.ReleaseToService)
 	d.backups(c)
 	return c
+}
+
+func (d dice) source() *spec.Source {
+	s := spec.NewSource()
+	if d.chance() {
+		s.URL, s.Branch = "git@example.org:ops/db.git", pick(d, "", "main")
+		s.SSHKeyFile, s.KnownHostsFile = "/etc/ram/deploy.key", pick(d, "", "/etc/ram/known_hosts")
+	} else {
+		s.URL, s.Tag = "https://example.org/ops/db.git", pick(d, "", "v1.*")
+		s.TokenFile, s.CAFile = "/etc/ram/git.token", pick(d, "", "/etc/ram/ca.pem")
+	}
+	s.Path, s.VarFiles = pick(d, ".", "clusters/orders"), pick(d, nil, []string{"env/prod.vars"})
+	s.Interval, s.Timeout = pick(d, s.Interval, spec.Duration(time.Hour)), pick(d, s.Timeout, spec.Duration(time.Second))
+	s.WebhookSecretFile, s.AllowedSigners = pick(d, "", "/etc/ram/webhook.secret"), pick(d, "", "allowed_signers")
+	s.RequireApprovalFor = pick(d, spec.ApproveDestructive, spec.ApproveAll)
+	return &s
 }
 
 func (d dice) parameters() map[string]string {
@@ -168,6 +188,7 @@ func (d dice) backups(c *spec.Cluster) {
 		restore.Repository = "main"
 		restore.Backup = pick(d, "latest", "20261120T020000Z-nightly")
 		restore.TargetTime = pick(d, "", "2026-11-20T12:00:00Z")
+		restore.IfExists = restore.Backup == "latest" && d.chance()
 		c.Bootstrap = &spec.Bootstrap{Restore: &restore}
 	} else if d.chance() {
 		c.Bootstrap = &spec.Bootstrap{Existing: &spec.Existing{SystemIdentifier: "7301122334455667788", Superuser: pick(d, "postgres", "admin")}}

@@ -5,7 +5,9 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"strings"
 
+	"github.com/ramhq/ram/pg/secretfile"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -116,6 +118,46 @@ func (h Host) CheckKeyFile(name string) error {
 		return nil
 	}
 	return h.refuse(real, "key_files", "is no place for keys that ramd may read", func(a additions) []string { return a.KeyFiles })
+}
+
+// ReadKeyFile returns the content of a file with a secret that a spec names. Only its owner may be able to read it.
+func (h Host) ReadKeyFile(name string) ([]byte, error) { return h.readFile(name, secretfile.Read) }
+
+// ReadPublicFile is like ReadKeyFile for a file that others may read, such as a CA certificate.
+func (h Host) ReadPublicFile(name string) ([]byte, error) {
+	return h.readFile(name, secretfile.ReadShared)
+}
+
+func (h Host) readFile(name string, read func(string) ([]byte, error)) ([]byte, error) {
+	if err := h.CheckKeyFile(name); err != nil {
+		return nil, err
+	}
+	content, err := read(name)
+	if err != nil {
+		return nil, fmt.Errorf("%s cannot be used: %w", name, err)
+	}
+	return content, nil
+}
+
+// ReadToken returns the token in a file, which ramd sends to a server that the spec chooses. So that a spec cannot have
+// ramd send out one of its own secrets, the file's name must contain "token" and must not be that of the admin token.
+func (h Host) ReadToken(name string) (string, error) {
+	real, err := resolve(name)
+	if err != nil {
+		return "", err
+	}
+	if base := strings.ToLower(filepath.Base(real)); !strings.Contains(base, "token") || base == "admin.token" {
+		return "", fmt.Errorf(`%s cannot be sent to a server: the name of a token_file must contain "token", and must not be admin.token`, real)
+	}
+	content, err := h.ReadKeyFile(real)
+	if err != nil {
+		return "", err
+	}
+	words := strings.Fields(string(content))
+	if len(words) != 1 {
+		return "", fmt.Errorf("%s must contain a token and nothing else", name)
+	}
+	return words[0], nil
 }
 
 // CheckCommand returns an error if a spec may not have ramd run a program, as PostgreSQL's user. Where PostgreSQL runs, whoever

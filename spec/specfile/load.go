@@ -36,6 +36,9 @@ type Options struct {
 	Confined bool
 	// Overlay replaces the text of files of the spec, by [hclspec.Source.Name], to evaluate an edit before it is saved.
 	Overlay map[string][]byte
+	// SourceVarFiles replaces the var_files of the spec's source block if those are not literal strings, and so cannot be
+	// known before the evaluation. Either list is relative to Root, is read before VarFiles, and is ignored without Root.
+	SourceVarFiles []string
 	// Stdin is read for the path "-". Nil has no standard input.
 	Stdin io.Reader
 	// LookupEnv answers env(). Nil is os.LookupEnv.
@@ -157,7 +160,7 @@ func load(ctx context.Context, paths []string, opts Options) (Loaded, hclspec.Di
 	if parse.Vars, err = splitVars(opts.Vars); err != nil {
 		return disk.loaded(nil, sources), nil, err
 	}
-	for _, path := range opts.VarFiles {
+	for _, path := range append(sourceVarFiles(sources, opts), opts.VarFiles...) {
 		text, err := disk.read(path)
 		if err != nil {
 			return disk.loaded(nil, sources), nil, fmt.Errorf("variable file: %w", err)
@@ -173,6 +176,27 @@ func load(ctx context.Context, paths []string, opts Options) (Loaded, hclspec.Di
 		loaded.Inputs = Inputs{Variables: result.Variables, Files: disk.digests}
 	}
 	return loaded, result.Diagnostics, nil
+}
+
+// sourceVarFiles returns the paths of the variable files that the source block names.
+func sourceVarFiles(sources []hclspec.Source, opts Options) (paths []string) {
+	if opts.Root == "" {
+		return nil
+	}
+	files, literal := hclspec.SourceVarFiles(sources)
+	if !literal {
+		files = opts.SourceVarFiles
+	}
+	for _, file := range files {
+		switch {
+		case !filepath.IsLocal(file): // validation reports it
+		case opts.Confined:
+			paths = append(paths, file)
+		default:
+			paths = append(paths, filepath.Join(opts.Root, file))
+		}
+	}
+	return paths
 }
 
 func splitVars(vars []string) (map[string]string, error) {

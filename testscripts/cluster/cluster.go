@@ -228,7 +228,9 @@ func (c *Cluster) StartWith(name string, flags ...string) {
 		c.WriteSpec(name, c.spec)
 	}
 	args := []string{"start", "--data-dir", c.StateDir(name)}
-	if !slices.Contains(flags, "--config") {
+	if slices.Contains(flags, "--git-url") {
+		args = append(args, "--node", name)
+	} else if !slices.Contains(flags, "--config") {
 		args = append(args, "--spec", c.SpecFile(name), "--node", name)
 	}
 	cmd := c.ramd(name, append(args, flags...)...)

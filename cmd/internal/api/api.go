@@ -32,6 +32,8 @@ type PlanRequest struct {
 type PlanAnswer struct {
 	Plan reconcile.Plan `json:"plan"`
 	Spec *spec.Cluster  `json:"spec"`
+	// Override is the warning that applying the spec would override the cluster's Git source.
+	Override string `json:"override,omitempty"`
 }
 
 // ApplyRequest asks the cluster to accept a spec and to carry it out.
@@ -43,6 +45,8 @@ type ApplyRequest struct {
 	Source  string `json:"source,omitempty"`
 	Message string `json:"message,omitempty"`
 	By      string `json:"by,omitempty"`
+	// Inputs are the variables and files from which the spec was evaluated. They are kept with the revision.
+	Inputs state.Inputs `json:"inputs,omitzero"`
 	// Base is the base of the plan that the operator has seen. The request is refused if the
 	// cluster has changed since. Without it, whatever the plan is now is carried out.
 	Base *reconcile.Base `json:"base,omitempty"`
@@ -59,6 +63,8 @@ type ApplyAnswer struct {
 	// Run is zero if there was nothing to do.
 	Run  uint64         `json:"run"`
 	Plan reconcile.Plan `json:"plan"`
+	// Override is the warning that the revision overrides the cluster's Git source.
+	Override string `json:"override,omitempty"`
 }
 
 // RunAnswer is a run with what its nodes are doing now.

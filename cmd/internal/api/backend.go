@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/gitsync"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -49,6 +50,16 @@ type Backend interface {
 	Pause(ctx context.Context, r PauseRequest) error
 	Resume(ctx context.Context, r ResumeRequest) error
 	Credentials(ctx context.Context) (Credentials, error)
+
+	// RevisionDiff returns the difference between two revisions.
+	RevisionDiff(ctx context.Context, from, to uint64) (RevisionDiff, error)
+	// Source and the methods below it fail with status 409 if the cluster follows no Git source.
+	Source(ctx context.Context) (SourceResponse, error)
+	CommitStatus(ctx context.Context, commit string) (gitsync.CommitStatus, error)
+	SyncSource(ctx context.Context, r SyncSourceRequest) error
+	SuspendSource(ctx context.Context, r SuspendSourceRequest) error
+	ResumeSource(ctx context.Context, r ResumeSourceRequest) error
+	ApproveCommit(ctx context.Context, r ApproveCommitRequest) error
 
 	// Preflight returns what Failover would do now.
 	Preflight(ctx context.Context, cause state.FailoverKind, r FailoverRequest) (failover.Preview, error)

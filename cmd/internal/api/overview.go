@@ -25,6 +25,10 @@ type Overview struct {
 	Notes string `json:"notes"`
 	// Plan is what ramctrl plan prints for the spec in force.
 	Plan string `json:"plan"`
+	// Source is the output of ramctrl source status; empty if the cluster follows no Git source.
+	Source string `json:"source"`
+	// History is the output of ramctrl history for the latest revisions.
+	History string `json:"history"`
 }
 
 // OverviewNode is what the live page shows of a node, in addition to its status.

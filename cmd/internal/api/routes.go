@@ -71,6 +71,7 @@ var Routes = []Route{
 	{"GET", "/spec", Viewer, PreferLeader, read(Backend.Spec), "Return the spec in force."},
 	{"GET", "/history", Viewer, PreferLeader, read(Backend.History), "List the revisions of the spec, without their specs."},
 	{"GET", "/history/{number}", Viewer, PreferLeader, numbered(Backend.Revision), "Return one revision with its spec."},
+	{"GET", "/history/{number}/diff", Viewer, PreferLeader, query(revisionDiff, "from"), "Return the difference between a revision and another one, by default the one before it."},
 	{"POST", "/plan", Viewer, Leader, body(Backend.Plan).repeatable(), "Return the steps that a spec leads to, and change nothing."},
 	{"POST", "/apply", Admin, Leader, body(Backend.Apply), "Accept a spec and carry it out."},
 	{"GET", "/observed", Viewer, Leader, read(Backend.Observed), "Return all input of a plan, for planning offline."},
@@ -86,6 +87,13 @@ var Routes = []Route{
 	{"GET", "/operations/{number}", Viewer, Leader, numbered(Backend.Operation), "Return one operation with its progress."},
 	{"POST", "/operations/cancel", Operator, Leader, body(Backend.CancelOperation), "Cancel an operation; a restore requires the role admin."},
 	{"POST", "/upgrade/minor", Operator, Leader, body(Backend.UpgradeMinor), "Start the operation that makes every server run the installed minor release."},
+
+	{"GET", "/source", Viewer, Leader, read(Backend.Source), "Return the state of the Git source, and the plan of a commit that is not applied."},
+	{"GET", "/source/commits/{id}", Viewer, Leader, query(commitStatus), "Return whether a commit is applied, pending or has failed."},
+	{"POST", "/source/sync", Operator, Leader, command(Backend.SyncSource).repeatable(), "Start a fetch of the Git source."},
+	{"POST", "/source/suspend", Operator, Leader, command(Backend.SuspendSource).repeatable(), "Stop applying new commits."},
+	{"POST", "/source/resume", Operator, Leader, command(Backend.ResumeSource).repeatable(), "End a suspension of the Git source, and an override."},
+	{"POST", "/source/approve", Admin, Leader, command(Backend.ApproveCommit), "Approve the commit that awaits approval."},
 
 	{"GET", "/runs", Viewer, Leader, read(Backend.Runs), "List the latest runs of plans."},
 	{"GET", "/runs/{number}", Viewer, Leader, numbered(Backend.Run), "Return one run with its progress."},

@@ -11,6 +11,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/failovercmd"
 	"github.com/ramhq/ram/cmd/internal/ctl/nodecmd"
 	"github.com/ramhq/ram/cmd/internal/ctl/operationcmd"
+	"github.com/ramhq/ram/cmd/internal/ctl/sourcecmd"
 	"github.com/ramhq/ram/cmd/internal/ctl/speccmd"
 )
 
@@ -36,7 +37,7 @@ Exit codes: 0 done, 1 error, 2 wrong usage.`,
 	}
 	root.CompletionOptions.DisableDefaultCmd = true
 	a.AddFlags(root)
-	addGroup(root, "spec", "Spec:", speccmd.Commands(a))
+	addGroup(root, "spec", "Spec:", append(speccmd.Commands(a), sourcecmd.Commands(a)...))
 	addGroup(root, "cluster", "Cluster:", append(clustercmd.Commands(a), failovercmd.Explain(a)))
 	addGroup(root, "actions", "Actions:", slices.Concat(
 		nodecmd.Commands(a), failovercmd.Commands(a), clustercmd.PauseCommands(a), []*cobra.Command{backupcmd.Command(a), operationcmd.Command(a)}, clustercmd.SecretsCommands(a),

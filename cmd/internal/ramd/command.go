@@ -137,6 +137,9 @@ var variables = map[string]string{
 	"cluster-name": "RAMD_CLUSTER_NAME", "var": "RAMD_VAR", "var-file": "RAMD_VAR_FILE", "data-dir": "RAMD_DATA_DIR", "watch": "RAMD_WATCH",
 	"watchdog": "RAMD_WATCHDOG", "host-file": "RAMD_HOST_FILE", "key-file": "RAMD_KEY_FILE",
 	"spec-root": "RAMD_SPEC_ROOT",
+	"git-url":   "RAMD_GIT_URL", "git-path": "RAMD_GIT_PATH", "git-branch": "RAMD_GIT_BRANCH", "git-tag": "RAMD_GIT_TAG",
+	"git-ssh-key-file": "RAMD_GIT_SSH_KEY_FILE", "git-known-hosts-file": "RAMD_GIT_KNOWN_HOSTS_FILE",
+	"git-token-file": "RAMD_GIT_TOKEN_FILE", "git-ca-file": "RAMD_GIT_CA_FILE",
 	"log-level": "RAMD_LOG_LEVEL", "log-format": "RAMD_LOG_FORMAT", "log-file": "RAMD_LOG_FILE", "daemonize": "RAMD_DAEMONIZE",
 }
 

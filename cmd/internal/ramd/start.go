@@ -40,6 +40,10 @@ cluster as soon as all voters are running. To add a node to an existing cluster,
 apply a spec that contains the node, and start its daemon with that spec.
 PostgreSQL is set up by ramctrl apply, or immediately with --watch.
 
+With --git-url, ramd reads the spec from a Git repository instead, and the cluster sets
+itself up from the head commit. That spec needs a source block. From then on the cluster
+follows the source block, and a ramd that restarts uses its stored copy of the spec.
+
 PostgreSQL keeps running while ramd is stopped or upgraded, with one exception: a
 primary stops when its lease (failover.lease) expires if its ramd was killed, or was
 stopped in async mode, and is not started again before that.
@@ -50,6 +54,7 @@ makes this host a cluster of its own for a trial, as node 1.
 
 At SIGHUP, ramd opens the file of --log-file again, as logrotate needs it.`,
 		Example: `  ramd start --spec cluster.hcl --node a
+  ramd start --git-url https://git.example.org/ops/databases.git --git-path clusters/orders
   ramd start --spec /etc/ram/cluster.hcl --node a --data-dir /var/lib/ram --watch
   ramd start --spec cluster.hcl --node-id 2 --log-file /var/log/ramd.log
   ramd start --config /etc/ramd.conf
@@ -70,6 +75,7 @@ At SIGHUP, ramd opens the file of --log-file again, as logrotate needs it.`,
 	fs.BoolVar(&f.foreground, "foreground", false, "stay in the foreground (the default)")
 	fs.BoolVar(&f.daemonize, "daemonize", false, "continue in the background after the daemon has started")
 	fs.StringVarP(&f.output, "output", "o", outputText, "text or json, for what --daemonize prints")
+	cmd.MarkFlagsMutuallyExclusive("git-url", "watch")
 	cmd.MarkFlagsMutuallyExclusive("foreground", "daemonize")
 	return cmd
 }
@@ -80,6 +86,16 @@ func addSpecFlags(cmd *cobra.Command, o *daemon.Options) {
 	fs.StringVar(&o.SpecPath, "spec", "", "the cluster's spec: a file, or a directory with *.hcl files")
 	fs.StringVar(&o.SpecPath, "config", "", "the same as --spec; also a ramd.conf of the older ramd (default /etc/ramd.conf, if there is neither flag)")
 	cmd.MarkFlagsMutuallyExclusive("spec", "config")
+	fs.StringVar(&o.Git.URL, "git-url", "", "URL of a Git repository with the spec, instead of --spec; --var-file is then a path in it")
+	fs.StringVar(&o.Git.Path, "git-path", "", "the spec in the repository: a file, or a directory with *.hcl files (default: its root)")
+	fs.StringVar(&o.Git.Branch, "git-branch", "", "the branch to fetch (default: the repository's default branch)")
+	fs.StringVar(&o.Git.Tag, "git-tag", "", "a range of versions such as v1.*, whose highest tag is fetched instead of a branch")
+	fs.StringVar(&o.Git.SSHKeyFile, "git-ssh-key-file", "", "file with the private SSH key for the repository")
+	fs.StringVar(&o.Git.KnownHostsFile, "git-known-hosts-file", "", "file with the server's SSH host key, besides /etc/ssh/ssh_known_hosts")
+	fs.StringVar(&o.Git.TokenFile, "git-token-file", "", "file with the access token for HTTPS")
+	fs.StringVar(&o.Git.CAFile, "git-ca-file", "", "file with the CA certificates for HTTPS (default: those of the system)")
+	cmd.MarkFlagsMutuallyExclusive("git-url", "spec")
+	cmd.MarkFlagsMutuallyExclusive("git-url", "config")
 	fs.StringVar(&o.Node, "node", "", "the name of this host's node in the spec (default: the node whose host is an address of this machine)")
 	fs.IntVar(&o.NodeID, "node-id", 0, "the number of this host's node in the spec, instead of its name")
 	fs.StringVar(&o.Address, "address", "", "the host of this host's node in the spec, instead of its name")
@@ -93,6 +109,9 @@ func addSpecFlags(cmd *cobra.Command, o *daemon.Options) {
 func runStart(cmd *cobra.Command, f startFlags) error {
 	if err := checkOutput(f.output); err != nil {
 		return err
+	}
+	if f.Git.URL != "" { // the flags exclude each other, but a service's environment may name a spec file as well
+		f.SpecPath, f.Watch = "", false
 	}
 	useDefaultFile(&f.Options)
 	refused := f.useOlderFile(cmd)
@@ -142,7 +161,7 @@ const defaultFile = "/etc/ramd.conf"
 
 // useDefaultFile chooses defaultFile if no spec is named, and it exists.
 func useDefaultFile(o *daemon.Options) {
-	if _, err := os.Stat(defaultFile); err == nil && o.SpecPath == "" {
+	if _, err := os.Stat(defaultFile); err == nil && o.SpecPath == "" && o.Git.URL == "" {
 		o.SpecPath = defaultFile
 	}
 }

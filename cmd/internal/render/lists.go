@@ -3,6 +3,7 @@ package render
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -62,7 +63,38 @@ func History(w io.Writer, revisions []state.Revision, style Style) error {
 		{title: "DIGEST", cell: func(r revision) cell { return plain(shortDigest(r.Digest)) }},
 		{title: "MESSAGE", cell: func(r revision) cell { return plain(oneLine(r.Message)) }},
 	}}
+	if slices.ContainsFunc(revisions, func(r revision) bool { return r.Origin != nil }) {
+		t.columns = slices.Insert(t.columns, 3, column[revision]{title: "COMMIT", cell: func(r revision) cell { return plain(dash(commitOf(r).Short())) }})
+	}
+	if slices.ContainsFunc(revisions, func(r revision) bool { return commitOf(r).Signer != "" }) {
+		t.columns = slices.Insert(t.columns, 4, column[revision]{title: "SIGNER", cell: func(r revision) cell { return plain(dash(commitOf(r).Signer)) }})
+	}
 	return t.write(w, revisions)
+}
+
+// commitOf returns the commit of a revision, or the zero Commit.
+func commitOf(r state.Revision) state.Commit {
+	if r.Origin == nil {
+		return state.Commit{}
+	}
+	return r.Origin.Commit
+}
+
+// RecentHistory writes the last ten revisions, newest first, for a narrow column. It shows nothing that depends on their specs.
+func RecentHistory(w io.Writer, revisions []state.Revision, style Style) error {
+	var out strings.Builder
+	for _, r := range slices.Backward(revisions[max(0, len(revisions)-10):]) {
+		text := "by " + r.By
+		switch {
+		case r.Origin != nil:
+			text = commitLine(r.Origin.Commit)
+		case r.Message != "":
+			text = fmt.Sprintf("%q %s", r.Message, text)
+		}
+		fmt.Fprintf(&out, "%s %s %s\n", style.Bold(strconv.FormatUint(r.Number, 10)), style.Faint(style.stamp(r.At)), oneLine(text))
+	}
+	_, err := io.WriteString(w, out.String())
+	return err
 }
 
 func shortDigest(digest string) string {

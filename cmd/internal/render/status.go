@@ -11,6 +11,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/gitsync"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -57,8 +58,10 @@ func statusHeading(out *strings.Builder, s status.Status, style Style) {
 	if !s.Raft.HasQuorum {
 		quorum = style.Bad("NO QUORUM")
 	}
-	fmt.Fprintf(out, "  primary %s   raft leader %s, %s, %s   revision %d%s\n\n",
+	fmt.Fprintf(out, "  primary %s   raft leader %s, %s, %s   revision %d%s\n",
 		primary, leader, count(len(s.Raft.Voters), "voter"), quorum, s.Revision, runningReleases(s))
+	statusSource(out, s.Source, style)
+	out.WriteString("\n")
 	statusOperations(out, s)
 	statusFailover(out, s, style)
 }
@@ -75,6 +78,8 @@ func statusVerdict(s status.Status, style Style) string {
 		return style.Bad("WRITES WAIT: " + s.WritesWait)
 	case s.Paused:
 		return style.Notice("paused: the cluster changes nothing by itself until ramctrl resume")
+	case s.Converged && s.Source != nil && s.Source.State != gitsync.Synced:
+		return style.Good("converged") + ", source " + sourceState(s.Source.State, style)
 	case s.Converged:
 		return style.Good("converged")
 	case s.Window != nil:

@@ -123,12 +123,15 @@ func (a app) apply(ctx context.Context, p proposal, f applyFlags) error {
 		if err != nil {
 			return err
 		}
+		if planned.Override != "" {
+			a.Warn("Warning: %s.\n", planned.Override)
+		}
 		plan, err := a.confirmPlan(ctx, &planned.Plan, p, f)
 		if err != nil || plan == nil {
 			return err
 		}
 		answer, err := client.Apply(ctx, api.ApplyRequest{
-			Spec: p.spec, Source: p.source, Message: p.message, By: a.Sys.User,
+			Spec: p.spec, Source: p.source, Inputs: p.inputs, Message: p.message, By: a.Sys.User,
 			Base: &plan.Base, AllowDestroy: f.allowDestroy, Cause: p.cause, Now: f.now,
 		})
 		if err == nil {

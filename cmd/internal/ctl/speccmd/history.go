@@ -17,21 +17,35 @@ import (
 
 func (a app) historyCommand() *cobra.Command {
 	var limit int
+	var diff bool
 	cmd := &cobra.Command{
-		Use:   "history [REV]",
+		Use:   "history [REV [REV]]",
 		Short: "List the revisions of the spec, or show one",
 		Long: `List the revisions of the spec that were applied: when, by whom, and why. With the
-number of a revision, print its spec as it was written.`,
+number of a revision, print its spec as it was written.
+
+With --diff, show what changed between two revisions, or between one revision and the
+one before it: attributes, variables, and the files that file() has read.`,
 		Example: `  ramctrl history
   ramctrl history 3
-  diff <(ramctrl history 2) <(ramctrl history 3)`,
-		Args: cobra.MaximumNArgs(1),
+  ramctrl history --diff 2 3`,
+		Args: cobra.MaximumNArgs(2),
 	}
 	cmd.Flags().IntVarP(&limit, "limit", "n", 20, "`NUMBER` of revisions to show, the latest ones (0: all)")
+	cmd.Flags().BoolVar(&diff, "diff", false, "show the difference between revisions")
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
+		switch {
+		case diff && len(args) == 0:
+			return cli.Usagef("--diff needs one or two revisions: see ramctrl history")
+		case !diff && len(args) == 2:
+			return cli.Usagef("two revisions need --diff")
+		}
 		client, err := a.Client()
 		if err != nil {
 			return err
+		}
+		if diff {
+			return a.revisionDiff(ctx, client, args)
 		}
 		if len(args) == 1 {
 			return a.revision(ctx, client, args[0])
@@ -79,6 +93,28 @@ func (a app) revision(ctx context.Context, client *api.Client, arg string) error
 	}
 	_, err = fmt.Fprint(a.Sys.Stdout, sourceOf(revision))
 	return err
+}
+
+func (a app) revisionDiff(ctx context.Context, client *api.Client, args []string) error {
+	from, err := revisionNumber(args[0])
+	if err != nil {
+		return err
+	}
+	to, err := revisionNumber(args[len(args)-1])
+	if err != nil {
+		return err
+	}
+	if len(args) == 1 {
+		from--
+	}
+	diff, err := client.RevisionDiff(ctx, from, to)
+	if err != nil {
+		return err
+	}
+	if a.JSON() {
+		return a.PrintJSON(diff)
+	}
+	return render.RevisionDiff(a.Sys.Stdout, diff, a.Style())
 }
 
 // sourceOf returns the spec of a revision as it was written, or else its standard form.

@@ -23,6 +23,7 @@ type proposal struct {
 	// spec is nil for the spec in force.
 	spec   *spec.Cluster
 	source string
+	inputs state.Inputs
 	// plan is set when the proposal was read from a saved plan.
 	plan    *reconcile.Plan
 	cause   state.Trigger
@@ -150,5 +151,5 @@ func (a app) propose(ctx context.Context, f specFlags, args []string, plans bool
 	if err != nil {
 		return proposal{}, err
 	}
-	return proposal{spec: loaded.Spec, source: loaded.Text()}, nil
+	return proposal{spec: loaded.Spec, source: loaded.Text(), inputs: state.Inputs(loaded.Inputs)}, nil
 }

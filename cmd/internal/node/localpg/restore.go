@@ -16,6 +16,7 @@ import (
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/recovery"
 	"github.com/ramhq/ram/pg/instance/standby"
 	"github.com/ramhq/ram/reconcile/agent"
@@ -37,6 +38,10 @@ func (m *Manager) restore(ctx context.Context, inst *instance.Instance, a state.
 		return err
 	}
 	defer repository.Close()
+	if a.Restore.IfExists && a.SystemID == 0 && hasNoBackup(ctx, repository) {
+		m.log.Info().Str("repository", a.Restore.Repository).Msg("the repository has no backup; initializing an empty cluster")
+		return inst.Init(ctx, datadir.InitOptions{Generation: a.Generation, Files: m.initialConfig(inst, a)})
+	}
 	entry, err := chooseBackup(ctx, repository, a)
 	if err != nil {
 		return err
@@ -100,6 +105,17 @@ func neededSegments(ctx context.Context, r *backup.Repository, e backup.Entry, w
 		end := segment.StartLSN(e.SegmentSize) + pg.LSN(e.SegmentSize)
 		return end > e.StopLSN && end <= window.To && end <= neededUpTo()
 	}
+}
+
+// hasNoBackup reports whether a repository is known to have no backup, not even a damaged one. A directory that no cluster
+// has claimed cannot be listed, and has none. Any other failure gives false, so that the restore reports it.
+func hasNoBackup(ctx context.Context, repository *backup.Repository) bool {
+	entries, err := repository.Backups(ctx)
+	if err == nil {
+		return len(entries) == 0
+	}
+	_, err = repository.Owner(ctx)
+	return errors.Is(err, backup.ErrNotFound)
 }
 
 // chooseBackup returns the backup that the assignment names, or the newest one from which the

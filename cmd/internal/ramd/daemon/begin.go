@@ -37,6 +37,11 @@ func (o Options) Begin(ctx context.Context) (Start, error) {
 // spec in force takes its place, as far as this node knows it: ramd must not stay down, and with it a primary, because
 // somebody has made a mistake in a file.
 func (o Options) chooseSpec(ctx context.Context) (Start, error) {
+	if o.Git.URL != "" { // a member must not depend on the remote, nor on a commit that the cluster has not accepted
+		if current, _, err := o.readRecord(); err == nil {
+			return current, nil
+		}
+	}
 	s, err := o.Read(ctx)
 	why := err
 	if err == nil && o.Watch {
@@ -147,6 +152,9 @@ func (o Options) existingDataDirIn(usual string) (string, error) {
 const specPathFile = "spec-path"
 
 func (o Options) absoluteSpecPath() string {
+	if o.Git.URL != "" {
+		return o.Git.URL + " " + o.Git.Path
+	}
 	path, err := filepath.Abs(o.SpecPath)
 	if err != nil {
 		return o.SpecPath
@@ -166,6 +174,9 @@ func (o Options) noteSpecPath(dataDir string) error {
 func (o Options) FindDataDir(ctx context.Context) (string, error) {
 	if o.DataDir != "" {
 		return filepath.Abs(o.DataDir)
+	}
+	if o.Git.URL != "" {
+		return o.existingDataDir()
 	}
 	s, err := o.Read(ctx)
 	if err == nil {

@@ -90,7 +90,7 @@ func Run(ctx context.Context, opts Options, written *logs.Log) (err error) {
 	if names := s.loaded.Older.LeftOut(); len(names) > 0 {
 		log.Warn().Strs("settings", names).Msg("these settings in the file of the older ramd have no effect; ramctrl config import says why")
 	}
-	if opts.SpecPath == "" {
+	if opts.SpecPath == "" && opts.Git.URL == "" {
 		log.Info().Str("cluster", s.Spec.Name).Msg("there is no spec file, so this node is a cluster of its own for a trial; ramctrl apply sets PostgreSQL up")
 	}
 	if err := opts.noteSpecPath(dataDir); err != nil {

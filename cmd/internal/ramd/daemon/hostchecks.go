@@ -78,10 +78,18 @@ func (m *membership) checkHost(ctx context.Context, c *spec.Cluster) (check stat
 	if !slices.Contains(c.Voters(), m.start.Node.Name) {
 		return check, nil // it never leads, so it never tells anybody anything
 	}
+	if c.Source != nil {
+		if err := m.opts.gitReader(m.dataDir).Check(*c.Source); err != nil {
+			check.Findings = append(check.Findings, state.HostFinding{
+				Object: "source", Text: "source: " + err.Error(),
+				Attributes: []string{"ssh_key_file", "known_hosts_file", "token_file", "ca_file", "webhook_secret_file"},
+			})
+		}
+	}
 	for _, n := range c.Notify {
 		if err := m.sender.Check(n); err != nil {
 			check.Findings = append(check.Findings, state.HostFinding{
-				Object: "notify " + n.Name, Attributes: []string{"url_file", "command[0]"}, Text: fmt.Sprintf("notify %s: %s", n.Name, err),
+				Object: "notify " + n.Name, Attributes: []string{"url_file", "token_file", "command[0]"}, Text: fmt.Sprintf("notify %s: %s", n.Name, err),
 			})
 		}
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/cmd/internal/node/localpg"
 	"github.com/ramhq/ram/cmd/internal/node/pooler"
+	"github.com/ramhq/ram/cmd/internal/ramd/gitsource"
 	"github.com/ramhq/ram/cmd/internal/ramd/notifier"
 	"github.com/ramhq/ram/cmd/internal/ramd/specwatch"
 	"github.com/ramhq/ram/cmd/internal/server/clients"
@@ -68,13 +69,14 @@ type membership struct {
 	agent        *agent.Agent
 	notifier     *notifier.Notifier
 	sender       notifier.Sender
+	gitSource    *gitsource.Loop
 
 	operator    *operator.Backend
 	apiHandler  http.Handler // answers operators and load balancers
 	peerServer  *peer.Server // answers other ramds
 	balancers   clients.Balancers
 	assignments sync.WaitGroup
-	// notifying are calls of the Notifier. Only awaitNotifying waits for them.
+	// notifying are calls of the Notifier and of the Git source's loop. Only awaitNotifying waits for them.
 	notifying sync.WaitGroup
 
 	// remove ends the membership because the node was removed; the cause is errRemoved.
@@ -177,6 +179,7 @@ func (m *membership) lead(ctx context.Context) error {
 	m.leader.active.Store(true)
 	defer m.leader.active.Store(false)
 	m.notifying.Go(func() { m.notifier.Run(ctx) }) // nobody waits for it when this node gives up the leadership
+	m.notifying.Go(func() { m.gitSource.Run(ctx) })
 	return m.leader.Run(ctx)
 }
 

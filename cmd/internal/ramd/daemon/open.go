@@ -19,6 +19,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/localpg"
 	"github.com/ramhq/ram/cmd/internal/node/pooler"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
+	"github.com/ramhq/ram/cmd/internal/ramd/gitsource"
 	"github.com/ramhq/ram/cmd/internal/ramd/notifier"
 	"github.com/ramhq/ram/cmd/internal/ramd/specwatch"
 	"github.com/ramhq/ram/cmd/internal/server/clients"
@@ -27,6 +28,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/raftstore"
+	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/agent"
 	"github.com/ramhq/ram/reconcile/leader"
 	"github.com/ramhq/ram/reconcile/state"
@@ -97,11 +99,20 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 		Raft: m.raftStatus, LastReport: m.agent.CurrentReport, Push: push, PushPause: m.pushPause, TryStart: m.askToTryStart, CheckHosts: m.checkHosts, AskPrimary: m.askPrimary,
 		RemoveKept: m.removeKeptOn, CheckRestore: m.askToCheckRestore,
 	}
+	m.gitSource = gitsource.New(gitsource.Config{
+		Node: name, Reader: d.opts.gitReader(d.dataDir), Bootstrap: d.opts.bootstrapSource(), Store: m.store, Leader: m.leader,
+		Plan: func(ctx context.Context, c *spec.Cluster) reconcile.Plan {
+			return m.operator.PlanOnHosts(ctx, c, false)
+		},
+		Audit: d.audit.Audit, Logger: m.logs.Component(logs.Leader),
+	})
+	m.operator.GitSource = m.gitSource
 	requests := localBackend{Backend: m.operator, membership: m, daemon: d}
 	m.apiHandler = (&httpapi.Server{
 		Backend: requests, Access: requests, Forward: informedLink{m.link}, Audit: d.audit, Metrics: d.answerMetrics,
 		Local:           requests.localState,
 		Nodes:           m.addresses,
+		Webhook:         m.gitSource.Webhook,
 		AskedForPrimary: func(r *http.Request) { m.balancers.Add(r.RemoteAddr, time.Now()) },
 		InClearText: func(r *http.Request) bool {
 			return transport.InClearText(r.Context()) && !clients.IsLocal(r)

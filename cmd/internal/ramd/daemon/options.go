@@ -22,6 +22,8 @@ import (
 // Options are the flags of ramd start.
 type Options struct {
 	SpecPath string
+	// Git is the source of the spec instead of SpecPath, if its URL is set. VarFiles are then paths in the repository.
+	Git spec.Source
 	// SpecRoot is the directory inside which the spec may read modules and files; empty for the spec's own. Unlike
 	// ramctrl, ramd does not assume the enclosing Git work tree, which can be all of /etc.
 	SpecRoot string
@@ -77,6 +79,9 @@ func (o Options) load(ctx context.Context) (specfile.Loaded, hclspec.Diagnostics
 
 // Read loads the spec and finds this node in it.
 func (o Options) Read(ctx context.Context) (Start, error) {
+	if o.Git.URL != "" {
+		return o.readGit(ctx)
+	}
 	if o.SpecPath == "" {
 		return o.startAlone()
 	}

@@ -52,7 +52,14 @@ func (s Sender) Send(ctx context.Context, n spec.Notify, m notify.Message) (answ
 	if len(n.Command) > 0 {
 		return s.run(ctx, n, m)
 	}
-	return s.post(ctx, n, m)
+	if n.SetsCommitStatus() {
+		return s.setStatuses(ctx, n, m)
+	}
+	body, err := m.Body(n.Format)
+	if err != nil {
+		return "", err
+	}
+	return s.request(ctx, n, http.MethodPost, "", body)
 }
 
 // Check returns an error if this host does not have or does not allow what a block needs. It sends nothing.
@@ -61,31 +68,53 @@ func (s Sender) Check(n spec.Notify) error {
 		_, err := s.user(n)
 		return err
 	}
-	_, err := s.address(n)
+	_, _, err := s.target(n)
 	return err
 }
 
-func (s Sender) post(ctx context.Context, n spec.Notify, m notify.Message) (string, error) {
-	to, err := s.address(n)
+// target returns the address of a receiver and its token, which is empty if the block has no token_file.
+func (s Sender) target(n spec.Notify) (to *url.URL, token string, err error) {
+	if to, err = s.address(n); err == nil && n.TokenFile != "" {
+		token, err = s.Host.ReadToken(n.TokenFile)
+	}
+	return to, token, err
+}
+
+// statusError is a response with an error status.
+type statusError struct {
+	error
+	code int
+}
+
+// request sends a request to the address of a receiver, followed by subpath.
+func (s Sender) request(ctx context.Context, n spec.Notify, method, subpath string, body []byte) (string, error) {
+	to, token, err := s.target(n)
 	if err != nil {
 		return "", err
 	}
-	hide := func(text string) string { return text }
-	if n.URLFile != "" {
-		hide = func(text string) string { return without(text, to) }
+	hide := func(text string) string {
+		if token != "" {
+			text = strings.ReplaceAll(text, token, "...")
+		}
+		if n.URLFile != "" {
+			text = without(text, to)
+		}
+		return text
 	}
-	body, err := m.Body(n.Format)
-	if err != nil {
-		return "", err
+	if subpath != "" {
+		to = to.JoinPath(subpath)
 	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, to.String(), bytes.NewReader(body))
+	request, err := http.NewRequestWithContext(ctx, method, to.String(), bytes.NewReader(body))
 	if err != nil {
 		return "", errors.New("this is not the address of a web service")
 	}
 	request.Header.Set("Content-Type", "application/json")
 	request.Header.Set("User-Agent", "ramd/"+buildinfo.Version)
+	if token != "" {
+		request.Header.Set("Authorization", "Bearer "+token)
+	}
 	client := http.Client{Transport: s.Transport, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 	response, err := client.Do(request)
 	if err != nil {
@@ -109,7 +138,7 @@ func (s Sender) post(ctx context.Context, n spec.Notify, m notify.Message) (stri
 		return "", fmt.Errorf("%s answers %s: it is somewhere else now, and ramd does not follow; write the new address", to.Host, status)
 	}
 	text, _ := io.ReadAll(io.LimitReader(response.Body, maxAnswer))
-	return firstLine(hide(string(text))), fmt.Errorf("%s answers %s", to.Host, status)
+	return firstLine(hide(string(text))), statusError{fmt.Errorf("%s answers %s", to.Host, status), response.StatusCode}
 }
 
 // firstLine returns the first line of a text, and at most maxLine bytes of it.

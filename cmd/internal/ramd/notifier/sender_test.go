@@ -194,3 +194,30 @@ func await(t *testing.T, what string, ok func() bool) {
 		}
 	}
 }
+
+func TestCommitStatusesThatAForgeRejects(t *testing.T) {
+	s, dir := sender(t, "")
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.EscapedPath() {
+		case "/projects/ops%2Fdb/statuses/known":
+		case "/projects/ops%2Fdb/statuses/repeated":
+			http.Error(w, `{"message":"Cannot transition status via :enqueue from :pending"}`, http.StatusBadRequest)
+		default:
+			http.Error(w, r.Header.Get("Authorization"), http.StatusNotFound)
+		}
+	}))
+	defer server.Close()
+	n := spec.Notify{Format: spec.NotifyGitLab, URL: server.URL + "/projects/ops%2Fdb", TokenFile: filepath.Join(dir, "forge.token")}
+	if err := os.WriteFile(n.TokenFile, []byte("MARKER\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for commits, delivered := range map[string]bool{"known": true, "repeated": true, "gone known": true, "known gone": false} {
+		var m notify.Message
+		for _, commit := range strings.Fields(commits) {
+			m.Statuses = append(m.Statuses, notify.CommitStatus{Commit: commit})
+		}
+		if response, err := s.Send(t.Context(), n, m); (err == nil) != delivered || strings.Contains(response, "MARKER") {
+			t.Errorf("%s: %q, %v", commits, response, err)
+		}
+	}
+}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/gitsync"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -238,4 +239,36 @@ func (m *methods) Health(_ context.Context) api.Health {
 
 func (m *methods) RamdHealth(_ context.Context) (api.RamdHealth, error) {
 	return noted[api.RamdHealth](m, "RamdHealth")
+}
+
+func (m *methods) RevisionDiff(_ context.Context, _, _ uint64) (api.RevisionDiff, error) {
+	return noted[api.RevisionDiff](m, "RevisionDiff")
+}
+
+func (m *methods) Source(_ context.Context) (api.SourceResponse, error) {
+	return noted[api.SourceResponse](m, "Source")
+}
+
+func (m *methods) CommitStatus(_ context.Context, _ string) (gitsync.CommitStatus, error) {
+	return noted[gitsync.CommitStatus](m, "CommitStatus")
+}
+
+func (m *methods) SyncSource(_ context.Context, _ api.SyncSourceRequest) error {
+	_, err := noted[struct{}](m, "SyncSource")
+	return err
+}
+
+func (m *methods) SuspendSource(_ context.Context, _ api.SuspendSourceRequest) error {
+	_, err := noted[struct{}](m, "SuspendSource")
+	return err
+}
+
+func (m *methods) ResumeSource(_ context.Context, _ api.ResumeSourceRequest) error {
+	_, err := noted[struct{}](m, "ResumeSource")
+	return err
+}
+
+func (m *methods) ApproveCommit(_ context.Context, _ api.ApproveCommitRequest) error {
+	_, err := noted[struct{}](m, "ApproveCommit")
+	return err
 }

@@ -106,6 +106,8 @@ func reference(t *testing.T) string {
 		}
 		fmt.Fprintf(&b, "| `%s %s` | %s | %s | %s | %s | %s |\n", r.Method, r.Path, role, r.AnsweredBy, request, w.name(r.Answer), r.Summary)
 	}
+	b.WriteString("\n`POST " + api.WebhookPath + "` starts a fetch of the Git source. It is authenticated by the secret of the " +
+		"[webhook](../../../examples/guides/gitops.md#webhook) instead of a token.\n")
 	b.WriteString("\n### Other names\n\nPrograms for similar daemons ask for these paths, which are the same requests. `GET " + metricsPath + "` returns the metrics of this node.\n\n| request | is |\n|---|---|\n")
 	for _, a := range aliases {
 		fmt.Fprintf(&b, "| `%s %s` | `%s %s` |\n", a.method, a.path, a.routeMethod, a.routePath)

@@ -26,6 +26,8 @@ type Server struct {
 	Nodes func() []string
 	// Metrics answers Prometheus. It needs no token.
 	Metrics http.HandlerFunc
+	// Webhook authenticates the push event of a Git forge and starts a fetch. It is called on the leader, and may be nil.
+	Webhook func(*http.Request) error
 	// AskedForPrimary is told of each health check that asks whether this node is the primary. It may be nil.
 	AskedForPrimary func(*http.Request)
 }
@@ -53,6 +55,9 @@ func (s *Server) Handler() http.Handler {
 	}
 	mux.HandleFunc("GET "+openAPIPath, answerOpenAPI)
 	mux.HandleFunc("GET "+metricsPath, func(w http.ResponseWriter, r *http.Request) { s.Metrics(w, r) })
+	if s.Webhook != nil {
+		mux.Handle("POST "+api.WebhookPath, api.ForwardToLeader(s.Forward, http.HandlerFunc(s.serveWebhook)))
+	}
 	s.addHealthChecks(mux)
 	s.addPatroniPaths(mux)
 	s.addPage(mux)
@@ -67,6 +72,18 @@ func (s *Server) Handler() http.Handler {
 		api.WriteError(w, api.Errorf(http.StatusMethodNotAllowed, "%s does not support %s: use %s", r.URL.Path, r.Method, list))
 	})
 	return s.shareWithNodes(mux)
+}
+
+// serveWebhook handles and audits the push event of a Git forge.
+func (s *Server) serveWebhook(w http.ResponseWriter, r *http.Request) {
+	route := api.Route{Role: api.Operator, Summary: "Start a fetch of the Git source."}
+	if err := s.Webhook(r); err != nil {
+		s.audit(route, r, stranger, err)
+		api.WriteError(w, err)
+		return
+	}
+	s.audit(route, r, "webhook", nil)
+	api.WriteData(w, struct{}{})
 }
 
 // allowedMethods returns the methods for which mux has a route to the path of r.

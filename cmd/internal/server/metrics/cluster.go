@@ -3,6 +3,7 @@ package metrics
 import (
 	"time"
 
+	"github.com/ramhq/ram/reconcile/gitsync"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -61,6 +62,9 @@ func AddCluster(set Set, rec *state.Record, s status.Status) {
 		of.Flag("ramd_notify_failing", "1 if the receiver of a notify block could not be told what has happened.", r.Failure != "")
 		of.Gauge("ramd_notify_waiting_events", "Events that the receiver of a notify block has yet to be told.", float64(r.Waiting))
 	}
+	if s.Source != nil {
+		addSource(set, *s.Source)
+	}
 	if s.Backups != nil {
 		addBackups(set, *s.Backups)
 	}
@@ -77,6 +81,20 @@ func addConditions(peer Set, conditions []status.Condition) {
 	}
 	for _, t := range status.ConditionTypes() {
 		peer.With("condition", string(t)).Gauge("ramd_node_condition", "1 if a node has the condition as a warning, 2 if it is critical, and 0 otherwise.", levels[t])
+	}
+}
+
+// addSource adds the state of the Git source.
+func addSource(set Set, s gitsync.Status) {
+	for _, of := range gitsync.States() {
+		set.With("state", string(of)).Flag("ramd_source_state", "1 for the current state of the Git source, 0 for the others.", s.State == of)
+	}
+	if c := s.CommitInfo; c.ID != "" {
+		set.With("commit", c.ID).With("author", c.Author).With("subject", c.Subject).With("signer", c.Signer).
+			Gauge("ramd_source_commit_info", "The applied commit of the Git source. Always 1.", 1)
+	}
+	if !s.FetchedAt.IsZero() {
+		set.Gauge("ramd_source_last_fetch_timestamp_seconds", "When this leader last fetched the Git source, in seconds since 1970.", float64(s.FetchedAt.Unix()))
 	}
 }
 

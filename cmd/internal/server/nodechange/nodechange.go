@@ -126,5 +126,5 @@ func (ch change) try(ctx context.Context, c Cluster) (api.NodesChanged, error) {
 		return none, err
 	}
 	note := fmt.Sprintf("the spec has changed: write revision %d into your spec file as well, with ramctrl spec pull", answer.Revision)
-	return api.NodesChanged{Revision: answer.Revision, Run: answer.Run, Node: node, Note: note}, nil
+	return api.NodesChanged{Revision: answer.Revision, Run: answer.Run, Node: node, Note: cmp.Or(answer.Override, note)}, nil
 }

@@ -66,7 +66,7 @@ func (b *Backend) answerPlan(plan reconcile.Plan, desired *spec.Cluster) api.Pla
 	}
 	plan.Warnings = append(plan.Warnings, status.ProgramWarnings(b.Leader.Observed())...)
 	plan.Spec = desired.PublicDigest()
-	return api.PlanAnswer{Plan: plan, Spec: newSealer(rec).seal(desired)}
+	return api.PlanAnswer{Plan: plan, Spec: newSealer(rec).seal(desired), Override: overrideWarning(rec, desired)}
 }
 
 // earlierRevision returns the latest revision with a digest; zero if there is none, or if it is in force.
@@ -104,7 +104,7 @@ const tryTimeout = 5 * time.Second
 
 // plan returns the plan of a spec, with what the hosts and the primary say of it.
 func (b *Backend) plan(ctx context.Context, desired *spec.Cluster, now bool) reconcile.Plan {
-	plan := b.planTried(ctx, desired, now)
+	plan := b.PlanOnHosts(ctx, desired, now)
 	if rec := b.Store.Record(); !plan.Refused() && plan.Restarts(rec.Primary) {
 		plan.NotSurviving = failover.LostByRestart(b.primaryOnly(ctx, rec))
 	}
@@ -122,10 +122,10 @@ func (b *Backend) primaryOnly(ctx context.Context, rec *state.Record) pg.Primary
 	return b.AskPrimary(ctx, rec.Primary)
 }
 
-// planTried returns the plan of a spec, with what the hosts say of it. If servers would have to restart,
+// PlanOnHosts returns the plan of a spec, with what the hosts say of it. If servers would have to restart,
 // each of them first tries whether PostgreSQL starts with its new settings; if not, the plan is
 // refused. A node that does not answer in time does not count: it tries them again before it restarts.
-func (b *Backend) planTried(ctx context.Context, desired *spec.Cluster, now bool) reconcile.Plan {
+func (b *Backend) PlanOnHosts(ctx context.Context, desired *spec.Cluster, now bool) reconcile.Plan {
 	checks := b.CheckHosts(ctx, desired)
 	rec, obs := b.Store.Record(), b.Leader.Observed()
 	obs.HostChecks, obs.IgnoreWindows = checks, now
@@ -183,7 +183,7 @@ func (b *Backend) Apply(ctx context.Context, r api.ApplyRequest) (api.ApplyAnswe
 	}
 	plan := b.plan(ctx, desired, r.Now)
 	plan.Spec = desired.PublicDigest()
-	answer := api.ApplyAnswer{Revision: plan.Revision, Plan: plan}
+	answer := api.ApplyAnswer{Revision: plan.Revision, Plan: plan, Override: overrideWarning(b.Store.Record(), desired)}
 	if err := refuseApply(b.Store.Record(), plan, r); err != nil {
 		return answer, err
 	}
@@ -192,7 +192,7 @@ func (b *Backend) Apply(ctx context.Context, r api.ApplyRequest) (api.ApplyAnswe
 	}
 	after, err := b.Store.ProposeRecord(ctx, state.Command{At: time.Now().UTC(), By: r.By, AcceptSpec: &state.AcceptSpec{
 		Spec: desired, Source: storedSource(r), Message: r.Message, Base: plan.Base.Revision, Trigger: r.Cause,
-		Steps: reconcile.StepsOfRun(plan), Immediate: r.Now,
+		Steps: reconcile.StepsOfRun(plan), Inputs: r.Inputs, Immediate: r.Now,
 	}})
 	if err != nil {
 		return answer, err

@@ -37,6 +37,7 @@ func (b *Backend) statusAndPlan(rec *state.Record, obs state.Observed, raft stat
 	s := status.Of(rec, obs, plan, raft)
 	s.Notify = b.Notifier.Status(rec)
 	s.Warnings = slices.Concat(s.Warnings, status.ReceiverWarnings(s.Notify))
+	s.Source = b.sourceStatus(rec, plan)
 	if !s.Raft.HasQuorum {
 		s.Converged = false
 		s.Warnings = append(s.Warnings, "no majority of the voters is up: this is what the node knew last, and nothing can be changed until more of them run")
@@ -94,7 +95,7 @@ func (b *Backend) Drift(context.Context) ([]status.NodeDrift, error) {
 func (b *Backend) History(context.Context) ([]state.Revision, error) {
 	list := b.Store.Record().Redacted().History
 	for i := range list {
-		list[i].Spec, list[i].Source = nil, ""
+		list[i].Spec, list[i].Source, list[i].Inputs = nil, "", state.Inputs{}
 	}
 	return list, nil
 }

@@ -53,6 +53,7 @@ type Backend struct {
 	Leader       Leader
 	Repositories repositories.Set
 	Notifier     Notifier
+	GitSource    GitSource
 
 	// StartSpec and StartSource are the spec that ramd was started with, and its text. They
 	// count until a first spec is applied.

@@ -2,6 +2,7 @@ package operator
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -26,7 +27,16 @@ func (b *Backend) Overview(ctx context.Context, zone *time.Location) (api.Overvi
 	if isPlanned && rec.Spec == nil {
 		plan = reconcile.Diff(b.StartSpec, rec, obs)
 	}
-	o, err := render.Overview(s, plan, render.Style{Color: true, Zone: zone, Now: time.Now()})
+	style := render.Style{Color: true, Zone: zone, Now: time.Now()}
+	o, err := render.Overview(s, plan, style)
+	var source, history strings.Builder
+	if s.Source != nil {
+		err = errors.Join(err, render.Source(&source, api.SourceResponse{Source: *s.Source, Pending: b.pendingPlan(rec, obs)}, style))
+	}
+	if len(rec.History) > 0 {
+		err = errors.Join(err, render.RecentHistory(&history, rec.History, style))
+	}
+	o.Source, o.History = source.String(), history.String()
 	if !isPlanned {
 		o.Plan = "Not known without a leader."
 	}

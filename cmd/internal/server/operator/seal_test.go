@@ -57,6 +57,10 @@ func TestAMarkHidesItsValueInTheWholeRecord(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	rec.History[0].Inputs = state.Inputs{Variables: map[string]string{"key": `"MARKER-1"`}, Files: map[string]string{"key": "MARKER-digest"}}
+	rec.History[1].Inputs = state.Inputs{Variables: map[string]string{"key": `"public"`}}
+	digest := rec.Spec.Digest()
+	rec.Source = state.Source{Digest: digest, HeadDigest: digest, Failed: &state.FailedCommit{Digest: digest}, Override: &state.Override{HeadDigest: digest}}
 	rec.PendingSpec = &state.ProposedSpec{Spec: reconciletest.MustSpec(t, withMarkers)}
 	fsm := statestore.NewFSM()
 	fsm.Set(rec)
@@ -72,6 +76,7 @@ func TestAMarkHidesItsValueInTheWholeRecord(t *testing.T) {
 	check(b.History(t.Context()))
 	check(b.Revision(t.Context(), 1))
 	check(b.Revision(t.Context(), 2))
+	check(b.RevisionDiff(t.Context(), 1, 2))
 	check(b.Observed(t.Context()))
 	check(b.Plan(t.Context(), api.PlanRequest{Spec: markedSpec(t)}))
 

@@ -130,6 +130,9 @@ function showOverview(overview) {
   show($("notes"), overview.notes);
   $("notes").hidden = !overview.notes;
   show($("plan"), overview.plan);
+  show($("source"), overview.source);
+  $("source-section").hidden = !overview.source;
+  show($("history"), overview.history || "No spec has been applied yet.");
   showBackups(overview.backups);
   show($("who"), `Logged in with the token ${overview.token}.`);
 }

@@ -1,0 +1,123 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strconv"
+
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/gitsync"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// WebhookPath receives the push events of a Git forge. It is authenticated by the source's webhook secret instead of a
+// token, so it is not among Routes.
+const WebhookPath = Prefix + "/source/webhook"
+
+// SourceResponse is the state of the Git source.
+type SourceResponse struct {
+	Source gitsync.Status `json:"source"`
+	// Pending is the plan that leads to the spec of the head commit. It is missing if that is the current spec or is invalid.
+	Pending *reconcile.Plan `json:"pending,omitempty"`
+}
+
+// SyncSourceRequest starts a fetch. The field fetching of the source's status is set until its result is known.
+type SyncSourceRequest struct {
+	// Retry permits a failed commit to be tried again.
+	Retry bool   `json:"retry,omitempty"`
+	By    string `json:"by,omitempty"`
+}
+
+// SuspendSourceRequest keeps new commits from being applied.
+type SuspendSourceRequest struct {
+	// For is the duration of the suspension, such as "4h". Without it, the suspension lasts until the source is resumed.
+	For    spec.Duration `json:"for,omitempty"`
+	Reason string        `json:"reason,omitempty"`
+	By     string        `json:"by,omitempty"`
+}
+
+// ResumeSourceRequest ends a suspension and an override. Ending an override needs the role admin.
+type ResumeSourceRequest struct {
+	By string `json:"by,omitempty"`
+}
+
+// ApproveCommitRequest approves the commit that awaits approval.
+type ApproveCommitRequest struct {
+	// Commit is its ID, or at least the first seven digits.
+	Commit string `json:"commit"`
+	// Effects are those that the operator has reviewed. The request is rejected if the commit has others. Without them,
+	// the effects in the source's status are approved.
+	Effects []string `json:"effects,omitempty"`
+	By      string   `json:"by,omitempty"`
+}
+
+// RevisionDiff is the difference between two revisions.
+type RevisionDiff struct {
+	// From and To are the revisions, without their specs and inputs.
+	From state.Revision `json:"from"`
+	To   state.Revision `json:"to"`
+	// Changes are the differences between the evaluated specs.
+	Changes []reconcile.Change `json:"changes"`
+	// Inputs are the variables and the files read by file() that differ, as the objects "variables" and "files".
+	Inputs []reconcile.Change `json:"inputs"`
+}
+
+func commitStatus(b Backend, r *http.Request) (gitsync.CommitStatus, error) {
+	return b.CommitStatus(r.Context(), r.PathValue("id"))
+}
+
+func revisionDiff(b Backend, r *http.Request) (RevisionDiff, error) {
+	to, err := strconv.ParseUint(r.PathValue("number"), 10, 64)
+	if err != nil {
+		return RevisionDiff{}, Errorf(http.StatusBadRequest, "%q is not a number", r.PathValue("number"))
+	}
+	from := to - min(to, 1)
+	if text := r.URL.Query().Get("from"); text != "" {
+		if from, err = strconv.ParseUint(text, 10, 64); err != nil {
+			return RevisionDiff{}, Errorf(http.StatusBadRequest, "from: %q is not a number", text)
+		}
+	}
+	return b.RevisionDiff(r.Context(), from, to)
+}
+
+// Source returns the state of the Git source.
+func (c *Client) Source(ctx context.Context) (SourceResponse, error) {
+	return get[SourceResponse](ctx, c, "/source")
+}
+
+// CommitStatus returns the outcome of a commit, given by its ID or a prefix.
+func (c *Client) CommitStatus(ctx context.Context, commit string) (gitsync.CommitStatus, error) {
+	return get[gitsync.CommitStatus](ctx, c, "/source/commits/"+url.PathEscape(commit))
+}
+
+// SyncSource starts a fetch.
+func (c *Client) SyncSource(ctx context.Context, request SyncSourceRequest) error {
+	_, err := post[struct{}](ctx, c, "/source/sync", request)
+	return err
+}
+
+// SuspendSource keeps new commits from being applied.
+func (c *Client) SuspendSource(ctx context.Context, request SuspendSourceRequest) error {
+	_, err := post[struct{}](ctx, c, "/source/suspend", request)
+	return err
+}
+
+// ResumeSource ends a suspension and an override.
+func (c *Client) ResumeSource(ctx context.Context, request ResumeSourceRequest) error {
+	_, err := post[struct{}](ctx, c, "/source/resume", request)
+	return err
+}
+
+// ApproveCommit approves the commit that awaits approval.
+func (c *Client) ApproveCommit(ctx context.Context, request ApproveCommitRequest) error {
+	_, err := post[struct{}](ctx, c, "/source/approve", request)
+	return err
+}
+
+// RevisionDiff returns the difference between two revisions.
+func (c *Client) RevisionDiff(ctx context.Context, from, to uint64) (RevisionDiff, error) {
+	return getQuery[RevisionDiff](ctx, c, fmt.Sprintf("/history/%d/diff", to), url.Values{"from": {strconv.FormatUint(from, 10)}})
+}

@@ -1,0 +1,223 @@
+// Package sourcecmd has the commands for a cluster that follows a Git source: ramctrl source and ramctrl wait.
+package sourcecmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/ctl/cli"
+	"github.com/ramhq/ram/cmd/internal/render"
+	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/reconcile/gitsync"
+	"github.com/ramhq/ram/spec"
+)
+
+type app struct{ *cli.App }
+
+// Commands returns the commands of this package.
+func Commands(of *cli.App) []*cobra.Command {
+	a := app{of}
+	source := &cobra.Command{
+		Use:   "source",
+		Short: "Show and control how the cluster follows its Git source",
+		Long: `A cluster whose spec has a source block fetches a Git branch and applies its commits.
+These commands show the state of the source, start a fetch, suspend and resume the
+source, and approve a commit.`,
+		Example: `  ramctrl source status
+  ramctrl source suspend --for 4h`,
+		Args: cobra.NoArgs,
+	}
+	source.AddCommand(a.statusCommand(), a.syncCommand(), a.suspendCommand(), a.resumeCommand(), a.approveCommand())
+	return []*cobra.Command{source, a.waitCommand()}
+}
+
+// withClient adapts an action that needs a client.
+func (a app) withClient(action func(context.Context, *api.Client, []string) error) func(*cobra.Command, []string) error {
+	return a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
+		client, err := a.Client()
+		if err != nil {
+			return err
+		}
+		return action(ctx, client, args)
+	})
+}
+
+func (a app) statusCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "status",
+		Short: "Show the applied commit, and the plan of a commit that is not applied",
+		Long: `Show the state of the source, the applied commit, and the head of the branch. If the
+head is not applied, also show the reason and its plan.
+
+The state is synced, out_of_sync, awaiting_approval, awaiting_window, suspended, failed
+or unreachable.`,
+		Example: `  ramctrl source status
+  ramctrl source status -o json | jq -r .source.state`,
+		Args: cobra.NoArgs,
+		RunE: a.withClient(func(ctx context.Context, client *api.Client, _ []string) error { return a.show(ctx, client) }),
+	}
+}
+
+func (a app) show(ctx context.Context, client *api.Client) error {
+	response, err := client.Source(ctx)
+	if err != nil {
+		return err
+	}
+	return a.print(response)
+}
+
+func (a app) print(response api.SourceResponse) error {
+	if a.JSON() {
+		return a.PrintJSON(response)
+	}
+	return render.Source(a.Sys.Stdout, response, a.Style())
+}
+
+// showAfterFetch waits for the fetch that a request has started, and prints the state. It fails if the source has.
+func (a app) showAfterFetch(ctx context.Context, client *api.Client) error {
+	for {
+		response, err := client.Source(ctx)
+		if err != nil {
+			return err
+		}
+		if response.Source.Fetching {
+			if !clock.Sleep(ctx, a.Timing.Failover) {
+				return errors.New("interrupted; the fetch continues: see ramctrl source status")
+			}
+			continue
+		}
+		if err := a.print(response); err != nil {
+			return err
+		}
+		if s := response.Source.State; s == gitsync.Failed || s == gitsync.Unreachable {
+			return cli.ExitError
+		}
+		return nil
+	}
+}
+
+func (a app) syncCommand() *cobra.Command {
+	var retry bool
+	cmd := &cobra.Command{
+		Use:   "sync",
+		Short: "Fetch the source now",
+		Long: `Fetch the source now, and show the result. The command does not wait for the rollout;
+ramctrl wait does. It ends neither a suspension nor an override.
+
+The exit code is 1 if the state is failed or unreachable.`,
+		Example: `  git push && ramctrl source sync
+  ramctrl source sync --retry`,
+		Args: cobra.NoArgs,
+	}
+	cmd.Flags().BoolVar(&retry, "retry", false, "try a failed commit again, after its cause was removed on the hosts")
+	cmd.RunE = a.withClient(func(ctx context.Context, client *api.Client, _ []string) error {
+		if err := client.SyncSource(ctx, api.SyncSourceRequest{Retry: retry, By: a.Sys.User}); err != nil {
+			return err
+		}
+		return a.showAfterFetch(ctx, client)
+	})
+	return cmd
+}
+
+func (a app) suspendCommand() *cobra.Command {
+	var duration time.Duration
+	var reason string
+	cmd := &cobra.Command{
+		Use:   "suspend",
+		Short: "Stop applying new commits",
+		Long: `Stop applying new commits until ramctrl source resume, or for a limited time. Failover,
+drift repair and a rollout in progress continue; ramctrl pause stops those.`,
+		Example: `  ramctrl source suspend --for 4h --reason "incident 4711"`,
+		Args:    cobra.NoArgs,
+	}
+	cmd.Flags().DurationVar(&duration, "for", 0, "`DURATION` after which the suspension ends, such as 4h (default: until ramctrl source resume)")
+	cmd.Flags().StringVar(&reason, "reason", "", "`TEXT` that is shown in the status")
+	cmd.RunE = a.withClient(func(ctx context.Context, client *api.Client, _ []string) error {
+		if cmd.Flags().Changed("for") && duration <= 0 {
+			return cli.Usagef("--for %s: write a positive duration, such as 4h", duration)
+		}
+		if err := client.SuspendSource(ctx, api.SuspendSourceRequest{For: spec.Duration(duration), Reason: reason, By: a.Sys.User}); err != nil {
+			return err
+		}
+		return a.show(ctx, client)
+	})
+	return cmd
+}
+
+func (a app) resumeCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "resume",
+		Short: "End a suspension and an override",
+		Long: `End a suspension and an override, and apply the head of the branch. This undoes manual
+changes of the spec that were not committed; ramctrl source status shows the plan
+beforehand. The usual approval rules apply. Ending an override needs the role admin.`,
+		Example: `  ramctrl source status
+  ramctrl source resume`,
+		Args: cobra.NoArgs,
+		RunE: a.withClient(func(ctx context.Context, client *api.Client, _ []string) error {
+			if err := client.ResumeSource(ctx, api.ResumeSourceRequest{By: a.Sys.User}); err != nil {
+				return err
+			}
+			return a.showAfterFetch(ctx, client)
+		}),
+	}
+}
+
+func (a app) approveCommand() *cobra.Command {
+	var autoApprove bool
+	cmd := &cobra.Command{
+		Use:   "approve COMMIT",
+		Short: "Approve the commit that awaits approval",
+		Long: `Show the plan of the commit that awaits approval, ask for confirmation, and approve it.
+The approval is valid only for that commit and the effects that were shown. A newer
+commit, or a further effect, needs another one.`,
+		Example: `  ramctrl source approve 3f9c2a1
+  ramctrl source approve 3f9c2a1 --auto-approve`,
+		Args: cobra.ExactArgs(1),
+	}
+	cmd.Flags().BoolVar(&autoApprove, "auto-approve", false, "do not ask for confirmation")
+	cmd.RunE = a.withClient(func(ctx context.Context, client *api.Client, args []string) error {
+		commit, err := commitID(args[0])
+		if err != nil {
+			return err
+		}
+		response, err := client.Source(ctx)
+		if err != nil {
+			return err
+		}
+		s := response.Source
+		switch {
+		case len(s.Effects) == 0:
+			return fmt.Errorf("no commit awaits approval: the state of the source is %s; see ramctrl source status", s.State)
+		case !gitsync.HasPrefix(s.Head, commit):
+			return fmt.Errorf("commit %s awaits approval, not %s; review it with ramctrl source status", s.HeadInfo.Short(), commit)
+		}
+		if err := render.Source(a.HumanOut(), response, a.Style()); err != nil {
+			return err
+		}
+		a.Say("")
+		question := fmt.Sprintf("Commit %s %s. Approve it?", s.HeadInfo.Short(), strings.Join(s.Effects, "; it "))
+		if err := a.Confirm(ctx, question, autoApprove); err != nil {
+			return err
+		}
+		request := api.ApproveCommitRequest{Commit: commit, Effects: s.Effects, By: a.Sys.User}
+		if err := client.ApproveCommit(ctx, request); err != nil {
+			return err
+		}
+		return a.showAfterFetch(ctx, client)
+	})
+	return cmd
+}
+
+func commitID(text string) (string, error) {
+	if id := strings.ToLower(text); gitsync.ValidID(id) {
+		return id, nil
+	}
+	return "", cli.Usagef("%q is not a commit ID: write at least seven hexadecimal digits, as git rev-parse HEAD prints them", text)
+}

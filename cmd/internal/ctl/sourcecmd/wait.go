@@ -1,0 +1,86 @@
+package sourcecmd
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/ctl/cli"
+	"github.com/ramhq/ram/cmd/internal/ctl/follow"
+	"github.com/ramhq/ram/reconcile/gitsync"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+func (a app) waitCommand() *cobra.Command {
+	var commit string
+	var timeout time.Duration
+	cmd := &cobra.Command{
+		Use:   "wait --commit COMMIT",
+		Short: "Wait until a commit is applied on all nodes",
+		Long: `Wait until a commit of the Git source, or a descendant of it, is applied on all nodes.
+The command keeps waiting while the commit awaits a fetch, an approval or a maintenance
+window, and while the cluster elects a leader. It needs only the role viewer.
+
+The exit code is 0 if the commit is applied, and 1 if it is rejected, has failed, or
+the timeout has expired.`,
+		Example: `  ramctrl wait --commit "$(git rev-parse HEAD)" --timeout 10m`,
+		Args:    cobra.NoArgs,
+	}
+	cmd.Flags().StringVar(&commit, "commit", "", "`ID` of the commit, or at least its first seven digits")
+	cmd.Flags().DurationVar(&timeout, "timeout", 10*time.Minute, "`DURATION` after which to stop waiting (0: never)")
+	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
+		if commit == "" {
+			return cli.Usagef("--commit is missing: name the commit to wait for")
+		}
+		id, err := commitID(commit)
+		if err != nil {
+			return err
+		}
+		client, err := a.Client()
+		if err != nil {
+			return err
+		}
+		return a.wait(ctx, client, id, timeout)
+	})
+	return cmd
+}
+
+// waitOutput is wait -o json.
+type waitOutput struct {
+	Format int `json:"format"`
+	// Outcome is one of the outcomes of package follow.
+	Outcome string `json:"outcome"`
+	gitsync.CommitStatus
+}
+
+func (a app) wait(ctx context.Context, client *api.Client, commit string, timeout time.Duration) error {
+	last := gitsync.CommitStatus{Commit: commit, State: state.CommitPending, Reason: "the cluster has not responded"}
+	poller := follow.Poller[gitsync.CommitStatus]{
+		View: follow.NewProgress(a.App), Every: a.Timing.Poll, Timeout: timeout,
+		Ask: func(ctx context.Context) (gitsync.CommitStatus, error) { return client.CommitStatus(ctx, commit) },
+		Read: func(_ time.Time, s gitsync.CommitStatus) follow.End {
+			if s.State == state.CommitPending && s.Reason != last.Reason {
+				a.Say("Waiting: %s", s.Reason)
+			}
+			last = s
+			return follow.End{Outcome: map[state.CommitState]string{state.CommitSuccess: follow.Done, state.CommitFailure: follow.Failed}[s.State]}
+		},
+	}
+	end := poller.Run(ctx)
+	if err := a.PrintResult(waitOutput{cli.OutputFormat, end.Outcome, last}); err != nil {
+		return err
+	}
+	switch end.Outcome {
+	case follow.Done:
+		a.Say("Commit %s is applied on all nodes (revision %d).", state.ShortID(commit), last.Revision)
+		return nil
+	case follow.Unknown:
+		return end.Err
+	case follow.Failed:
+		return fmt.Errorf("commit %s is not applied: %s", state.ShortID(commit), last.Reason)
+	}
+	return fmt.Errorf("stopped waiting for commit %s: %s", state.ShortID(commit), last.Reason)
+}

@@ -1,0 +1,300 @@
+// Package gitsource is the loop with which the Raft leader follows the spec's Git source. It fetches and inspects the
+// head commit, and proposes what package gitsync decides. It runs beside the leader's main loop, which never waits for it,
+// and keeps only caches: a new leader continues from the record.
+package gitsource
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"reflect"
+	"sync"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/gitsync"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// recheckInterval is how often the loop runs while it depends on reports, which do not change the record.
+const recheckInterval = 500 * time.Millisecond
+
+// Store is the replicated record.
+type Store interface {
+	Record() *state.Record
+	// Changed returns a channel that is closed when the record changes next.
+	Changed() <-chan struct{}
+	ProposeRecord(ctx context.Context, cmd state.Command) (*state.Record, error)
+}
+
+// Leader provides the reports of the nodes.
+type Leader interface {
+	ReadyToDecide() bool
+	Observed() state.Observed
+}
+
+// Config is the argument of New. All fields but Bootstrap are required.
+type Config struct {
+	Node   string
+	Reader Reader
+	// Bootstrap is the source until the first revision; nil if ramd was started without --git-url.
+	Bootstrap *spec.Source
+	Store     Store
+	Leader    Leader
+	// Plan returns the plan for a spec, including the checks on the hosts.
+	Plan   func(context.Context, *spec.Cluster) reconcile.Plan
+	Audit  func(api.AuditEntry)
+	Logger zerolog.Logger
+}
+
+// Loop follows the source while Run runs. Its other methods may be called concurrently at any time.
+type Loop struct {
+	cfg     Config
+	running sync.Mutex    // held by Run, whose next call may begin before the last one has ended
+	wake    chan struct{} // holds at most one value
+
+	mu sync.Mutex // guards what follows
+	// requested counts the requests for a fetch, and served those whose fetch has been processed.
+	requested, served uint64
+	head              *spec.Cluster
+	fetchedAt         time.Time
+}
+
+// New returns a Loop that does nothing until Run is called.
+func New(cfg Config) *Loop { return &Loop{cfg: cfg, wake: make(chan struct{}, 1)} }
+
+// Sync requests a fetch and returns at once. Requests that arrive during a fetch share the next one.
+func (l *Loop) Sync() {
+	l.mu.Lock()
+	l.requested++
+	l.mu.Unlock()
+	select {
+	case l.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Status describes the source; nil if the cluster follows none. The plan is that for the current revision.
+func (l *Loop) Status(rec *state.Record, plan reconcile.Plan) *gitsync.Status {
+	s := gitsync.StatusOf(rec, gitsync.Rules(rec, l.cfg.Bootstrap), plan, time.Now())
+	if s != nil {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		s.FetchedAt, s.Fetching = l.fetchedAt, l.served < l.requested
+	}
+	return s
+}
+
+// Head returns the spec of the head commit; nil if it is invalid, or this leader has not fetched it.
+func (l *Loop) Head() *spec.Cluster {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.head
+}
+
+// result is the outcome of one fetch.
+type result struct {
+	serves    uint64 // Loop.requested when the fetch began
+	rules     *spec.Source
+	candidate gitsync.Candidate
+	err       error
+}
+
+// basis is the part of the record on which a decision about a commit depends.
+type basis struct {
+	version, revision uint64
+	paused            bool
+}
+
+func basisOf(rec *state.Record) basis {
+	return basis{rec.Source.Version, rec.Revision, rec.Pause != nil}
+}
+
+// leadership is the state of one call of Run.
+type leadership struct {
+	*Loop
+	rules   *spec.Source
+	results chan result
+	// cancel ends the fetch in progress; nil if there is none.
+	cancel context.CancelFunc
+	// begun is Loop.requested when the last fetch began.
+	begun uint64
+	// latest is the last result under the current rules; nil if there is none. decided is the record for which it was
+	// processed; nil if it has not been.
+	latest  *result
+	decided *basis
+}
+
+// Run follows the source until ctx ends, which must be when this node ceases to be the leader.
+func (l *Loop) Run(ctx context.Context) {
+	l.running.Lock()
+	defer l.running.Unlock()
+	lead := leadership{Loop: l, results: make(chan result, 1)}
+	defer lead.close()
+	poll, recheck := time.NewTimer(0), time.NewTimer(0)
+	for ctx.Err() == nil {
+		changed := l.cfg.Store.Changed()
+		recheck.Stop()
+		if after := lead.round(ctx); after > 0 {
+			recheck.Reset(after)
+		}
+		select {
+		case <-ctx.Done():
+		case <-changed:
+		case <-l.wake:
+		case <-recheck.C:
+		case <-poll.C:
+			if lead.cancel == nil && lead.rules != nil {
+				l.Sync()
+			}
+		case r := <-lead.results:
+			lead.cancel()
+			lead.cancel = nil
+			if reflect.DeepEqual(r.rules, lead.rules) {
+				lead.latest, lead.decided = &r, nil
+				poll.Reset(r.rules.Interval.Std())
+			}
+		}
+	}
+}
+
+// close waits for the fetch in progress, and discards what another leader may outdate.
+func (l *leadership) close() {
+	if l.cancel != nil {
+		l.cancel()
+		<-l.results
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.served, l.head, l.fetchedAt = l.requested, nil, time.Time{}
+}
+
+// round starts a fetch if one was requested, and proposes the pending decisions. It returns the time after which it must
+// run again even if nothing changes; zero for never.
+func (l *leadership) round(ctx context.Context) time.Duration {
+	rec := l.cfg.Store.Record()
+	if rules := gitsync.Rules(rec, l.cfg.Bootstrap); !reflect.DeepEqual(rules, l.rules) {
+		if l.rules, l.latest = rules, nil; l.cancel != nil {
+			l.cancel()
+		}
+		l.Sync()
+	}
+	if l.rules == nil {
+		return 0
+	}
+	if !rec.Formed() || !l.cfg.Leader.ReadyToDecide() {
+		l.startFetch(ctx, rec)
+		return recheckInterval
+	}
+	rec, err := l.decide(ctx, rec)
+	switch {
+	case errors.Is(err, state.ErrStale), ctx.Err() != nil:
+		return recheckInterval
+	case err != nil:
+		l.cfg.Logger.Warn().Err(err).Msg("could not record the state of the Git source; retrying")
+		return recheckInterval
+	}
+	l.startFetch(ctx, rec)
+	switch s := rec.Source; {
+	case s.RollingOut && s.Override == nil:
+		return recheckInterval
+	case s.Suspension != nil && !s.Suspension.Until.IsZero():
+		return max(time.Millisecond, time.Until(s.Suspension.Until))
+	}
+	return 0
+}
+
+// startFetch begins a fetch if one was requested and none is in progress.
+func (l *leadership) startFetch(ctx context.Context, rec *state.Record) {
+	l.mu.Lock()
+	requested := l.requested
+	l.mu.Unlock()
+	if l.cancel != nil || l.begun == requested {
+		return
+	}
+	var previous gitsync.Candidate
+	if l.latest != nil {
+		previous = l.latest.candidate
+	}
+	ctx, l.cancel = context.WithCancel(ctx)
+	l.begun = requested
+	go func(r result) {
+		r.candidate, r.err = l.cfg.Reader.read(ctx, *r.rules, rec.Source, previous)
+		if ctx.Err() != nil {
+			r.rules = nil // discards the result
+		}
+		l.results <- r
+	}(result{serves: requested, rules: l.rules})
+}
+
+// decide proposes the progress of the rollout and the consequence of the latest fetch. It returns the resulting record.
+func (l *leadership) decide(ctx context.Context, rec *state.Record) (*state.Record, error) {
+	var obs state.Observed
+	if rec.Source.RollingOut {
+		obs = l.cfg.Leader.Observed()
+	}
+	rec, err := l.propose(ctx, rec, gitsync.Track(rec, obs, time.Now().UTC()))
+	r := l.latest
+	if err != nil || r == nil || l.decided != nil && *l.decided == basisOf(rec) {
+		return rec, err
+	}
+	if !reflect.DeepEqual(r.rules, gitsync.Rules(rec, l.cfg.Bootstrap)) {
+		return rec, state.ErrStale
+	}
+	var update *state.UpdateSource
+	switch {
+	case r.err != nil:
+		update = gitsync.FetchFailed(rec, r.err.Error(), isUnreachable(r.err), time.Now().UTC())
+	case !r.candidate.Current(rec): // an earlier commit was applied during the fetch
+		l.latest = nil
+		l.Sync()
+		return rec, nil
+	default:
+		plan := func(c *spec.Cluster) reconcile.Plan { return l.cfg.Plan(ctx, c) }
+		update = gitsync.Decide(rec, r.candidate, plan, time.Now().UTC())
+	}
+	if rec, err = l.propose(ctx, rec, update); err != nil {
+		return rec, err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.served = r.serves; r.err == nil && l.decided == nil {
+		l.head, l.fetchedAt = r.candidate.Spec, time.Now().UTC()
+	}
+	l.decided = new(basisOf(rec))
+	return rec, nil
+}
+
+// propose replicates an update, which may be nil, and returns the resulting record.
+func (l *Loop) propose(ctx context.Context, rec *state.Record, u *state.UpdateSource) (*state.Record, error) {
+	if u == nil {
+		return rec, nil
+	}
+	if err := ctx.Err(); err != nil {
+		return rec, err // the checks on the hosts were cut short
+	}
+	cmd := state.Command{At: time.Now().UTC(), By: l.cfg.Node, UpdateSource: u}
+	if u.Accept != nil {
+		cmd.By = u.Accept.Origin.Commit.Author
+	}
+	next, err := l.cfg.Store.ProposeRecord(ctx, cmd)
+	if err != nil {
+		return rec, err
+	}
+	for _, e := range u.Events {
+		l.cfg.Logger.Info().Str("event", e.Message).Str("reason", e.Reason).Msg("the state of the Git source has changed")
+	}
+	if u.Accept != nil {
+		commit := u.Accept.Origin.Commit
+		l.cfg.Audit(api.AuditEntry{
+			At: cmd.At, Who: "source", By: commit.Author, Remote: l.cfg.Node, Method: http.MethodPost, Path: api.Prefix + "/apply",
+			Action: fmt.Sprintf("Apply commit %s, %s.", commit.ID, commit.Describe()), Status: http.StatusOK,
+		})
+	}
+	return next, nil
+}

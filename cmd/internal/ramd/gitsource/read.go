@@ -1,0 +1,284 @@
+package gitsource
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/ramhq/ram/reconcile/gitsync"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+	"github.com/ramhq/ram/spec/gitrepo"
+	"github.com/ramhq/ram/spec/hostfile"
+	"github.com/ramhq/ram/spec/specfile"
+)
+
+const (
+	// inspectTimeout limits the verification and evaluation of a fetched commit.
+	inspectTimeout = 5 * time.Minute
+	// maxSignersBytes limits the allowed_signers file, which is stored in the record.
+	maxSignersBytes = 256 << 10
+	// maxEvaluations limits how often a spec is evaluated again because it names another path or other var_files.
+	maxEvaluations = 3
+)
+
+// Reader reads specs from Git on this host.
+type Reader struct {
+	// Dir is the directory of the mirror.
+	Dir string
+	// Host restricts the credential files that a source block may name.
+	Host hostfile.Host
+	// Options are the variables and the evaluator. The paths in them are ignored.
+	Options specfile.Options
+}
+
+// invalidError is a defect of a commit, as opposed to a failure of this host or of the remote.
+type invalidError struct{ error }
+
+func invalidf(format string, args ...any) error { return invalidError{fmt.Errorf(format, args...)} }
+
+// isUnreachable reports whether an error of Reader.read may pass without a change of the repository.
+func isUnreachable(err error) bool {
+	return !errors.Is(err, gitrepo.ErrNotFound) && !errors.Is(err, gitrepo.ErrTooLarge)
+}
+
+// Check returns an error if this host lacks git or a file that a source block names. It fetches nothing.
+func (r Reader) Check(s spec.Source) error {
+	if _, err := exec.LookPath("git"); err != nil {
+		return errors.New("git is not installed on this host; install it")
+	}
+	_, err := r.remote(s)
+	if err == nil && s.WebhookSecretFile != "" {
+		_, err = r.Host.ReadKeyFile(s.WebhookSecretFile)
+	}
+	return err
+}
+
+// remote reads the credentials of a source. They are read for every fetch, so that they can be rotated.
+func (r Reader) remote(s spec.Source) (gitrepo.Remote, error) {
+	var failed error
+	read := func(name string, read func(string) ([]byte, error)) []byte {
+		if name == "" {
+			return nil
+		}
+		content, err := read(name)
+		failed = cmp.Or(failed, err)
+		return content
+	}
+	remote := gitrepo.Remote{
+		URL: s.URL, Branch: s.Branch, Tags: s.Tag, Timeout: s.Timeout.Std(),
+		SSHKey: read(s.SSHKeyFile, r.Host.ReadKeyFile), KnownHosts: read(s.KnownHostsFile, r.Host.ReadPublicFile),
+		CA: read(s.CAFile, r.Host.ReadPublicFile),
+		Token: read(s.TokenFile, func(name string) ([]byte, error) {
+			token, err := r.Host.ReadToken(name)
+			return []byte(token), err
+		}),
+	}
+	return remote, failed
+}
+
+func (r Reader) fetch(ctx context.Context, s spec.Source) (*gitrepo.Mirror, state.Commit, error) {
+	remote, err := r.remote(s)
+	if err != nil {
+		return nil, state.Commit{}, err
+	}
+	mirror, err := gitrepo.OpenMirror(r.Dir)
+	if err != nil {
+		return nil, state.Commit{}, err
+	}
+	head, tag, err := mirror.Fetch(ctx, remote)
+	if errors.Is(err, gitrepo.ErrNotFound) {
+		err = fmt.Errorf("%w in %s; push it, or correct the source block with ramctrl apply", err, s.URL)
+	}
+	return mirror, state.Commit{ID: head.ID, Author: head.Author, Subject: head.Subject, Tag: tag}, err
+}
+
+// First returns the spec at the head of a source, with which a ramd finds its node and the other members. It uses a
+// temporary mirror instead of Dir, and verifies no signature: the leader does that before it applies a commit.
+func (r Reader) First(ctx context.Context, s spec.Source) (specfile.Loaded, error) {
+	tmp, err := os.MkdirTemp("", "ramd-git")
+	if err != nil {
+		return specfile.Loaded{}, err
+	}
+	defer os.RemoveAll(tmp)
+	r.Dir = filepath.Join(tmp, "git")
+	mirror, head, err := r.fetch(ctx, s)
+	if err != nil {
+		return specfile.Loaded{}, fmt.Errorf("fetch %s: %w", s.URL, err)
+	}
+	loaded, err := r.evaluate(ctx, mirror, head.ID, s)
+	if err == nil && loaded.Spec.Source == nil {
+		err = fmt.Errorf(`the spec has no source block; add source "git" with url = %q and path = %q to the cluster`, s.URL, s.Path)
+	}
+	if err != nil {
+		return loaded, fmt.Errorf("commit %s of %s: %w", head.Short(), s.URL, err)
+	}
+	return loaded, nil
+}
+
+// read fetches the head of a source and inspects it, unless previous is that inspection. Defects of the commit are
+// returned in the candidate, and not as an error.
+func (r Reader) read(ctx context.Context, s spec.Source, from state.Source, previous gitsync.Candidate) (gitsync.Candidate, error) {
+	mirror, head, err := r.fetch(ctx, s)
+	if err != nil {
+		return gitsync.Candidate{}, err
+	}
+	if previous.Commit.ID == head.ID && (previous.Base == from.Applied.ID || head.ID == from.Applied.ID) {
+		return previous, nil
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, inspectTimeout, fmt.Errorf("the inspection did not finish within %s", inspectTimeout))
+	defer cancel()
+	c := gitsync.Candidate{Commit: head, Base: from.Applied.ID}
+	err = r.inspect(ctx, mirror, s, from, &c)
+	if invalid, ok := errors.AsType[invalidError](err); ok && ctx.Err() == nil {
+		return gitsync.Candidate{Commit: head, Base: c.Base, Rewritten: c.Rewritten, Invalid: invalid.Error()}, nil
+	}
+	if err != nil {
+		return gitsync.Candidate{}, fmt.Errorf("inspect commit %s: %w", head.Short(), err)
+	}
+	return c, nil
+}
+
+// inspect completes a candidate. It evaluates no commit whose signatures are required and not valid.
+func (r Reader) inspect(ctx context.Context, mirror *gitrepo.Mirror, s spec.Source, from state.Source, c *gitsync.Candidate) error {
+	if c.Base != "" {
+		descends, err := mirror.IsAncestor(ctx, c.Base, c.Commit.ID)
+		if err != nil && !errors.Is(err, gitrepo.ErrNotFound) {
+			return err
+		}
+		c.Rewritten = !descends
+	}
+	if err := verify(ctx, mirror, s.AllowedSigners, from.Signers, c); err != nil {
+		return err
+	}
+	loaded, err := r.evaluate(ctx, mirror, c.Commit.ID, s)
+	if err != nil {
+		return err
+	}
+	c.Spec, c.Text, c.Inputs = loaded.Spec, loaded.Text(), state.Inputs(loaded.Inputs)
+	next := loaded.Spec.Source
+	if next == nil || next.AllowedSigners == "" {
+		return nil
+	}
+	if c.Signers, err = readSigners(ctx, mirror, c.Commit.ID, next.AllowedSigners); err != nil {
+		return err
+	}
+	if c.Base == "" && s.AllowedSigners == "" { // the first commit of a new cluster has no rules but its own
+		return verify(ctx, mirror, next.AllowedSigners, c.Signers, c)
+	}
+	return nil
+}
+
+// verify checks the signature of each first-parent commit after the candidate's base against the signers file of the
+// commit before it, and sets the candidate's signer. Signers is the file of the base, if the record has it.
+//
+// The chain begins at the base even if that is not the first commit's parent, so a merge or a force-push cannot bring an
+// older signers file back. Without a base the head is checked against its own file. After a force-push only the head is
+// checked, because a new leader cannot tell where the histories diverge; the commit needs approval in any case.
+func verify(ctx context.Context, mirror *gitrepo.Mirror, file, signers string, c *gitsync.Candidate) (err error) {
+	if file == "" {
+		return nil
+	}
+	chain := []gitrepo.Commit{{ID: c.Commit.ID}}
+	if c.Base != "" && !c.Rewritten {
+		if chain, err = mirror.FirstParents(ctx, c.Base, c.Commit.ID); err != nil {
+			return err
+		}
+	}
+	before := cmp.Or(c.Base, c.Commit.ID)
+	for i, commit := range chain {
+		if i > 0 || signers == "" {
+			if signers, err = readSigners(ctx, mirror, before, file); err != nil {
+				return err
+			}
+		}
+		c.Commit.Signer, err = mirror.Verify(ctx, commit.ID, []byte(signers))
+		if errors.Is(err, gitrepo.ErrBadSignature) {
+			return invalidf("commit %s has %w; replace it with a commit that is signed by a key in %s of commit %s",
+				state.ShortID(commit.ID), err, file, state.ShortID(before))
+		}
+		if err != nil {
+			return err
+		}
+		before = commit.ID
+	}
+	return nil
+}
+
+func readSigners(ctx context.Context, mirror *gitrepo.Mirror, commit, file string) (string, error) {
+	content, err := mirror.ReadFile(ctx, commit, path.Clean(file))
+	switch {
+	case errors.Is(err, gitrepo.ErrNotFound), err == nil && len(content) == 0:
+		return "", invalidf("the allowed_signers file %s is missing or empty in commit %s", file, state.ShortID(commit))
+	case errors.Is(err, gitrepo.ErrTooLarge), len(content) > maxSignersBytes:
+		return "", invalidf("the allowed_signers file %s has more than %d kB", file, maxSignersBytes>>10)
+	}
+	return string(content), err
+}
+
+// evaluate returns the spec of a commit. If the spec's own source block names another path or other var_files in the same
+// branch, the result is that of the new ones, as it would be after the next fetch.
+func (r Reader) evaluate(ctx context.Context, mirror *gitrepo.Mirror, commit string, s spec.Source) (specfile.Loaded, error) {
+	dir, err := mirror.TempDir()
+	if err != nil {
+		return specfile.Loaded{}, err
+	}
+	defer os.RemoveAll(dir)
+	if err := mirror.Export(ctx, commit, dir); errors.Is(err, gitrepo.ErrTooLarge) {
+		return specfile.Loaded{}, invalidError{err}
+	} else if err != nil {
+		return specfile.Loaded{}, err
+	}
+	opts := r.Options
+	opts.Root, opts.Confined, opts.VarFiles = dir, true, nil
+	for range maxEvaluations {
+		if _, err := os.Stat(filepath.Join(dir, s.Path)); err != nil {
+			return specfile.Loaded{}, invalidf("the path %s does not exist in the commit; restore it, or correct the path", s.Path)
+		}
+		opts.SourceVarFiles = s.VarFiles
+		loaded, diagnostics, err := specfile.Load(ctx, []string{path.Clean(s.Path)}, opts)
+		if err != nil {
+			return loaded, invalidError{err}
+		}
+		if diagnostics.HasErrors() {
+			return loaded, invalidf("the spec is not valid: %s", diagnostics.First())
+		}
+		next := loaded.Spec.Source
+		if next == nil || next.URL != s.URL || next.Ref() != s.Ref() ||
+			path.Clean(next.Path) == path.Clean(s.Path) && slices.Equal(next.VarFiles, s.VarFiles) {
+			return loaded, nil
+		}
+		s = *next
+	}
+	return specfile.Loaded{}, invalidf("the path and var_files of the source block lead to a spec that names others again")
+}
+
+// Ancestry locates a commit, given by its ID or a prefix, relative to the applied commit and the head. A commit that this
+// leader has not fetched is an ancestor of neither.
+func (l *Loop) Ancestry(ctx context.Context, s state.Source, commit string) gitsync.Ancestry {
+	if gitsync.HasPrefix(s.Applied.ID, commit) {
+		return gitsync.Ancestry{OfApplied: true, OfHead: true}
+	}
+	if gitsync.HasPrefix(s.Head.ID, commit) {
+		return gitsync.Ancestry{OfHead: true}
+	}
+	repo, err := gitrepo.ReadMirror(l.cfg.Reader.Dir)
+	if err != nil {
+		return gitsync.Ancestry{}
+	}
+	found, err := repo.Resolve(ctx, commit)
+	if err != nil || !gitsync.HasPrefix(found.ID, commit) { // a tag can have a hexadecimal name
+		return gitsync.Ancestry{}
+	}
+	var in gitsync.Ancestry
+	in.OfApplied, _ = repo.IsAncestor(ctx, found.ID, s.Applied.ID)
+	in.OfHead, _ = repo.IsAncestor(ctx, found.ID, s.Head.ID)
+	return in
+}

@@ -1,0 +1,36 @@
+package notifier
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strings"
+
+	"github.com/ramhq/ram/reconcile/notify"
+	"github.com/ramhq/ram/spec"
+)
+
+// setStatuses reports the commit statuses of a message to a forge. A test message only reads the repository, which shows
+// whether the URL and the token are valid.
+func (s Sender) setStatuses(ctx context.Context, n spec.Notify, m notify.Message) (response string, err error) {
+	if m.Test {
+		return s.request(ctx, n, http.MethodGet, "", nil)
+	}
+	for i, status := range m.Statuses {
+		body, err := status.Body(n.Format, m.Cluster)
+		if err != nil {
+			return "", err
+		}
+		response, err = s.request(ctx, n, http.MethodPost, "statuses/"+status.Commit, body)
+		rejected, ok := errors.AsType[statusError](err)
+		switch {
+		case err == nil:
+		case ok && strings.Contains(response, "Cannot transition status"): // GitLab has this status already
+		case ok && i < len(m.Statuses)-1 && (rejected.code == http.StatusNotFound || rejected.code == http.StatusUnprocessableEntity):
+			// The commit was force-pushed away. If the URL is wrong instead, the last one fails too.
+		default:
+			return response, err
+		}
+	}
+	return response, nil
+}

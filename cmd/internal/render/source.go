@@ -1,0 +1,111 @@
+package render
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/gitsync"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+func sourceState(s gitsync.State, style Style) string {
+	switch s {
+	case gitsync.Synced:
+		return style.Good(string(s))
+	case gitsync.Failed, gitsync.Unreachable:
+		return style.Bad(string(s))
+	}
+	return style.Notice(string(s))
+}
+
+func commitLine(c state.Commit) string {
+	if c.ID == "" {
+		return "none"
+	}
+	return c.Short() + " " + oneLine(c.Describe())
+}
+
+// statusSource writes the source's lines in the heading of a status.
+func statusSource(out *strings.Builder, s *gitsync.Status, style Style) {
+	if s == nil {
+		return
+	}
+	fmt.Fprintf(out, "  source %s   commit %s\n", sourceState(s.State, style), commitLine(s.CommitInfo))
+	if s.Reason != "" {
+		fmt.Fprintf(out, "    %s\n", oneLine(s.Reason))
+	}
+}
+
+// Source writes the state of the Git source, and the plan that leads to its head commit if that is not applied.
+func Source(w io.Writer, r api.SourceResponse, style Style) error {
+	var out strings.Builder
+	s := r.Source
+	line := func(name, text string) { fmt.Fprintf(&out, "  %-10s  %s\n", name, text) }
+	fmt.Fprintf(&out, "Source %s\n", sourceState(s.State, style))
+	if s.Reason != "" {
+		fmt.Fprintf(&out, "  %s\n\n", oneLine(s.Reason))
+	}
+	line("repository", oneLine(fmt.Sprintf("%s, %s, path %s", s.URL, s.Ref, s.Path)))
+	line("applied", commitLine(s.CommitInfo))
+	if s.Head != s.Commit {
+		line("head", commitLine(s.HeadInfo))
+	}
+	if o := s.Override; o != nil {
+		line("override", fmt.Sprintf("revision %d by %s at %s", o.Revision, oneLine(o.By), style.stamp(o.At)))
+	}
+	if !s.FetchedAt.IsZero() {
+		line("fetched", style.stamp(s.FetchedAt))
+	}
+	if r.Pending != nil {
+		fmt.Fprintf(&out, "\nNot applied from commit %s:\n", s.HeadInfo.Short())
+		if err := Plan(&out, *r.Pending, style); err != nil {
+			return err
+		}
+	}
+	_, err := io.WriteString(w, out.String())
+	return err
+}
+
+// RevisionDiff writes the difference between two revisions in the notation of a plan.
+func RevisionDiff(w io.Writer, d api.RevisionDiff, style Style) error {
+	var out strings.Builder
+	r := planText{out: &out, style: style}
+	for i, revision := range []state.Revision{d.From, d.To} {
+		origin := oneLine("by " + revision.By)
+		if revision.Origin != nil {
+			origin = "commit " + commitLine(revision.Origin.Commit)
+		}
+		r.printf("%s revision %d, %s, %s\n", []string{"---", "+++"}[i], revision.Number, style.stamp(revision.At), origin)
+	}
+	r.printf("\n")
+	for _, c := range d.Changes {
+		r.change(c)
+	}
+	for _, c := range d.Inputs {
+		r.inputChange(c)
+	}
+	if len(d.Changes)+len(d.Inputs) == 0 {
+		r.printf("No changes.\n")
+	}
+	_, err := io.WriteString(w, strings.TrimRight(out.String(), "\n")+"\n")
+	return err
+}
+
+// inputChange writes changed variables, whose values are HCL expressions already, or files, which have no values.
+func (r *planText) inputChange(c reconcile.Change) {
+	r.printf("  %s %s\n", r.symbol(c.Action), r.style.Bold(c.Object))
+	for _, a := range c.Attributes {
+		text := a.Name
+		switch {
+		case a.Old != "" && a.New != "":
+			text += " = " + a.Old + " -> " + a.New
+		case a.Old+a.New != "":
+			text += " = " + a.Old + a.New
+		}
+		r.printf("      %s %s\n", r.symbol(a.Action), oneLine(text))
+	}
+	r.printf("\n")
+}

@@ -1,0 +1,179 @@
+package operator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/access"
+	"github.com/ramhq/ram/reconcile/gitsync"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// GitSource is the loop that follows the spec's Git source on the leader.
+type GitSource interface {
+	// Status describes the source; nil if the cluster follows none. The plan is that for the current revision.
+	Status(rec *state.Record, plan reconcile.Plan) *gitsync.Status
+	// Head returns the spec of the head commit; nil if there is no valid one.
+	Head() *spec.Cluster
+	// Sync requests a fetch and returns at once.
+	Sync()
+	Ancestry(ctx context.Context, s state.Source, commit string) gitsync.Ancestry
+}
+
+var errNoSource = api.Errorf(http.StatusConflict, `the cluster follows no Git source: add a source "git" block to its spec and apply it`)
+
+// sourceStatus describes the source; nil if the cluster follows none.
+func (b *Backend) sourceStatus(rec *state.Record, plan reconcile.Plan) *gitsync.Status {
+	if b.GitSource == nil {
+		return nil
+	}
+	return b.GitSource.Status(rec, plan)
+}
+
+// currentPlan returns the plan for the current revision; an empty one if there is none.
+func currentPlan(rec *state.Record, obs state.Observed) reconcile.Plan {
+	if rec.Spec == nil {
+		return reconcile.Plan{}
+	}
+	return reconcile.Diff(rec.Spec, rec, obs)
+}
+
+// Source implements api.Backend.
+func (b *Backend) Source(context.Context) (api.SourceResponse, error) {
+	rec, obs := b.Store.Record(), b.Leader.Observed()
+	s := b.sourceStatus(rec, currentPlan(rec, obs))
+	if s == nil {
+		return api.SourceResponse{}, errNoSource
+	}
+	return api.SourceResponse{Source: *s, Pending: b.pendingPlan(rec, obs)}, nil
+}
+
+// pendingPlan returns the plan that leads to the head commit, or nil. Viewers request it, so nothing is tried on the hosts.
+func (b *Backend) pendingPlan(rec *state.Record, obs state.Observed) *reconcile.Plan {
+	head := b.GitSource.Head()
+	if head == nil || rec.Spec != nil && rec.Spec.Digest() == head.Digest() {
+		return nil
+	}
+	plan := reconcile.Diff(head, rec, obs)
+	plan.Spec = head.PublicDigest()
+	return &plan
+}
+
+// CommitStatus implements api.Backend.
+func (b *Backend) CommitStatus(ctx context.Context, commit string) (gitsync.CommitStatus, error) {
+	if !gitsync.ValidID(commit) {
+		return gitsync.CommitStatus{}, api.Errorf(http.StatusBadRequest, "%q is not a commit ID: write at least seven hexadecimal digits", commit)
+	}
+	rec := b.Store.Record()
+	plan := currentPlan(rec, b.Leader.Observed())
+	if b.sourceStatus(rec, plan) == nil {
+		return gitsync.CommitStatus{}, errNoSource
+	}
+	return gitsync.CommitStatusOf(rec, commit, b.GitSource.Ancestry(ctx, rec.Source, commit), plan, time.Now()), nil
+}
+
+// updateSource proposes the update that decide returns, if any, and then requests a fetch. It decides again if the state of
+// the source has changed in between.
+func (b *Backend) updateSource(ctx context.Context, by string, decide func(*state.Record) (*state.UpdateSource, error)) error {
+	for {
+		rec := b.Store.Record()
+		if b.sourceStatus(rec, reconcile.Plan{}) == nil {
+			return errNoSource
+		}
+		update, err := decide(rec)
+		if update != nil {
+			err = b.Store.Propose(ctx, state.Command{At: time.Now().UTC(), By: by, UpdateSource: update})
+		}
+		if err == nil {
+			b.GitSource.Sync()
+		}
+		if !errors.Is(err, state.ErrStale) {
+			return err
+		}
+	}
+}
+
+// SyncSource implements api.Backend.
+func (b *Backend) SyncSource(ctx context.Context, r api.SyncSourceRequest) error {
+	return b.updateSource(ctx, r.By, func(rec *state.Record) (*state.UpdateSource, error) {
+		if !r.Retry {
+			return nil, nil
+		}
+		return gitsync.Retry(rec, r.By), nil
+	})
+}
+
+// SuspendSource implements api.Backend.
+func (b *Backend) SuspendSource(ctx context.Context, r api.SuspendSourceRequest) error {
+	if r.For < 0 {
+		return api.Errorf(http.StatusBadRequest, "for: the duration must not be negative")
+	}
+	suspension := state.Suspension{By: r.By, At: time.Now().UTC(), Reason: r.Reason}
+	if r.For > 0 {
+		suspension.Until = suspension.At.Add(r.For.Std())
+	}
+	return b.updateSource(ctx, r.By, func(rec *state.Record) (*state.UpdateSource, error) { return gitsync.Suspend(rec, suspension), nil })
+}
+
+// ResumeSource implements api.Backend.
+func (b *Backend) ResumeSource(ctx context.Context, r api.ResumeSourceRequest) error {
+	return b.updateSource(ctx, r.By, func(rec *state.Record) (*state.UpdateSource, error) {
+		if o := rec.Source.Override; o != nil && !api.HolderIn(ctx).Role.Includes(access.Admin) {
+			return nil, api.Errorf(http.StatusForbidden, "this would undo revision %d of %s, which needs a token with the role %s",
+				o.Revision, o.By, access.Admin)
+		}
+		return gitsync.Resume(rec, r.By), nil
+	})
+}
+
+// ApproveCommit implements api.Backend.
+func (b *Backend) ApproveCommit(ctx context.Context, r api.ApproveCommitRequest) error {
+	return b.updateSource(ctx, r.By, func(rec *state.Record) (*state.UpdateSource, error) {
+		update, err := gitsync.Approve(rec, r.Commit, r.Effects, r.By)
+		if err != nil {
+			return nil, api.Errorf(http.StatusConflict, "%s", err)
+		}
+		return update, nil
+	})
+}
+
+// overrideWarning returns the warning for applying a spec without a commit; empty if it does not concern a Git source.
+func overrideWarning(rec *state.Record, desired *spec.Cluster) string {
+	if rec.Spec == nil || rec.Spec.Source == nil {
+		return ""
+	}
+	switch digest := desired.Digest(); {
+	case digest == rec.Spec.Digest(), digest == rec.Source.HeadDigest:
+		return ""
+	case desired.Source == nil:
+		return fmt.Sprintf("this spec has no source block, so the cluster stops following %s", rec.Spec.Source.URL)
+	}
+	return fmt.Sprintf("the cluster follows %s, and this change overrides it until ramctrl source resume or the next commit "+
+		"that changes the spec; to keep it, run ramctrl spec pull in a checkout and commit the result", rec.Spec.Source.URL)
+}
+
+// RevisionDiff implements api.Backend.
+func (b *Backend) RevisionDiff(_ context.Context, from, to uint64) (api.RevisionDiff, error) {
+	rec := b.Store.Record()
+	sensitive := rec.SensitiveValues()
+	var stored, shown [2]state.Revision
+	for i, number := range []uint64{from, to} {
+		at := slices.IndexFunc(rec.History, func(r state.Revision) bool { return r.Number == number })
+		if at < 0 {
+			return api.RevisionDiff{}, api.Errorf(http.StatusNotFound, "there is no revision %d: see ramctrl history", number)
+		}
+		stored[i] = rec.History[at]
+		shown[i] = sensitive.Revision(stored[i], (*spec.Cluster).Redacted)
+		stored[i].Spec, stored[i].Inputs.Variables = sensitive.Mark(stored[i].Spec), shown[i].Inputs.Variables
+		shown[i].Spec, shown[i].Source, shown[i].Inputs = nil, "", state.Inputs{}
+	}
+	changes, inputs := reconcile.RevisionChanges(stored[0], stored[1])
+	return api.RevisionDiff{From: shown[0], To: shown[1], Changes: changes, Inputs: inputs}, nil
+}

@@ -1,0 +1,118 @@
+package gitsync
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// Effects that do not depend on the plan's details. An approval is bound to the texts of effects, so none may contain a
+// value that changes by itself, such as a size or a time.
+const (
+	effectDisrupts = "restarts PostgreSQL or interrupts clients"
+	effectChanges  = "changes the spec"
+)
+
+func (u *update) rewriteEffects(c Candidate) []string {
+	if !c.Rewritten || c.Commit.ID == u.rec.Source.Applied.ID {
+		return nil
+	}
+	return []string{fmt.Sprintf("is not a descendant of the applied commit %s (force-push)", u.rec.Source.Applied.Short())}
+}
+
+// planEffects returns the effects of a plan that need approval under the current revision. Each completes the sentence
+// "The commit ...".
+func planEffects(rec *state.Record, plan reconcile.Plan) (effects []string) {
+	if plan.Summary.Destructive {
+		for _, destroyed := range plan.Destroyed() {
+			effects = append(effects, "destroys "+destroyed)
+		}
+	}
+	for _, o := range plan.Blocked {
+		if o.AwaitsApply {
+			effects = append(effects, fmt.Sprintf("creates a server on %s where other files are: %s", o.Node, o.Reason))
+		}
+	}
+	if rec.Spec == nil {
+		return effects
+	}
+	level := rec.Spec.Source.RequireApprovalFor
+	if level != spec.ApproveDestructive && disrupts(rec, plan) {
+		effects = append(effects, effectDisrupts)
+	}
+	if level == spec.ApproveAll {
+		effects = append(effects, effectChanges)
+	}
+	return effects
+}
+
+// disrupts reports whether a plan causes a restart or an interruption that the current run does not have already. The
+// attributes count as well as the steps, because no steps are planned during a failover or for a stopped server.
+func disrupts(rec *state.Record, plan reconcile.Plan) bool {
+	for _, c := range plan.Changes {
+		if !c.Drift && slices.ContainsFunc(c.Attributes, func(a reconcile.Attribute) bool { return a.Forces == "restart" }) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(plan.Steps, func(s reconcile.Step) bool {
+		if s.Kind != state.StepRestart && s.Interrupts == "" {
+			return false
+		}
+		return rec.Run == nil || !slices.ContainsFunc(rec.Run.Steps, func(known state.RunStep) bool {
+			return known.ID == s.ID && (known.State == state.StepPending || known.State == state.StepRunning)
+		})
+	})
+}
+
+// approved reports whether an operator has approved all effects of the commit. Otherwise it holds the commit.
+func (u *update) approved(c Candidate, effects []string) bool {
+	s := &u.Source
+	if len(effects) == 0 || s.Approval != nil && s.Approval.Commit == c.Commit.ID && isSubset(effects, s.Approval.Effects) {
+		return true
+	}
+	if !slices.Equal(s.Unapproved, effects) {
+		u.commitEvent(s.Head, state.CommitPending, state.Warning, "awaits approval: ramctrl source approve "+c.Commit.Short(),
+			"it "+strings.Join(effects, "; it "))
+	}
+	s.Rejection, s.Unapproved, s.Approval = "", effects, nil
+	return false
+}
+
+func isSubset(some, all []string) bool {
+	return !slices.ContainsFunc(some, func(e string) bool { return !slices.Contains(all, e) })
+}
+
+// Approve returns the update that approves the commit that awaits approval. Commit is its ID or a prefix of it. Effects
+// are those that the operator has seen; nil stands for the recorded ones. If the commit has further effects when it is
+// planned again, it awaits another approval.
+func Approve(rec *state.Record, commit string, effects []string, by string) (*state.UpdateSource, error) {
+	u := newUpdate(rec)
+	s := &u.Source
+	switch {
+	case len(s.Unapproved) == 0:
+		return nil, fmt.Errorf("commit %s does not await approval, and neither does any other; see ramctrl source status", commit)
+	case !HasPrefix(s.Head.ID, commit):
+		return nil, fmt.Errorf("commit %s awaits approval, not %s; review it with ramctrl source status", s.Head.Short(), commit)
+	case effects != nil && !isSubset(s.Unapproved, effects):
+		return nil, fmt.Errorf("the effects of commit %s have changed; review them with ramctrl source status", s.Head.Short())
+	}
+	s.Approval = &state.Approval{Commit: s.Head.ID, Effects: s.Unapproved, By: by}
+	s.Unapproved = nil
+	u.event(state.Info, fmt.Sprintf("commit %s was approved by %s", s.Head.Short(), by), "it "+strings.Join(s.Approval.Effects, "; it "))
+	return u.command(), nil
+}
+
+// minPrefix is the length of the shortest abbreviation of a commit ID, which is Git's default.
+const minPrefix = 7
+
+// ValidID reports whether text is a commit ID or an abbreviation of at least seven digits, in lower case.
+func ValidID(text string) bool {
+	return len(text) >= minPrefix && len(text) <= 64 && strings.Trim(text, "0123456789abcdef") == ""
+}
+
+// HasPrefix reports whether prefix is a valid abbreviation of a commit ID.
+func HasPrefix(id, prefix string) bool { return ValidID(prefix) && strings.HasPrefix(id, prefix) }

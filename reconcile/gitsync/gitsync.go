@@ -1,0 +1,256 @@
+// Package gitsync decides how a cluster follows its Git source: whether the fetched commit is applied, rejected or held
+// for approval, and when its rollout has completed or failed. All functions are pure. They return a state.UpdateSource
+// for the leader to propose, which is rejected if the source's state or the spec has changed since.
+//
+// The rules, in the order in which Decide applies them:
+//
+//  1. Nothing is applied while the source is suspended or the cluster is paused.
+//  2. A commit with a bad signature or an invalid spec is rejected.
+//  3. An override lasts until a commit changes the spec.
+//  4. A spec with which PostgreSQL did not start is not tried again.
+//  5. A commit whose plan is refused is rejected, and checked again after the next fetch.
+//  6. Rewritten history, and the effects that require_approval_for selects, need an approval of that commit.
+//
+// Only the head of the branch is considered, so a newer commit supersedes one that waits or has failed. All rules come
+// from the current revision, never from the commit.
+package gitsync
+
+import (
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// Rules returns the source block that applies to the next commit; nil if the cluster follows no source. Before the first
+// revision that is bootstrap, which comes from the flags of ramd start and may be nil.
+func Rules(rec *state.Record, bootstrap *spec.Source) *spec.Source {
+	switch {
+	case rec.Spec == nil:
+		return bootstrap
+	case rec.Releasing():
+		return nil
+	}
+	return rec.Spec.Source
+}
+
+// Candidate is a fetched commit with the result of its inspection.
+type Candidate struct {
+	Commit state.Commit
+	// Base is the ID of the applied commit against which ancestry and signatures were checked; empty if there was none.
+	Base string
+	// Rewritten is set if Commit is not a descendant of Base.
+	Rewritten bool
+	// Invalid is the reason why the commit cannot be used, such as a bad signature. The fields below are zero then.
+	Invalid string
+
+	Spec   *spec.Cluster
+	Text   string // the files of the spec, as kept with a revision
+	Inputs state.Inputs
+	// Signers is the content of the commit's allowed_signers file.
+	Signers string
+}
+
+// Current reports whether the inspection of the candidate is valid for the record.
+func (c Candidate) Current(rec *state.Record) bool {
+	return c.Base == rec.Source.Applied.ID || c.Commit.ID == rec.Source.Applied.ID
+}
+
+// Planner returns the plan for a spec, including the checks on the hosts. Decide calls it at most once.
+type Planner func(*spec.Cluster) reconcile.Plan
+
+// Decide returns the consequence of a successful fetch, or nil if nothing changes. The candidate must have been inspected
+// under the record's Rules.
+func Decide(rec *state.Record, c Candidate, plan Planner, now time.Time) *state.UpdateSource {
+	if !c.Current(rec) {
+		return nil
+	}
+	u := newUpdate(rec)
+	if u.Source.FetchError != nil {
+		u.Source.FetchError = nil
+		u.event(state.Info, "the Git source can be fetched again", "")
+	}
+	u.setHead(c)
+	switch {
+	case Suspended(rec, now), rec.Pause != nil:
+	case c.Commit.ID == rec.Source.Applied.ID && rec.Spec != nil && rec.Spec.Digest() == rec.Source.Digest:
+		u.Source.Rejection = "" // however this leader evaluates the commit
+	case c.Invalid != "":
+		u.reject(c.Invalid)
+	default:
+		u.consider(c, plan)
+	}
+	if u.Accept != nil {
+		_, err := state.Transition(rec, state.Command{At: now, UpdateSource: &u.UpdateSource})
+		if err != nil && !errors.Is(err, state.ErrStale) {
+			c.Invalid = err.Error()
+			return Decide(rec, c, nil, now)
+		}
+	}
+	return u.command()
+}
+
+// FetchFailed returns the consequence of a failed fetch, or nil if the record has that failure already.
+func FetchFailed(rec *state.Record, message string, unreachable bool, now time.Time) *state.UpdateSource {
+	u, before := newUpdate(rec), rec.Source.FetchError
+	u.Source.FetchError = &state.FetchError{Message: message, Unreachable: unreachable, Since: now}
+	if before != nil && before.Unreachable == unreachable {
+		u.Source.FetchError.Since = before.Since
+	} else {
+		u.event(state.Warning, "the Git source cannot be fetched; the cluster keeps its spec", message)
+	}
+	return u.command()
+}
+
+// update is a state.UpdateSource under construction.
+type update struct {
+	state.UpdateSource
+	rec *state.Record
+}
+
+func newUpdate(rec *state.Record) *update {
+	return &update{UpdateSource: state.UpdateSource{Source: rec.Source}, rec: rec}
+}
+
+// command returns the update, or nil if it changes nothing.
+func (u *update) command() *state.UpdateSource {
+	if u.Accept == nil && reflect.DeepEqual(u.Source, u.rec.Source) {
+		return nil
+	}
+	return &u.UpdateSource
+}
+
+func (u *update) event(severity state.Severity, message, reason string) {
+	u.Events = append(u.Events, state.Event{Kind: state.EventSource, Severity: severity, Message: message, Reason: reason})
+}
+
+// commitEvent adds an event that is also the status of a commit. The predicate completes "commit ID ...".
+func (u *update) commitEvent(c state.Commit, outcome state.CommitState, severity state.Severity, predicate, detail string) {
+	reason := c.Describe()
+	if detail != "" {
+		reason = detail + " (" + reason + ")"
+	}
+	u.Events = append(u.Events, state.Event{
+		Kind: state.EventSource, Severity: severity, Message: fmt.Sprintf("commit %s %s", c.Short(), predicate), Reason: reason,
+		Commit: c.ID, CommitState: outcome,
+	})
+}
+
+// setHead records the fetched commit. What was decided about the previous head does not apply to a new one.
+func (u *update) setHead(c Candidate) {
+	s := &u.Source
+	if c.Commit.ID != s.Head.ID {
+		s.Rejection, s.Unapproved, s.Approval = "", nil, nil
+	}
+	s.Head = c.Commit
+	if c.Commit.ID == s.Applied.ID {
+		s.Head, s.HeadDigest = s.Applied, s.Digest
+	} else if c.Spec != nil {
+		s.HeadDigest = c.Spec.Digest()
+	}
+}
+
+func (u *update) reject(reason string) {
+	if u.Source.Rejection == "" {
+		u.commitEvent(u.Source.Head, state.CommitFailure, state.Failure, "is rejected; nothing was changed", reason)
+	}
+	u.Source.Rejection, u.Source.Unapproved = reason, nil
+}
+
+// consider decides about a commit with a valid spec.
+func (u *update) consider(c Candidate, plan Planner) {
+	s, digest := &u.Source, c.Spec.Digest()
+	unchanged := u.rec.Spec != nil && u.rec.Spec.Digest() == digest
+	overridden := s.Override != nil && !unchanged && (digest == s.Override.HeadDigest || c.Commit.ID == s.Applied.ID && digest == s.Digest)
+	switch {
+	case c.Spec.Name != u.rec.Cluster:
+		u.reject(fmt.Sprintf("the spec is for cluster %q, but this cluster is %q; correct the name or the path", c.Spec.Name, u.rec.Cluster))
+	case c.Spec.Source == nil:
+		u.reject("the spec has no source block; add it, or remove it with ramctrl apply to stop following the repository")
+	case overridden && digest != s.Digest:
+		s.Rejection = "" // the commit was known when the operator overrode it
+	case unchanged, overridden:
+		if u.approved(c, u.rewriteEffects(c)) {
+			u.advance(c, unchanged)
+		}
+	case s.Failed != nil && s.Failed.Digest == digest:
+		if s.Failed.Commit != c.Commit.ID {
+			u.reject(fmt.Sprintf("it has the same spec as commit %s, which failed: %s", state.ShortID(s.Failed.Commit), s.Failed.Reason))
+		}
+	case len(s.Unapproved) > 0 && s.Approval == nil: // planning again would repeat the trial starts after every fetch
+	default:
+		u.apply(c, plan(c.Spec))
+	}
+}
+
+// advance accepts a commit that needs no new revision. If current is false, an override continues.
+func (u *update) advance(c Candidate, current bool) {
+	s := &u.Source
+	isNew, endsOverride := c.Commit.ID != s.Applied.ID, current && s.Override != nil
+	s.Rejection = ""
+	if !isNew && !endsOverride {
+		return
+	}
+	s.RollingOut = s.RollingOut || current && (endsOverride || s.Digest != c.Spec.Digest())
+	u.setApplied(c)
+	if current {
+		s.Override = nil
+	}
+	outcome := state.CommitSuccess
+	switch {
+	case s.Failed != nil:
+		outcome = state.CommitFailure
+	case s.RollingOut || s.Override != nil:
+		outcome = state.CommitPending
+	}
+	u.commitEvent(c.Commit, outcome, state.Info, "needs no new revision", "")
+}
+
+func (u *update) setApplied(c Candidate) {
+	s := &u.Source
+	if c.Commit.ID != s.Applied.ID {
+		s.Applied = c.Commit
+	}
+	s.Digest, s.Signers = c.Spec.Digest(), c.Signers
+	s.HeadDigest, s.Rejection, s.Unapproved, s.Approval = s.Digest, "", nil, nil
+	if s.Failed != nil && s.Failed.Digest != s.Digest {
+		s.Failed = nil
+	}
+}
+
+// apply accepts the spec of a commit as a new revision, if its plan permits that.
+func (u *update) apply(c Candidate, plan reconcile.Plan) {
+	s := &u.Source
+	refusals := slices.DeleteFunc(slices.Clone(plan.Blocked), func(o reconcile.Obstacle) bool { return !o.Refused })
+	// A directory that is in the way needs an approval, so that moving it away does not by itself create a server.
+	if i := slices.IndexFunc(refusals, func(o reconcile.Obstacle) bool { return !o.AwaitsApply }); i >= 0 {
+		u.reject(refusals[i].Reason)
+		if refusals[i].StartFails {
+			s.Failed = &state.FailedCommit{Commit: c.Commit.ID, Digest: c.Spec.Digest(), Reason: refusals[i].Reason}
+		}
+		return
+	}
+	if !u.approved(c, append(u.rewriteEffects(c), planEffects(u.rec, plan)...)) {
+		return
+	}
+	if len(refusals) > 0 {
+		u.reject(refusals[0].Reason)
+		return
+	}
+	origin := &state.Origin{Commit: s.Head}
+	if s.Approval != nil {
+		origin.ApprovedBy = s.Approval.By
+	}
+	u.Accept = &state.AcceptSpec{
+		Spec: c.Spec, Source: c.Text, Inputs: c.Inputs, Origin: origin, Message: c.Commit.Subject,
+		Base: plan.Base.Revision, Trigger: state.TriggerSource, Steps: reconcile.StepsOfRun(plan),
+	}
+	u.setApplied(c)
+	s.RollingOut, s.Override = true, nil
+	u.commitEvent(s.Applied, state.CommitPending, state.Info, fmt.Sprintf("is being rolled out as revision %d", plan.Revision), "")
+}

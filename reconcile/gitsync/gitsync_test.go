@@ -1,0 +1,420 @@
+package gitsync_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/gitsync"
+	"github.com/ramhq/ram/reconcile/reconciletest"
+	"github.com/ramhq/ram/reconcile/sim"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// story is a simulated cluster that follows a branch, with the leader's loop run by hand.
+type story struct {
+	*testing.T
+	w       *sim.World
+	now     time.Time
+	commits int
+	head    gitsync.Candidate
+	level   string // require_approval_for of the next commits
+	// startFails makes the trial start on b fail. plans counts the plans that were made for commits.
+	startFails bool
+	plans      int
+}
+
+// newStory returns a cluster that is synced with commit 1, whose spec is text in the notation of package sim.
+func newStory(t *testing.T, text, level string) *story {
+	s := &story{T: t, w: reconciletest.SettledWorld(t, text), now: time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC), level: level}
+	s.apply(text)
+	s.want(gitsync.OutOfSync, 0, "no commit has been fetched")
+	s.push(text)
+	s.settle()
+	s.want(gitsync.Synced, 1, "")
+	return s
+}
+
+func id(n int) string { return strings.Repeat(fmt.Sprint(n), 40) }
+
+func (s *story) spec(text string) *spec.Cluster {
+	c := reconciletest.MustSpec(s, text)
+	c.Source = new(spec.NewSource())
+	c.Source.URL, c.Source.RequireApprovalFor = "file:///specs.git", s.level
+	return c
+}
+
+// apply is ramctrl apply.
+func (s *story) apply(text string) {
+	s.Helper()
+	if err := s.w.Accept(s.spec(text)); err != nil {
+		s.Fatal(err)
+	}
+}
+
+func (s *story) propose(u *state.UpdateSource) {
+	s.Helper()
+	if u == nil {
+		return
+	}
+	if err := s.w.Propose(state.Command{By: "leader", UpdateSource: u}); err != nil {
+		s.Fatal(err)
+	}
+}
+
+// push makes the next commit the head, and fetches it.
+func (s *story) push(text string, edits ...func(*gitsync.Candidate)) {
+	s.Helper()
+	s.commits++
+	s.head = gitsync.Candidate{Commit: state.Commit{ID: id(s.commits), Author: "Ann", Subject: "change"}, Spec: s.spec(text)}
+	for _, edit := range edits {
+		edit(&s.head)
+	}
+	s.fetch()
+}
+
+func rewritten(c *gitsync.Candidate) { c.Rewritten = true }
+
+func (s *story) decide() *state.UpdateSource {
+	s.head.Base = s.w.Record.Source.Applied.ID
+	return gitsync.Decide(s.w.Record, s.head, func(c *spec.Cluster) reconcile.Plan {
+		s.plans++
+		plan := reconcile.Diff(c, s.w.Record, s.w.Observed())
+		if s.startFails {
+			return reconcile.Refuse(plan, map[string]string{"b": "PostgreSQL would not start"})
+		}
+		return plan
+	}, s.now)
+}
+
+// fetch processes the head, and checks that doing so again changes nothing.
+func (s *story) fetch() {
+	s.Helper()
+	s.propose(s.decide())
+	if again := s.decide(); again != nil {
+		s.Fatalf("the same head causes a second update: %+v", again)
+	}
+}
+
+func (s *story) track(observation string) {
+	s.Helper()
+	s.propose(gitsync.Track(s.w.Record, reconciletest.Observe(s, s.w, observation), s.now))
+}
+
+func (s *story) settle() {
+	s.Helper()
+	if err := s.w.Converge(400); err != nil {
+		s.Fatal(err)
+	}
+	s.track("")
+}
+
+func (s *story) approve(commit int) {
+	s.Helper()
+	u, err := gitsync.Approve(s.w.Record, id(commit)[:7], nil, "admin")
+	if err != nil {
+		s.Fatal(err)
+	}
+	s.propose(u)
+}
+
+func (s *story) plan() reconcile.Plan {
+	return reconcile.Diff(s.w.Record.Spec, s.w.Record, s.w.Observed())
+}
+
+// want checks the state, the number of the applied commit, and a part of the reason.
+func (s *story) want(want gitsync.State, applied int, reason string) {
+	s.Helper()
+	got := gitsync.StatusOf(s.w.Record, s.w.Record.Spec.Source, s.plan(), s.now)
+	if got.State != want || applied > 0 && got.Commit != id(applied) || !strings.Contains(got.Reason, reason) {
+		s.Fatalf("got %s at %.7s (%s), want %s at %.7s (%s)", got.State, got.Commit, got.Reason, want, id(applied), reason)
+	}
+}
+
+// wantCommit checks the outcome of a commit of a linear history.
+func (s *story) wantCommit(commit int, want state.CommitState) {
+	s.Helper()
+	src := s.w.Record.Source
+	in := gitsync.Ancestry{OfApplied: id(commit) <= src.Applied.ID, OfHead: id(commit) <= src.Head.ID}
+	if got := gitsync.CommitStatusOf(s.w.Record, id(commit), in, s.plan(), s.now); got.State != want {
+		s.Fatalf("commit %d is %s (%s), want %s", commit, got.State, got.Reason, want)
+	}
+}
+
+func (s *story) wantWorkMem(want string) {
+	s.Helper()
+	if got := s.w.Record.Spec.Postgres.Parameters["work_mem"]; got != want {
+		s.Fatalf("work_mem is %q, want %q", got, want)
+	}
+}
+
+func TestACommitBecomesARevision(t *testing.T) {
+	s := newStory(t, "a b c", spec.ApproveDestructive)
+	s.wantCommit(2, state.CommitPending)
+	s.push("a b c; max_connections=200")
+	s.want(gitsync.OutOfSync, 2, "being rolled out")
+	s.track("")
+	s.wantCommit(2, state.CommitPending)
+	s.settle()
+	s.want(gitsync.Synced, 2, "")
+	s.wantCommit(1, state.CommitSuccess)
+	s.wantCommit(2, state.CommitSuccess)
+	revision := s.w.Record.History[len(s.w.Record.History)-1]
+	if revision.Origin == nil || revision.Origin.Commit != s.head.Commit {
+		t.Errorf("the revision has the origin %+v", revision.Origin)
+	}
+
+	s.push("a b c; max_connections=200") // a commit for another cluster of the repository
+	s.want(gitsync.Synced, 3, "")
+	if s.w.Record.Revision != revision.Number {
+		t.Error("a commit that does not change the spec made a revision")
+	}
+}
+
+func TestRejectedCommitsChangeNothing(t *testing.T) {
+	for reason, edit := range map[string]func(*gitsync.Candidate){
+		"not signed":          func(c *gitsync.Candidate) { c.Invalid, c.Spec = "not signed", nil },
+		`for cluster "other"`: func(c *gitsync.Candidate) { c.Spec.Name = "other" },
+		"no source block":     func(c *gitsync.Candidate) { c.Spec.Source = nil },
+		"cannot be removed":   func(c *gitsync.Candidate) { c.Spec.Nodes = c.Spec.Nodes[1:] },
+	} {
+		t.Run(reason, func(t *testing.T) {
+			s := newStory(t, "a b c", spec.ApproveDestructive)
+			s.push("a b c; work_mem=8MB", edit)
+			s.want(gitsync.Failed, 1, reason)
+			s.wantWorkMem("")
+			s.wantCommit(2, state.CommitFailure)
+			s.wantCommit(1, state.CommitSuccess)
+			s.push("a b c")
+			s.want(gitsync.Synced, 3, "")
+			s.wantCommit(2, state.CommitFailure)
+		})
+	}
+}
+
+func TestEffectsThatNeedApproval(t *testing.T) {
+	const base = "a b c; slot=cdc"
+	for _, c := range []struct{ level, next, effect string }{
+		{spec.ApproveDestructive, base + "; max_connections=200", ""},
+		{spec.ApproveDestructive, "a b c", "destroys replication slot cdc"},
+		{spec.ApproveDestructive, "a b; slot=cdc", "destroys the copy of the data on c"},
+		{spec.ApproveDisruptive, base + "; work_mem=8MB", ""},
+		{spec.ApproveDisruptive, base + "; max_connections=200", "restarts PostgreSQL"},
+		{spec.ApproveAll, base + "; work_mem=8MB", "changes the spec"},
+	} {
+		t.Run(c.level+" "+c.next, func(t *testing.T) {
+			s := newStory(t, base, c.level)
+			s.level = spec.ApproveDestructive // a commit cannot relax the rules by which it is judged
+			s.push(c.next, func(c *gitsync.Candidate) { c.Spec.Protect = []string{} })
+			if c.effect != "" {
+				s.want(gitsync.AwaitingApproval, 1, c.effect)
+				if s.plans != 1 {
+					t.Errorf("a waiting commit was planned %d times", s.plans)
+				}
+				s.approve(2)
+				s.fetch()
+			}
+			s.settle()
+			s.want(gitsync.Synced, 2, "")
+		})
+	}
+}
+
+func TestAnApprovalIsBoundToTheCommitAndItsEffects(t *testing.T) {
+	s := newStory(t, "a b c; slot=cdc", spec.ApproveDestructive)
+	s.push("a b c")
+	if _, err := gitsync.Approve(s.w.Record, id(1), nil, "admin"); err == nil {
+		t.Error("another commit was approved")
+	}
+	if _, err := gitsync.Approve(s.w.Record, id(2), []string{"destroys nothing"}, "admin"); err == nil {
+		t.Error("a commit was approved with other effects")
+	}
+	s.approve(2)
+	s.push("a b c; work_mem=8MB") // before the leader has acted on the approval
+	s.want(gitsync.AwaitingApproval, 1, "slot cdc")
+
+	s.approve(3)
+	s.head.Spec.Nodes = s.head.Spec.Nodes[:2] // stands for a plan that has changed since
+	s.fetch()
+	s.want(gitsync.AwaitingApproval, 1, "the data on c")
+
+	s.push("a b c; slot=cdc; work_mem=8MB") // supersedes the waiting commit
+	s.settle()
+	s.want(gitsync.Synced, 4, "")
+}
+
+func TestAForcePushNeedsApproval(t *testing.T) {
+	for _, next := range []string{"a b c", "a b c; work_mem=8MB"} {
+		s := newStory(t, "a b c", spec.ApproveDestructive)
+		s.push(next, rewritten)
+		s.want(gitsync.AwaitingApproval, 1, "force-push")
+		s.approve(2)
+		s.fetch()
+		s.settle()
+		s.want(gitsync.Synced, 2, "")
+	}
+}
+
+func TestOverride(t *testing.T) {
+	overridden := func(t *testing.T) *story {
+		s := newStory(t, "a b c; work_mem=4MB", spec.ApproveDestructive)
+		s.apply("a b c; work_mem=9MB")
+		s.fetch()
+		s.push("a b c; work_mem=4MB") // does not change this cluster's spec
+		s.settle()
+		s.want(gitsync.OutOfSync, 2, "overridden by")
+		s.wantWorkMem("9MB")
+		s.wantCommit(2, state.CommitPending)
+		return s
+	}
+	for name, end := range map[string]struct {
+		do      func(*story)
+		workMem string
+	}{
+		"resume":           {func(s *story) { s.propose(gitsync.Resume(s.w.Record, "admin")); s.fetch() }, "4MB"},
+		"a change":         {func(s *story) { s.push("a b c; work_mem=5MB") }, "5MB"},
+		"its own commit":   {func(s *story) { s.push("a b c; work_mem=9MB") }, "9MB"},
+		"a manual reverse": {func(s *story) { s.apply("a b c; work_mem=4MB") }, "4MB"},
+	} {
+		t.Run("ends with "+name, func(t *testing.T) {
+			s := overridden(t)
+			end.do(s)
+			s.settle()
+			s.want(gitsync.Synced, s.commits, "")
+			s.wantWorkMem(end.workMem)
+		})
+	}
+	t.Run("outlasts a commit that was waiting", func(t *testing.T) {
+		s := newStory(t, "a b c", spec.ApproveDestructive)
+		s.propose(gitsync.Suspend(s.w.Record, state.Suspension{By: "ann", Until: s.now.Add(time.Hour)}))
+		s.push("a b c; work_mem=5MB")
+		s.apply("a b c; work_mem=9MB")
+		s.now = s.now.Add(time.Hour)
+		s.fetch()
+		s.want(gitsync.OutOfSync, 1, "overridden by")
+		s.wantWorkMem("9MB")
+	})
+	t.Run("is not undone destructively without approval", func(t *testing.T) {
+		s := newStory(t, "a b c", spec.ApproveDestructive)
+		s.apply("a b c; slot=cdc")
+		s.propose(gitsync.Resume(s.w.Record, "admin"))
+		s.fetch()
+		s.want(gitsync.AwaitingApproval, 1, "slot cdc")
+	})
+}
+
+func TestSuspension(t *testing.T) {
+	s := newStory(t, "a b c", spec.ApproveDestructive)
+	s.propose(gitsync.Suspend(s.w.Record, state.Suspension{By: "ann", Reason: "incident", Until: s.now.Add(time.Hour)}))
+	s.push("a b c; work_mem=8MB")
+	s.want(gitsync.StateSuspended, 1, "incident")
+	s.now = s.now.Add(time.Hour)
+	s.track("")
+	s.fetch()
+	s.want(gitsync.OutOfSync, 2, "being rolled out")
+}
+
+func TestADecisionFromAnOlderStateIsRejected(t *testing.T) {
+	for name, intervene := range map[string]func(*story){
+		"suspension": func(s *story) { s.propose(gitsync.Suspend(s.w.Record, state.Suspension{By: "ann"})) },
+		"override":   func(s *story) { s.apply("a b c; work_mem=9MB") },
+		"pause":      func(s *story) { s.w.Pause(true) },
+	} {
+		s := newStory(t, "a b c", spec.ApproveDestructive)
+		s.head = gitsync.Candidate{Commit: state.Commit{ID: id(2)}, Spec: s.spec("a b c; work_mem=8MB")}
+		late := s.decide()
+		intervene(s)
+		if _, err := state.Transition(s.w.Record, state.Command{UpdateSource: late}); err == nil {
+			t.Errorf("a commit was applied although a %s came first", name)
+		}
+	}
+}
+
+func TestAFetchFailureIsReportedOnce(t *testing.T) {
+	s := newStory(t, "a b c", spec.ApproveDestructive)
+	s.propose(gitsync.FetchFailed(s.w.Record, "timeout after 1 ms", true, s.now))
+	if u := gitsync.FetchFailed(s.w.Record, "timeout after 2 ms", true, s.now.Add(time.Minute)); len(u.Events) > 0 || u.Source.FetchError.Since != s.now {
+		t.Errorf("a repeated failure gives %+v", u)
+	}
+	s.want(gitsync.Unreachable, 1, "timeout")
+	s.wantCommit(1, state.CommitSuccess)
+	s.propose(gitsync.FetchFailed(s.w.Record, "branch main: not found", false, s.now))
+	s.want(gitsync.Failed, 1, "not found")
+	s.fetch()
+	s.want(gitsync.Synced, 1, "")
+}
+
+func TestAFailedTrialStartIsNotRetried(t *testing.T) {
+	s := newStory(t, "a b c", spec.ApproveDestructive)
+	s.startFails = true
+	s.push("a b c; shared_buffers=1TB")
+	s.startFails = false
+	s.fetch()
+	s.push("a b c; shared_buffers=1TB")
+	s.want(gitsync.Failed, 1, "same spec as commit 2222222222")
+	if s.plans != 1 {
+		t.Errorf("the failed spec was planned %d times", s.plans)
+	}
+	s.propose(gitsync.Retry(s.w.Record, "ann"))
+	s.fetch()
+	s.want(gitsync.OutOfSync, 3, "being rolled out")
+}
+
+func TestAFailedRollout(t *testing.T) {
+	const rejects = "b rejects shared_buffers"
+	failed := func(t *testing.T) *story {
+		s := newStory(t, "a b c", spec.ApproveDestructive)
+		s.push("a b c; shared_buffers=1TB")
+		if err := s.w.Converge(400); err != nil { // the simulation's servers start with any settings
+			t.Fatal(err)
+		}
+		s.track(rejects)
+		s.want(gitsync.Failed, 2, "node b")
+		s.wantCommit(2, state.CommitFailure)
+		return s
+	}
+	t.Run("is superseded by a newer commit", func(t *testing.T) {
+		s := failed(t)
+		s.push("a b c")
+		for range 4 { // b's reports still show the rejection until it has written its new files
+			obs := reconciletest.Observe(t, s.w, rejects)
+			view := obs.Nodes["b"]
+			view.Report.WrittenSerial = s.w.Record.Assignments["b"].Serial - 1
+			obs.Nodes["b"] = view
+			s.propose(gitsync.Track(s.w.Record, obs, s.now))
+			s.want(gitsync.OutOfSync, 3, "")
+			s.w.Rounds(1)
+		}
+		s.settle()
+		s.want(gitsync.Synced, 3, "")
+		s.wantCommit(2, state.CommitFailure)
+	})
+	t.Run("ends if the cluster converges after a repair", func(t *testing.T) {
+		s := failed(t)
+		s.track("")
+		s.want(gitsync.Synced, 2, "")
+		s.wantCommit(2, state.CommitSuccess)
+	})
+	t.Run("is not applied again after a rollback", func(t *testing.T) {
+		s := failed(t)
+		s.apply("a b c")
+		s.propose(gitsync.Resume(s.w.Record, "admin"))
+		s.fetch()
+		s.want(gitsync.Failed, 2, "node b")
+		if len(s.w.Record.Spec.Postgres.Parameters) > 0 {
+			t.Error("the failed spec was applied again")
+		}
+	})
+}
+
+func TestARolloutWaitsForTheWindowOfThePreviousRevision(t *testing.T) {
+	s := newStory(t, "a b c; window=0 2 29 2 * for 1h", spec.ApproveDestructive)
+	s.push("a b c; max_connections=200")
+	s.w.Rounds(20)
+	s.track("")
+	s.want(gitsync.AwaitingWindow, 2, "maintenance window w1")
+	s.wantCommit(2, state.CommitPending)
+}

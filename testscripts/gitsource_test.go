@@ -1,0 +1,524 @@
+package testscripts
+
+import (
+	"encoding/json"
+	"encoding/pem"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/ramhq/ram/reconcile/gitsync"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/spec/gitrepo/gittest"
+	"github.com/ramhq/ram/testscripts/cluster"
+)
+
+const gitSpecDir = "clusters/orders"
+
+// gitCluster is a cluster that follows a repository.
+type gitCluster struct {
+	*cluster.Cluster
+	repo *gittest.Repo
+	spec cluster.Spec
+	// source holds the attributes of the source block besides its path. Blocks follows it in the cluster.
+	source, blocks string
+}
+
+// write writes the current spec to the work tree.
+func (g *gitCluster) write() {
+	s := g.spec
+	s.Cluster += fmt.Sprintf("source \"git\" {\npath = %q\n%s\n}\n%s", gitSpecDir, g.source, g.blocks)
+	g.repo.Write(gitSpecDir+"/cluster.hcl", g.Text(s.String()))
+}
+
+// commit commits the current spec and the other changes of the work tree. The arguments are passed to git commit.
+func (g *gitCluster) commit(subject string, args ...string) string {
+	g.write()
+	return g.repo.Commit(subject, args...)
+}
+
+// startFromGit starts ramd on all nodes without a spec file.
+func (g *gitCluster) startFromGit(url string, flags ...string) {
+	for _, node := range abc {
+		g.SetFlags(node, append([]string{"--git-url", url, "--git-path", gitSpecDir}, flags...)...)
+	}
+	g.Start(abc...)
+	g.AwaitFormed()
+}
+
+// sync fetches, and waits until a commit is applied on all nodes.
+func (g *gitCluster) sync(commit string) {
+	g.T().Helper()
+	g.CtlOK("source", "sync")
+	g.wait(commit)
+}
+
+func (g *gitCluster) wait(commit string) {
+	g.T().Helper()
+	g.CtlOK("wait", "--commit", commit, "--timeout", cluster.Patience.String())
+}
+
+// awaitSource waits until the source has a state whose reason contains a text.
+func (g *gitCluster) awaitSource(want gitsync.State, reason string) status.Status {
+	g.T().Helper()
+	return g.Await(fmt.Sprintf("the source is %s (%s)", want, reason), func(s status.Status) error {
+		if s.Source == nil || s.Source.State != want || !strings.Contains(s.Source.Reason, reason) {
+			return fmt.Errorf("the source is %+v", s.Source)
+		}
+		return nil
+	})
+}
+
+// syncTo fetches, and checks that the source then has the given state, and the cluster the same revision.
+func (g *gitCluster) syncTo(want gitsync.State, reason string) {
+	g.T().Helper()
+	before, _ := g.Status()
+	result := g.Ctl("source", "sync")
+	if fails := want == gitsync.Failed || want == gitsync.Unreachable; (result.Code == 1) != fails || !strings.Contains(result.Stdout, reason) {
+		g.T().Errorf("source sync should report %s (%s): %s", want, reason, result)
+	}
+	if after := g.awaitSource(want, reason); after.Revision != before.Revision {
+		g.T().Errorf("the revision has changed from %d to %d", before.Revision, after.Revision)
+	}
+}
+
+func mustContain(t *testing.T, text string, parts ...string) {
+	t.Helper()
+	for _, part := range parts {
+		if !strings.Contains(text, part) {
+			t.Errorf("%q is missing from:\n%s", part, text)
+		}
+	}
+}
+
+// fakeForge serves a repository over HTTPS, and receives commit statuses over HTTP.
+type fakeForge struct {
+	git, api       *httptest.Server
+	down, hangs    atomic.Bool
+	hanging        atomic.Int32 // the number of requests that have hung
+	statuses       sync.Map     // the last state by commit
+	token, ca, key string       // files with the access token, the CA certificate and the webhook's secret
+}
+
+const forgeToken, webhookSecret = "forge-token", "webhook-secret"
+
+func newFakeForge(t *testing.T, repo *gittest.Repo) *fakeForge {
+	f, backend := &fakeForge{}, repo.Handler(forgeToken)
+	f.git = httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case f.hangs.Load():
+			f.hanging.Add(1)
+			select {
+			case <-r.Context().Done():
+			case <-t.Context().Done():
+			}
+		case f.down.Load():
+			w.WriteHeader(http.StatusServiceUnavailable)
+		default:
+			backend.ServeHTTP(w, r)
+		}
+	}))
+	f.api = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var body struct{ State, Context string }
+		switch {
+		case r.Header.Get("Authorization") != "Bearer "+forgeToken:
+			w.WriteHeader(http.StatusUnauthorized)
+		case path.Dir(r.URL.Path) == "/repos/ops/db/statuses" && json.NewDecoder(r.Body).Decode(&body) == nil:
+			f.statuses.Store(path.Base(r.URL.Path), body.Context+" "+body.State)
+		case r.URL.Path != "/repos/ops/db":
+			w.WriteHeader(http.StatusNotFound)
+		}
+	}))
+	t.Cleanup(f.git.Close)
+	t.Cleanup(f.api.Close)
+	file := func(name string, content []byte) string {
+		name = filepath.Join(t.TempDir(), name)
+		if err := os.WriteFile(name, content, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return name
+	}
+	f.token, f.key = file("forge.token", []byte(forgeToken)), file("webhook.secret", []byte(webhookSecret+"\n"))
+	f.ca = file("ca.pem", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: f.git.Certificate().Raw}))
+	return f
+}
+
+func (f *fakeForge) url() string { return f.git.URL + "/.git" }
+
+// gitStory is the cluster of TestGitSource. Its interval is an hour, so each part decides when a fetch happens.
+type gitStory struct {
+	*gitCluster
+	forge *fakeForge
+}
+
+func TestGitSource(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	t.Parallel()
+	repo := gittest.New(t)
+	forge := newFakeForge(t, repo)
+	_, backups := emptyRepository(t)
+	s := backedUp(cluster.Spec{Nodes: abc}, repositoryAt(backups))
+	s.Cluster += "bootstrap {\nrestore {\nrepository = \"main\"\nif_exists = true\n}\n}\n" +
+		fmt.Sprintf("notify \"forge\" {\nformat = \"gitea\"\nurl = %q\ntoken_file = %q\n}\n", forge.api.URL+"/repos/ops/db", forge.token)
+	s.Parameters = "work_mem = var.work_mem"
+	s.Postgres = "hba = [trimspace(file(\"app.hba\"))]\n"
+	g := gitStory{&gitCluster{Cluster: cluster.New(t, ""), repo: repo, spec: s}, forge}
+	g.source = fmt.Sprintf("url = %q\nbranch = \"main\"\nvar_files = [\"env/prod.vars\"]\ninterval = \"1h\"\n"+
+		"token_file = %q\nca_file = %q\nwebhook_secret_file = %q\n", forge.url(), forge.token, forge.ca, forge.key)
+	repo.Write(gitSpecDir+"/variables.hcl", "variable \"work_mem\" {}\n")
+	repo.Write(gitSpecDir+"/app.hba", "host app app 10.1.0.0/16 scram-sha-256\n")
+	g.setWorkMem("5MB")
+
+	g.Part("empty hosts initialize a cluster if there is no backup", func(t *testing.T) {
+		first := g.commit("create the cluster")
+		g.startFromGit(forge.url(), "--git-branch", "main", "--git-token-file", forge.token, "--git-ca-file", forge.ca)
+		g.wait(first)
+		g.CheckHealthy()
+		checkShown(t, g.Cluster, "work_mem", everywhere("5MB"))
+	})
+	g.Part("a webhook starts a fetch, and the commit is reported everywhere", g.webhook)
+	g.Part("a destructive commit awaits approval", g.approval)
+	g.Part("a force-push awaits approval", g.forcePush)
+	g.Part("a manual change is an override", g.override)
+	g.Part("a defective commit or remote changes nothing", g.defects)
+	g.Part("a bad commit stops at the first standby", g.badCommit)
+	g.Part("a restart awaits the window, and a newer commit supersedes it", g.window)
+	g.Part("commits need signatures", g.signatures)
+	g.Part("the leader is killed during a fetch", g.killDuringFetch)
+	g.Part("the leader is killed during a rollout", g.killDuringRollout)
+	g.Part("failover and drift repair continue while the source is suspended and the remote hangs", g.suspended)
+	g.Part("the same commit restores the backup on empty hosts", g.rebuild)
+}
+
+func (g gitStory) setWorkMem(value string) {
+	g.repo.Write("env/prod.vars", fmt.Sprintf("work_mem = %q\n", value))
+}
+
+func (g gitStory) commitWorkMem(value string, args ...string) string {
+	g.setWorkMem(value)
+	return g.commit("set work_mem to "+value, args...)
+}
+
+func (g gitStory) awaitCommitStatus(commit, want string) {
+	g.T().Helper()
+	g.Until("the forge has the status "+want, cluster.Patience, func() bool {
+		got, _ := g.forge.statuses.Load(commit)
+		return got == "ram/"+cluster.Name+" "+want
+	})
+}
+
+func (g gitStory) request(t *testing.T, method, url, secret string) (code int, body string) {
+	t.Helper()
+	request, _ := http.NewRequestWithContext(t.Context(), method, url, strings.NewReader("{}"))
+	request.Header.Set("X-Gitlab-Token", secret)
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer response.Body.Close()
+	text, _ := io.ReadAll(response.Body)
+	return response.StatusCode, string(text)
+}
+
+func (g gitStory) webhook(t *testing.T) {
+	leader := g.Leader()
+	follower := abc[(slices.Index(abc, leader)+1)%len(abc)]
+	g.repo.Write(gitSpecDir+"/app.hba", "host app app 10.2.0.0/16 scram-sha-256\n")
+	commit := g.commitWorkMem("6MB")
+	g.repo.Write("README.md", "not part of any spec")
+	head := g.repo.Commit("document")
+	g.CtlFails([]string{"has not been fetched"}, "wait", "--commit", commit, "--timeout", "1s")
+	for _, c := range []struct {
+		secret string
+		want   int
+	}{{"wrong", http.StatusUnauthorized}, {webhookSecret, http.StatusOK}} {
+		if code, body := g.request(t, http.MethodPost, "http://"+g.Addr(follower)+"/api/v1/source/webhook", c.secret); code != c.want {
+			t.Errorf("the secret %q gives status %d, want %d: %s", c.secret, code, c.want, body)
+		}
+	}
+	g.wait(commit) // an ancestor of the head
+	checkShown(t, g.Cluster, "work_mem", everywhere("6MB"))
+	g.awaitCommitStatus(head, "success")
+	mustContain(t, g.CtlOK("notify", "test"), "200")
+
+	for _, command := range [][]string{{"status"}, {"source", "status"}, {"history"}, {"events"}, {"audit", "-o", "json"}} {
+		mustContain(t, g.CtlOK(command...), head[:10], "Ann Author", "document")
+	}
+	mustContain(t, g.CtlOK("history", "--diff", "1", "2"), `work_mem = "5MB" -> "6MB"`, "~ "+gitSpecDir+"/app.hba", "10.2.0.0/16")
+	_, metrics := g.request(t, http.MethodGet, "http://"+g.Host(leader)+":9090/metrics", "")
+	mustContain(t, metrics, `commit="`+head+`"`, `state="synced"} 1`)
+}
+
+func (g gitStory) approval(t *testing.T) {
+	slots := func() []string {
+		return g.Query("a", "SELECT slot_name::text FROM pg_replication_slots WHERE slot_name = 'cdc'")
+	}
+	g.blocks = "slot \"cdc\" {}\n"
+	g.sync(g.commit("add a slot"))
+	g.blocks = "protect = []\n"
+	first := g.commit("drop the slot and its protection")
+	g.syncTo(gitsync.AwaitingApproval, "destroys replication slot cdc")
+	g.awaitCommitStatus(first, "pending")
+	var overview struct{ Source, History string }
+	if err := g.Ask("a", "/overview", &overview); err != nil {
+		t.Fatal(err)
+	}
+	mustContain(t, overview.Source, "awaiting_approval", "slot cdc")
+	mustContain(t, overview.History, "add a slot")
+
+	g.blocks = ""
+	second := g.commit("keep the protection")
+	g.syncTo(gitsync.AwaitingApproval, second[:10])
+	g.CtlFails([]string{"awaits approval, not"}, "source", "approve", first, "--auto-approve")
+	g.CtlFails([]string{"--auto-approve"}, "source", "approve", second)
+	if len(slots()) != 1 {
+		t.Fatal("the slot was dropped without approval")
+	}
+	g.CtlOK("source", "approve", second[:7], "--auto-approve")
+	g.wait(second)
+	g.Until("the slot is dropped", cluster.Patience, func() bool { return len(slots()) == 0 })
+	g.awaitCommitStatus(first, "success")
+}
+
+func (g gitStory) forcePush(t *testing.T) {
+	rewritten := g.commitWorkMem("7MB", "--amend")
+	g.syncTo(gitsync.AwaitingApproval, "force-push")
+	g.CtlOK("source", "approve", rewritten, "--auto-approve")
+	g.wait(rewritten)
+	checkShown(t, g.Cluster, "work_mem", everywhere("7MB"))
+}
+
+func (g gitStory) override(t *testing.T) {
+	apply := func(value string) {
+		t.Helper()
+		// ramctrl finds the var_files of the source block in the work tree.
+		result := g.Ctl("apply", filepath.Join(g.repo.Dir, gitSpecDir), "--var", "work_mem="+value, "--auto-approve")
+		if result.Code != 0 || !strings.Contains(result.Stderr, "overrides it until ramctrl source resume") {
+			t.Fatalf("apply should succeed with a warning: %s", result)
+		}
+		g.awaitSource(gitsync.OutOfSync, "overridden by admin")
+	}
+	mustContain(t, g.CtlOK("plan", filepath.Join(g.repo.Dir, gitSpecDir)), "No changes")
+	apply("20MB")
+	g.repo.Commit("a change for another cluster")
+	g.syncTo(gitsync.OutOfSync, "overridden by admin")
+	mustContain(t, g.CtlOK("source", "status"), "Not applied from commit", `"20MB" -> "7MB"`)
+	g.CtlOK("source", "resume")
+	g.awaitSource(gitsync.Synced, "")
+	checkShown(t, g.Cluster, "work_mem", everywhere("7MB"))
+
+	apply("21MB")
+	g.sync(g.commitWorkMem("8MB"))
+	g.awaitSource(gitsync.Synced, "")
+	checkShown(t, g.Cluster, "work_mem", everywhere("8MB"))
+}
+
+func (g gitStory) defects(t *testing.T) {
+	file := gitSpecDir + "/cluster.hcl"
+	good := g.repo.Git("show", "HEAD:"+file)
+	for reason, spoil := range map[string]func(){
+		"the spec is not valid: " + file: func() { g.repo.Write(file, good+"\nnonsense {}\n") },
+		`is for cluster "other"`:         func() { g.repo.Write(file, strings.Replace(good, `"`+cluster.Name+`"`, `"other"`, 1)) },
+		"does not exist in the commit":   func() { g.repo.Git("rm", "--quiet", "-r", gitSpecDir) },
+	} {
+		spoil()
+		bad := g.repo.Commit("spoil")
+		g.syncTo(gitsync.Failed, reason)
+		g.CtlFails([]string{reason}, "wait", "--commit", bad)
+		g.repo.Git("revert", "--no-edit", "HEAD")
+		g.syncTo(gitsync.Synced, "")
+	}
+	g.repo.Git("branch", "--move", "main", "renamed")
+	g.syncTo(gitsync.Failed, "branch main: not found")
+	g.repo.Git("branch", "--move", "renamed", "main")
+	g.forge.down.Store(true)
+	g.syncTo(gitsync.Unreachable, "503")
+	g.forge.down.Store(false)
+	g.syncTo(gitsync.Synced, "")
+}
+
+func (g gitStory) badCommit(t *testing.T) {
+	started := g.StartedAt(abc...)
+	g.spec.Node = map[string]string{"b": `parameters = { shared_preload_libraries = "not_installed" }`}
+	g.commit("preload a library that is not installed")
+	g.syncTo(gitsync.Failed, "PostgreSQL would not start") // the trial start detects it
+
+	g.spec.Node = everywhere(tooMuchMemory)
+	bad := g.commit("use too much memory")
+	g.CtlOK("source", "sync")
+	g.CtlFails([]string{"node b", "shared_buffers"}, "wait", "--commit", bad)
+	g.awaitCommitStatus(bad, "failure")
+	g.Await("b runs with its old settings", func(s status.Status) error {
+		if !s.Nodes[1].Healthy {
+			return fmt.Errorf("%+v", s.Nodes[1])
+		}
+		return nil
+	})
+	g.repo.Commit("a change for another cluster")
+	g.syncTo(gitsync.Failed, bad[:10])
+	if got := restarted(started, g.StartedAt(abc...)); !slices.Equal(got, []string{"b"}) {
+		t.Errorf("%v were restarted, want only b", got)
+	}
+
+	g.spec.Node = nil
+	g.sync(g.commit("revert"))
+	g.awaitSource(gitsync.Synced, "")
+	g.CheckHealthy()
+	g.CtlFails([]string{"has failed"}, "wait", "--commit", bad)
+}
+
+func (g gitStory) window(t *testing.T) {
+	started := g.StartedAt(abc...)
+	g.blocks = fmt.Sprintf("maintenance_window \"rare\" {\nschedule = %q\nduration = \"1h\"\n}\n", never)
+	g.sync(g.commit("add a window"))
+	g.blocks, g.spec.Node = "", everywhere(`parameters = { max_files_per_process = 900 }`)
+	g.commit("remove the window, and change a setting that needs a restart")
+	g.CtlOK("source", "sync")
+	g.awaitSource(gitsync.AwaitingWindow, "maintenance window rare")
+	g.spec.Node = nil
+	g.sync(g.commit("revert the setting"))
+	if got := restarted(started, g.StartedAt(abc...)); len(got) > 0 {
+		t.Errorf("%v were restarted outside the window", got)
+	}
+}
+
+func (g gitStory) signatures(t *testing.T) {
+	ann, line := g.repo.NewSSHSigner("ann@example.org")
+	unsigned := g.source
+	g.repo.Write("allowed_signers", line)
+	g.source += "allowed_signers = \"allowed_signers\"\n"
+	g.sync(g.commit("require signatures"))
+
+	// An admin gets past an unsigned commit on a branch that cannot be rewritten.
+	unreviewed := g.repo.Commit("not signed")
+	g.syncTo(gitsync.Failed, "the commit is not signed")
+	g.source = unsigned
+	g.write()
+	g.CtlOK("apply", filepath.Join(g.repo.Dir, gitSpecDir), "--auto-approve")
+	g.CtlOK("source", "resume")
+	g.wait(unreviewed)
+
+	g.commit("stop requiring signatures")
+	g.syncTo(gitsync.Failed, "the commit is not signed")
+	g.sync(g.commit("stop requiring signatures", "--amend", ann))
+	for _, command := range [][]string{{"status"}, {"history"}, {"events"}} {
+		mustContain(t, strings.ReplaceAll(g.CtlOK(command...), "<ann@example.org>", ""), "ann@example.org")
+	}
+}
+
+// hang makes the remote hang, and returns when the leader's fetch does.
+func (g gitStory) hang() {
+	before := g.forge.hanging.Load()
+	g.forge.hangs.Store(true)
+	if err := g.AskAs(g.Token(), g.Leader(), http.MethodPost, "/source/sync", struct{}{}, &struct{}{}); err != nil {
+		g.T().Fatal(err)
+	}
+	g.Until("a fetch hangs", cluster.Patience, func() bool { return g.forge.hanging.Load() > before })
+}
+
+func (g gitStory) killDuringFetch(t *testing.T) {
+	commit := g.commitWorkMem("9MB")
+	g.hang()
+	leader := g.Leader()
+	g.forge.hangs.Store(false)
+	g.Kill9(leader)
+	g.Await("the new leader has applied the commit", func(s status.Status) error {
+		if s.Source == nil || s.Source.Commit != commit {
+			return fmt.Errorf("the source is %+v", s.Source)
+		}
+		return nil
+	})
+	g.forge.down.Store(true) // a member starts without the remote
+	g.Start(leader)
+	g.wait(commit)
+	g.forge.down.Store(false)
+	checkShown(t, g.Cluster, "work_mem", everywhere("9MB"))
+}
+
+func (g gitStory) killDuringRollout(t *testing.T) {
+	before := g.AwaitConverged()
+	// While a standby's ramd is stopped the rollout cannot complete, so the leader is certain to die in the middle of it.
+	leader := g.Leader()
+	absent := slices.DeleteFunc([]string{"c", "b"}, func(node string) bool { return node == leader })[0]
+	g.Stop(absent)
+	g.spec.Parameters += "\nmax_connections = 120"
+	commit := g.commit("allow more connections")
+	g.CtlOK("source", "sync")
+	if s := g.awaitSource(gitsync.OutOfSync, "roll"); s.Source.Commit != commit {
+		t.Fatalf("the source is %+v", s.Source)
+	}
+	g.Kill9(leader)
+	g.Start(absent)
+	g.Leader()
+	g.Start(leader)
+	g.wait(commit)
+	checkShown(t, g.Cluster, "max_connections", everywhere("120"))
+	var history struct{ Revisions []state.Revision }
+	g.CtlJSON(&history, "history")
+	if last := history.Revisions[len(history.Revisions)-1]; last.Number != before.Revision+1 || last.Origin.Commit.ID != commit {
+		t.Errorf("the commit should be revision %d, and the last one is %+v", before.Revision+1, last)
+	}
+}
+
+func (g gitStory) suspended(t *testing.T) {
+	g.spec.AutoFailover = true
+	g.sync(g.commit("enable automatic failover"))
+	g.CtlOK("source", "suspend", "--for", "4h", "--reason", "incident")
+	commit := g.commitWorkMem("10MB")
+	g.syncTo(gitsync.StateSuspended, "incident")
+	g.hang()
+
+	before := g.AwaitConverged()
+	g.Exec(before.Primary, "ALTER SYSTEM SET work_mem = '99MB'")
+	g.Until("the drift is reverted", cluster.Patience, func() bool {
+		return !strings.Contains(g.ReadData(before.Primary, "postgresql.auto.conf"), "99MB")
+	})
+	g.KillTree(before.Primary)
+	g.Await("another node is the primary", func(s status.Status) error {
+		if s.Primary == "" || s.Primary == before.Primary {
+			return fmt.Errorf("the primary is %q", s.Primary)
+		}
+		return nil
+	})
+	g.Start(before.Primary)
+	g.CheckHealthy()
+	checkShown(t, g.Cluster, "work_mem", everywhere("9MB"))
+
+	g.forge.hangs.Store(false)
+	g.forge.git.CloseClientConnections()
+	g.CtlOK("source", "resume")
+	g.wait(commit)
+	checkShown(t, g.Cluster, "work_mem", everywhere("10MB"))
+}
+
+func (g gitStory) rebuild(t *testing.T) {
+	g.spec.AutoFailover = false
+	head := g.commit("disable automatic failover")
+	g.sync(head)
+	g.Exec(primaryOf(g.Cluster), "CREATE TABLE survivor AS SELECT 'restored' AS word")
+	backUp(g.Cluster, "--from", "primary")
+	g.KillTree(abc...)
+	for _, node := range abc {
+		g.WipeData(node)
+		g.WipeRamd(node)
+	}
+	g.Start(abc...)
+	g.AwaitFormed()
+	g.wait(head)
+	if got := g.Query(primaryOf(g.Cluster), "SELECT word FROM survivor"); !slices.Equal(got, []string{"restored"}) {
+		t.Errorf("the new cluster has %v", got)
+	}
+	g.CtlOK("backup", "takeover", "--auto-approve")
+}
