@@ -282,7 +282,7 @@ func (d *planner) planLogicalSlots(n spec.Node, view state.NodeView, target stat
 		After:   d.planned(state.StepConfigure.ID(n.Name), state.StepRestart.ID(n.Name)),
 	})
 	if problem := view.Report.SlotProblem; problem != "" {
-		d.block(n.Name, "node %s: %s", n.Name, problem)
+		d.block(state.CodeActionFailed, n.Name, "node %s: %s", n.Name, problem)
 	}
 }
 

@@ -33,11 +33,11 @@ func (d *planner) planStandby(n spec.Node) {
 		return
 	}
 	if reason := wrongData(n, view, d.rec.SystemID); reason != "" {
-		d.block(n.Name, "%s", reason)
+		d.block(state.CodeDataDirUnusable, n.Name, "%s", reason)
 		return
 	}
 	if written := d.writtenByHand(n, view, current); written != nil {
-		d.block(n.Name, "node %s: %s", n.Name, state.DescribePromotedByHand(n.Name, d.primary.Name, *written))
+		d.block(state.CodeManuallyPromoted, n.Name, "node %s: %s", n.Name, state.DescribePromotedByHand(n.Name, d.primary.Name, *written))
 		return
 	}
 	if d.isPutThere(n, view, current) {
@@ -181,7 +181,7 @@ func (d *planner) planClone(n spec.Node, view state.NodeView, current state.Assi
 		// An agent inspects the data directory before its first report, unless its node was
 		// a witness when ramd was started.
 		s.WaitingFor = fmt.Sprintf("ramd on %s to be restarted with this spec", n.Name)
-		d.block(n.Name, "ramd on node %s was started when the node was a witness: restart ramd there with this spec", n.Name)
+		d.block(state.CodeRamdRestartRequired, n.Name, "ramd on node %s was started when the node was a witness: restart ramd there with this spec", n.Name)
 	case !d.readyToClone(n.Name):
 		s.WaitingFor = fmt.Sprintf("replication slot %s on %s", pg.SlotName(n.Name), d.primary.Name)
 	case current.Generation > data.Generation && current.Equal(a):
@@ -211,7 +211,7 @@ func (d *planner) planClone(n spec.Node, view state.NodeView, current state.Assi
 	// The new copy is the remedy for a damaged directory, so that problem does not block the plan.
 	damaged := data.State == pg.DirUnknown && data.Generation != 0
 	if p := view.Report.Problem; view.Reachable && p != nil && !(damaged && p.Step == "") {
-		d.block(n.Name, "node %s: %s", n.Name, p.Text)
+		d.block(p.Code, n.Name, "node %s: %s", n.Name, p.Text)
 	}
 }
 

@@ -96,7 +96,7 @@ func (d *planner) planInit() {
 	}
 	d.addStep(s)
 	if p := view.Report.Problem; view.Reachable && p != nil {
-		d.block(name, "node %s: %s", name, p.Text)
+		d.block(p.Code, name, "node %s: %s", name, p.Text)
 	}
 }
 
@@ -145,23 +145,23 @@ func wrongData(n spec.Node, view state.NodeView, id pg.SystemID) string {
 func (d *planner) planExisting(n spec.Node) {
 	view, current := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name]
 	if reason := wrongData(n, view, d.rec.SystemID); reason != "" {
-		d.block(n.Name, "%s", reason)
+		d.block(state.CodeDataDirUnusable, n.Name, "%s", reason)
 		return
 	}
 	if n.Name == d.primary.Name && view.Reported && view.Report.Data.State == pg.DirAbsent {
-		d.block(n.Name, "the data directory of the primary %s is gone: put it back, or make another node the primary (ramctrl failover)", n.Name)
+		d.block(state.CodeDataDirUnusable, n.Name, "the data directory of the primary %s is gone: put it back, or make another node the primary (ramctrl failover)", n.Name)
 		return
 	}
 	if n.Name == d.primary.Name && current.Server.DataDir != n.DataDir {
-		d.block(n.Name, "the data directory of node %s moves to %s when another node is the primary: run ramctrl switchover", n.Name, state.DataDirName(n))
+		d.block(state.CodeSwitchoverRequired, n.Name, "the data directory of node %s moves to %s when another node is the primary: run ramctrl switchover", n.Name, state.DataDirName(n))
 	}
 	if !view.Reachable {
 		d.blockUnreachable(n, view)
 	} else if p := view.Report.Problem; p != nil {
-		d.block(n.Name, "node %s: %s", n.Name, p.Text)
+		d.block(p.Code, n.Name, "node %s: %s", n.Name, p.Text)
 	}
 	if problem := view.Report.TLSProblem; problem != "" && current.TLS != state.TLSOff {
-		d.block(n.Name, "node %s: %s", n.Name, problem)
+		d.block(state.CodeTLSProblem, n.Name, "node %s: %s", n.Name, problem)
 	}
 	target := d.targetAssignment(n)
 	d.planStart(n, view, current)
@@ -176,11 +176,11 @@ func (d *planner) planExisting(n spec.Node) {
 // nodes have a moment to report.
 func (d *planner) blockUnreachable(n spec.Node, view state.NodeView) {
 	if view.Reported {
-		d.block(n.Name, "ramd on node %s does not answer: check that the host is up and ramd is running", n.Name)
+		d.block(state.CodeNodeUnreachable, n.Name, "ramd on node %s does not answer: check that the host is up and ramd is running", n.Name)
 		return
 	}
 	if view.SinceReport >= state.FirstReportLimit {
-		d.block(n.Name, "ramd on node %s has not reported to the new Raft leader yet: check that it is running", n.Name)
+		d.block(state.CodeNodeUnreachable, n.Name, "ramd on node %s has not reported to the new Raft leader yet: check that it is running", n.Name)
 	}
 }
 

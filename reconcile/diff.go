@@ -98,7 +98,7 @@ func (d *planner) includeRemovedPrimary() {
 	primary := d.rec.Primary
 	d.desired, d.nodes = extended, spec.NodesByID(extended.Nodes)
 	d.hbaFor = extended
-	d.block(primary, "node %s is no longer in the spec, but it is still the primary: it is removed after a switchover (ramctrl switchover)", primary)
+	d.block(state.CodeSwitchoverRequired, primary, "node %s is no longer in the spec, but it is still the primary: it is removed after a switchover (ramctrl switchover)", primary)
 }
 
 // planner holds the input of one call of Diff and the plan as far as it is made. Its
@@ -190,8 +190,8 @@ func primaryNode(rec *state.Record, desired *spec.Cluster) spec.Node {
 	return first
 }
 
-func (d *planner) block(node, format string, args ...any) {
-	d.plan.Blocked = append(d.plan.Blocked, Obstacle{Node: node, Reason: fmt.Sprintf(format, args...)})
+func (d *planner) block(code state.Code, node, format string, args ...any) {
+	d.plan.Blocked = append(d.plan.Blocked, Obstacle{Code: code, Node: node, Reason: fmt.Sprintf(format, args...)})
 }
 
 func (d *planner) addStep(s Step) {

@@ -22,13 +22,13 @@ func hasNoData(rec *state.Record, node string) bool {
 // has not asked for a new server on the same port, so an operator has to apply the spec again.
 func (d *planner) awaitsApply(n spec.Node) bool {
 	if reason := d.inTheWay(n); reason != "" {
-		d.plan.Blocked = append(d.plan.Blocked, Obstacle{Node: n.Name, Reason: reason, AwaitsApply: true})
+		d.plan.Blocked = append(d.plan.Blocked, Obstacle{Code: state.CodeDataDirUnusable, Node: n.Name, Reason: reason, AwaitsApply: true})
 		return true
 	}
 	if !slices.Contains(d.rec.AwaitingApply, n.Name) || d.obs.HostChecks != nil || d.obs.Nodes[n.Name].Report.Data.State == pg.DirCluster {
 		return false
 	}
-	d.block(n.Name, "node %s has no data yet, because something else was in the place of its data directory; that is gone: run ramctrl apply to set the node up", n.Name)
+	d.block(state.CodeApplyRequired, n.Name, "node %s has no data yet, because something else was in the place of its data directory; that is gone: run ramctrl apply to set the node up", n.Name)
 	return true
 }
 
@@ -147,7 +147,7 @@ func (d *planner) planLateAdoption(n spec.Node, view state.NodeView, current sta
 	}
 	d.addStep(s)
 	if p := view.Report.Problem; view.Reachable && p != nil {
-		d.block(n.Name, "node %s: %s", n.Name, p.Text)
+		d.block(p.Code, n.Name, "node %s: %s", n.Name, p.Text)
 	}
 }
 
@@ -178,9 +178,9 @@ func (d *planner) planUseOfCopy(n spec.Node, view state.NodeView, current state.
 	}
 	d.addStep(s)
 	if p := view.Report.Problem; view.Reachable && p != nil && p.Impossible {
-		d.block(n.Name, "node %s: %s: move it away, and ram makes a new one, or have ram replace it (ramctrl reinit %s)", n.Name, p.Text, n.Name)
+		d.block(p.Code, n.Name, "node %s: %s: move it away, and ram makes a new one, or have ram replace it (ramctrl reinit %s)", n.Name, p.Text, n.Name)
 	} else if view.Reachable && p != nil {
-		d.block(n.Name, "node %s: %s", n.Name, p.Text)
+		d.block(p.Code, n.Name, "node %s: %s", n.Name, p.Text)
 	}
 }
 

@@ -42,7 +42,7 @@ func (d *planner) explainHeldRestarts() {
 			continue
 		}
 		if waiting := d.restartsHeldBy(n.Name); len(waiting) > 0 {
-			d.block(n.Name, "node %s holds up the restart of %s, because only one server may be down at a time: bring %[1]s back, or remove it from the spec to go on without it", n.Name, strings.Join(waiting, " and "))
+			d.block(state.CodeNodeUnreachable, n.Name, "node %s holds up the restart of %s, because only one server may be down at a time: bring %[1]s back, or remove it from the spec to go on without it", n.Name, strings.Join(waiting, " and "))
 		}
 	}
 }

@@ -99,7 +99,7 @@ func (d *planner) addResult(op state.Operation, r operation.Result) {
 		})
 	}
 	for _, b := range r.Blocked {
-		d.plan.Blocked = append(d.plan.Blocked, Obstacle{Node: b.Node, Reason: b.Reason, Refused: b.Refused})
+		d.plan.Blocked = append(d.plan.Blocked, Obstacle{Code: state.CodeOperationBlocked, Node: b.Node, Reason: b.Reason, Refused: b.Refused})
 	}
 	d.plan.Warnings = append(d.plan.Warnings, r.Warnings...)
 	if r.Change == nil {

@@ -164,8 +164,9 @@ func (s Step) Change() *state.StateChange { return s.change }
 
 // Obstacle is something that ram cannot do. The reason says what the operator can do about it.
 type Obstacle struct {
-	Node   string `json:"node,omitempty"`
-	Reason string `json:"reason"`
+	Code   state.Code `json:"code"`
+	Node   string     `json:"node,omitempty"`
+	Reason string     `json:"reason"`
 	// Refused is set when the cluster does not accept the spec because of this.
 	Refused bool `json:"refused,omitempty"`
 	// AwaitsApply is set when the node gets no data until an operator applies a spec. What is in the

@@ -19,33 +19,33 @@ import (
 // It is empty when the spec can be accepted.
 func Refusals(rec *state.Record, desired *spec.Cluster) []Obstacle {
 	var refused []Obstacle
-	refuse := func(node, format string, args ...any) {
-		refused = append(refused, Obstacle{Node: node, Refused: true, Reason: fmt.Sprintf(format, args...)})
+	refuse := func(code state.Code, node, format string, args ...any) {
+		refused = append(refused, Obstacle{Code: code, Node: node, Refused: true, Reason: fmt.Sprintf(format, args...)})
 	}
 	if rec.Formed() && desired.Name != rec.Cluster {
-		refuse("", "the spec is for cluster %q, but this cluster is %q: check --addr, or the name in the spec", desired.Name, rec.Cluster)
+		refuse(state.CodeWrongCluster, "", "the spec is for cluster %q, but this cluster is %q: check --addr, or the name in the spec", desired.Name, rec.Cluster)
 		return refused
 	}
 	if before := rec.Spec; before != nil {
 		if before.Postgres.Version != desired.Postgres.Version && rec.SystemID != 0 {
-			refuse("", "postgres.version cannot change from %d to %d: this version of ram does no major upgrades; keep %d", before.Postgres.Version, desired.Postgres.Version, before.Postgres.Version)
+			refuse(state.CodeUnsupportedChange, "", "postgres.version cannot change from %d to %d: this version of ram does no major upgrades; keep %d", before.Postgres.Version, desired.Postgres.Version, before.Postgres.Version)
 		}
 		if before.Postgres.User != desired.Postgres.User && rec.SystemID != 0 {
-			refuse("", "postgres.user cannot change from %q to %q, because the data directories belong to %[1]q", before.Postgres.User, desired.Postgres.User)
+			refuse(state.CodeUnsupportedChange, "", "postgres.user cannot change from %q to %q, because the data directories belong to %[1]q", before.Postgres.User, desired.Postgres.User)
 		}
 	}
 	if rec.Spec != nil {
 		if reason := refuseSlots(rec.Spec.Slots, desired.Slots); reason != "" {
-			refuse("", "%s", reason)
+			refuse(state.CodeUnsupportedChange, "", "%s", reason)
 		}
 	}
 	if primary, there := keepRemovedPrimary(rec, desired).Node(rec.Primary); rec.Primary != "" && !there && !adopt.Pending(rec, desired) {
-		refuse(rec.Primary, "node %s is the primary and cannot be removed: make another node the primary first (ramctrl switchover)", rec.Primary)
+		refuse(state.CodeSwitchoverRequired, rec.Primary, "node %s is the primary and cannot be removed: make another node the primary first (ramctrl switchover)", rec.Primary)
 	} else if rec.Primary != "" && primary.Witness {
-		refuse(rec.Primary, "node %s is the primary and cannot become a witness", rec.Primary)
+		refuse(state.CodeSwitchoverRequired, rec.Primary, "node %s is the primary and cannot become a witness", rec.Primary)
 	}
 	if short := tooFewSyncCandidates(rec, desired); short != "" {
-		refuse("", "%s", short)
+		refuse(state.CodeTooFewStandbys, "", "%s", short)
 	}
 	before := map[string]spec.Node{}
 	if rec.Spec != nil {
@@ -56,7 +56,7 @@ func Refusals(rec *state.Record, desired *spec.Cluster) []Obstacle {
 	for _, n := range spec.NodesByID(desired.Nodes) {
 		was, had := before[n.Name]
 		for _, reason := range refuseNode(rec, was, had, n, n.Name != rec.Primary || hasSuccessor(desired, n.Name)) {
-			refuse(n.Name, "%s", reason)
+			refuse(state.CodeUnsupportedChange, n.Name, "%s", reason)
 		}
 	}
 	return refused
@@ -201,7 +201,7 @@ func (d *planner) refusedByHosts() (refused []Obstacle) {
 			reason = fmt.Sprintf("nodes %s: %s", strings.Join(nodes, ", "), text)
 		}
 		if serious[text] {
-			refused = append(refused, Obstacle{Node: nodes[0], Refused: true, Reason: reason})
+			refused = append(refused, Obstacle{Code: state.CodeHostCheckFailed, Node: nodes[0], Refused: true, Reason: reason})
 		} else {
 			d.plan.Warnings = append(d.plan.Warnings, reason)
 		}
@@ -240,16 +240,16 @@ func (d *planner) placeRefused(n spec.Node, check state.HostCheck) Obstacle {
 		return Obstacle{}
 	}
 	if moves && check.Data.State != pg.DirAbsent {
-		return Obstacle{Node: n.Name, Refused: true, AwaitsApply: true, Reason: fmt.Sprintf("the data of node %s cannot move to %s, which is not empty: empty it, or choose another data_dir", n.Name, check.DataDir)}
+		return Obstacle{Code: state.CodeDataDirUnusable, Node: n.Name, Refused: true, AwaitsApply: true, Reason: fmt.Sprintf("the data of node %s cannot move to %s, which is not empty: empty it, or choose another data_dir", n.Name, check.DataDir)}
 	}
 	if reason := d.inTheWay(n); !moves && reason != "" {
-		return Obstacle{Node: n.Name, Refused: true, AwaitsApply: true, Reason: reason}
+		return Obstacle{Code: state.CodeDataDirUnusable, Node: n.Name, Refused: true, AwaitsApply: true, Reason: reason}
 	}
 	size := d.obs.Nodes[d.rec.Primary].Report.Server.Size
 	if check.Data.State != pg.DirAbsent || check.FreeSpace == 0 || check.FreeSpace >= size {
 		return Obstacle{}
 	}
-	return Obstacle{Node: n.Name, Refused: true, Reason: fmt.Sprintf("node %s has %s of free space at %s, and a copy of the data needs %s: make room, or choose another data_dir",
+	return Obstacle{Code: state.CodeInsufficientSpace, Node: n.Name, Refused: true, Reason: fmt.Sprintf("node %s has %s of free space at %s, and a copy of the data needs %s: make room, or choose another data_dir",
 		n.Name, check.FreeSpace.Human(), check.DataDir, size.Human())}
 }
 

@@ -29,7 +29,7 @@ func startRefusals(before, desired *spec.Cluster, obs state.Observed) []Obstacle
 			})
 		}
 		for _, reason := range pgconf.StartObstacles(pgconf.SettingsFor(desired, n), server, desired.Postgres.Version) {
-			refused = append(refused, Obstacle{Node: n.Name, Refused: true, Reason: fmt.Sprintf("node %s: %s", n.Name, reason)})
+			refused = append(refused, Obstacle{Code: state.CodeSettingsRejected, Node: n.Name, Refused: true, Reason: fmt.Sprintf("node %s: %s", n.Name, reason)})
 		}
 	}
 	return refused
@@ -55,7 +55,7 @@ func (d *planner) planRejected(n spec.Node, s Step, rejected state.RejectedSetti
 	}
 	s.Reason = what
 	s.WaitingFor = fmt.Sprintf("other settings, or ramctrl restart %s", n.Name)
-	d.block(n.Name, "node %s: %s; %s: change the spec, or repair the host and then run ramctrl restart %s", n.Name, rejected.Reason, kept, n.Name)
+	d.block(state.CodeSettingsRejected, n.Name, "node %s: %s; %s: change the spec, or repair the host and then run ramctrl restart %s", n.Name, rejected.Reason, kept, n.Name)
 	d.plan.Blocked[len(d.plan.Blocked)-1].StartFails = true
 	d.addStep(s)
 	if n.Name != d.primary.Name {
@@ -87,7 +87,7 @@ func StartTrials(desired *spec.Cluster, rec *state.Record, obs state.Observed) m
 func Refuse(p Plan, reasons map[string]string) Plan {
 	p.Steps = []Step{}
 	for _, node := range slices.Sorted(maps.Keys(reasons)) {
-		p.Blocked = append(p.Blocked, Obstacle{Node: node, Refused: true, StartFails: true, Reason: fmt.Sprintf("node %s: %s: change the spec, or repair the host", node, reasons[node])})
+		p.Blocked = append(p.Blocked, Obstacle{Code: state.CodeSettingsRejected, Node: node, Refused: true, StartFails: true, Reason: fmt.Sprintf("node %s: %s: change the spec, or repair the host", node, reasons[node])})
 	}
 	p.Summary = Summary{Create: p.Summary.Create, Update: p.Summary.Update, Destroy: p.Summary.Destroy}
 	return p

@@ -18,7 +18,7 @@ func (d *planner) refusedRelease() []Obstacle {
 		return nil
 	}
 	refuse := func(format string, args ...any) []Obstacle {
-		return []Obstacle{{Refused: true, Reason: fmt.Sprintf(format, args...)}}
+		return []Obstacle{{Code: state.CodeOperationBlocked, Refused: true, Reason: fmt.Sprintf(format, args...)}}
 	}
 	if given := d.rec.ToRelease(); len(given) > 0 {
 		released := slices.DeleteFunc(slices.Clone(given), func(name string) bool { return d.obs.Nodes[name].Report.ReleasedTo == "" })

@@ -130,7 +130,7 @@ func (d *planner) planRestart(n spec.Node, view state.NodeView, current, target 
 			s.WaitingFor = fmt.Sprintf("%s to load its configuration", n.Name)
 		}
 	case len(pending) > 0:
-		d.block(n.Name, "PostgreSQL on node %s was restarted and still reports settings that need a restart: %s", n.Name, strings.Join(pending, ", "))
+		d.block(state.CodeRestartIneffective, n.Name, "PostgreSQL on node %s was restarted and still reports settings that need a restart: %s", n.Name, strings.Join(pending, ", "))
 		return
 	case d.rec.Requests[n.Name].Restart:
 		s.Reason = "an operator requested it"

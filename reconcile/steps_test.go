@@ -371,3 +371,18 @@ func TestAReplacedStandbyIsRetiredAfterTheNewCopyExists(t *testing.T) {
 		})
 	}
 }
+
+func TestObstaclesHaveCodes(t *testing.T) {
+	w := reconciletest.SettledWorld(t, "a b c")
+	renamed := *w.Record.Spec
+	renamed.Name = "other"
+	for want, plan := range map[state.Code]reconcile.Plan{
+		"node_unreachable":  reconcile.Diff(w.Record.Spec, w.Record, reconciletest.Observe(t, w, "b silent 1m")),
+		"data_dir_unusable": reconcile.Diff(w.Record.Spec, w.Record, reconciletest.Observe(t, w, "c other-system")),
+		"wrong_cluster":     reconcile.Diff(&renamed, w.Record, w.Observed()),
+	} {
+		if len(plan.Blocked) == 0 || plan.Blocked[0].Code != want {
+			t.Errorf("got %+v, want code %s", plan.Blocked, want)
+		}
+	}
+}

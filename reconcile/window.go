@@ -32,7 +32,7 @@ func (d *planner) gate(s *Step) {
 	}
 	s.Deferred, s.WaitingFor, s.change = true, d.window.String(), nil
 	if d.plan.Window == nil && d.window.Window == "" {
-		d.block("", "no maintenance window is longer than a restart is expected to take (%s): "+
+		d.block(state.CodeWindowTooShort, "", "no maintenance window is longer than a restart is expected to take (%s): "+
 			"lengthen a window and run ramctrl apply --now", d.window.Expected)
 	}
 	d.plan.Window = d.window

@@ -33,7 +33,17 @@ func (f *failure) problem(now time.Time) *state.Problem {
 	if f == nil {
 		return nil
 	}
-	return &state.Problem{Step: f.step, Text: f.text, Attempts: f.attempts, RetryIn: max(0, f.retryAt.Sub(now)), Impossible: f.impossible}
+	code := state.CodeActionFailed
+	switch {
+	case f.impossible:
+		code = state.CodeActionImpossible
+	case f.observing:
+		code = state.CodeObservationFailed
+	}
+	return &state.Problem{
+		Code: code, Step: f.step, Text: f.text, Attempts: f.attempts, RetryIn: max(0, f.retryAt.Sub(now)),
+		Impossible: f.impossible,
+	}
 }
 
 // recordFailure stores that an action failed. The delay before the next attempt doubles each

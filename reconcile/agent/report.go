@@ -92,7 +92,7 @@ func (a *Agent) CurrentReport() state.Report {
 	}
 	r.Problem = a.failure.problem(time.Now())
 	if overdue {
-		r.Problem = &state.Problem{Text: l.Failure, Attempts: 1}
+		r.Problem = &state.Problem{Code: state.CodeObservationFailed, Text: l.Failure, Attempts: 1}
 	}
 	if l.Server.State == pg.ServerUnknown {
 		r.UnknownFor = a.activeTime() - a.lastKnown

@@ -33,10 +33,10 @@ func (p *previewer) predict() {
 		return
 	case chosen == "":
 		p.Reason = ""
-		p.refuse("the %s could not complete now: %s%s", p.Kind, decision.Reason, p.ifLossAccepted())
+		p.Refusals.Add(state.CodeNoCandidate, "the %s could not complete now: %s%s", p.Kind, decision.Reason, p.ifLossAccepted())
 		return
 	case chosen == p.Primary:
-		p.refuse("node %s would become the primary again: %s; see ramctrl status, and try again when this is resolved", chosen, whyOldPrimaryAgain(in, decision))
+		p.Refusals.Add(state.CodeNoCandidate, "node %s would become the primary again: %s; see ramctrl status, and try again when this is resolved", chosen, whyOldPrimaryAgain(in, decision))
 		return
 	case p.target != "" && chosen != p.target:
 		p.warn("node %s would be chosen instead of %s: %s", chosen, p.target, noteOf(decision, p.target))
@@ -196,7 +196,7 @@ func (p *previewer) checkOldPrimary(in state.FailoverInput) {
 	c := newChooser(in)
 	mayCommit := c.syncQuorumInForce() && !enoughPromises(in) || c.mayCommitWithoutLease() != ""
 	if !p.oldPrimaryStopped && p.Loss != nil && !p.obs.Nodes[p.Primary].Reachable && mayCommit {
-		p.refuse("PostgreSQL on %[1]s may still run and accept writes, and then there would be two primaries: stop it there, or switch the host off, and then add --old-primary-stopped; what clients write on %[1]s until then is lost", p.Primary)
+		p.Refusals.Add(state.CodePrimaryNotFenced, "PostgreSQL on %[1]s may still run and accept writes, and then there would be two primaries: stop it there, or switch the host off, and then add --old-primary-stopped; what clients write on %[1]s until then is lost", p.Primary)
 	}
 }
 
@@ -204,7 +204,7 @@ func (p *previewer) checkOldPrimary(in state.FailoverInput) {
 func (p *previewer) checkChosen(node string) {
 	for _, n := range p.Nodes {
 		if lag := pg.Bytes(n.Lag); n.Node == node && p.Kind == state.KindSwitchover && lag > maxSwitchoverLag {
-			p.refuse("node %s is %s behind, and clients would have to wait until it has caught up: try again when it is less than %s behind (ramctrl status)", node, lag.Human(), maxSwitchoverLag.Human())
+			p.Refusals.Add(state.CodeReplicationLag, "node %s is %s behind, and clients would have to wait until it has caught up: try again when it is less than %s behind (ramctrl status)", node, lag.Human(), maxSwitchoverLag.Human())
 		}
 	}
 	if certificateRefused(p.rec.Assignments[node], p.obs.Nodes[node].Report) {

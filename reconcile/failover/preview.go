@@ -41,8 +41,8 @@ type Preview struct {
 	Clients string        `json:"clients,omitempty"`
 	Nodes   []PreviewNode `json:"nodes"`
 	// Refusals are the reasons not to begin, each with the next action.
-	Refusals []string `json:"refusals"`
-	Warnings []string `json:"warnings"`
+	Refusals state.Reasons `json:"refusals"`
+	Warnings []string      `json:"warnings"`
 	// Loss says which acknowledged writes may be lost; nil for none.
 	Loss *Loss `json:"loss,omitempty"`
 	// NotSurviving is what else only the old primary has. PreviewOf leaves it out, because the primary has to
@@ -89,7 +89,7 @@ type Consent struct {
 func PreviewOf(rec *state.Record, obs state.Observed, kind state.FailoverKind, target string, consent Consent) Preview {
 	p := previewer{rec: rec, obs: obs, target: target, acceptLoss: consent.Loss, oldPrimaryStopped: consent.OldPrimaryStopped, Preview: Preview{
 		Format: PreviewFormat, Kind: kind, Term: rec.Term, InProgress: rec.Failover != nil, Primary: rec.Primary,
-		Nodes: []PreviewNode{}, Refusals: []string{}, Warnings: []string{},
+		Nodes: []PreviewNode{}, Refusals: state.Reasons{}, Warnings: []string{},
 	}}
 	if rec.Failover != nil {
 		p.Primary = rec.Failover.OldPrimary
@@ -115,10 +115,6 @@ type previewer struct {
 	oldPrimaryStopped bool
 }
 
-func (p *previewer) refuse(format string, args ...any) {
-	p.Refusals = append(p.Refusals, fmt.Sprintf(format, args...))
-}
-
 func (p *previewer) warn(format string, args ...any) {
 	p.Warnings = append(p.Warnings, fmt.Sprintf(format, args...))
 }
@@ -126,13 +122,13 @@ func (p *previewer) warn(format string, args ...any) {
 func (p *previewer) checkCluster() {
 	switch {
 	case p.rec.Spec == nil || p.rec.SystemID == 0 || p.Primary == "":
-		p.refuse("the cluster has no primary yet: ramctrl plan shows what it waits for")
+		p.Refusals.Add(state.CodeNoPrimary, "the cluster has no primary yet: ramctrl plan shows what it waits for")
 	case p.rec.Releasing():
-		p.refuse("%s", promoteByHand(p.rec, p.obs))
+		p.Refusals.Add(state.CodeReleased, "%s", promoteByHand(p.rec, p.obs))
 	case p.rec.FailoverBlocker() != nil:
-		p.refuse("%s", p.rec.FailoverBlocker().Conflict())
+		p.Refusals.Add(state.CodeOperationInProgress, "%s", p.rec.FailoverBlocker().Conflict())
 	case p.rec.Pause != nil:
-		p.refuse("the cluster is paused by %s: run ramctrl resume first", p.rec.Pause.By)
+		p.Refusals.Add(state.CodePaused, "the cluster is paused by %s: run ramctrl resume first", p.rec.Pause.By)
 	}
 }
 
@@ -141,13 +137,13 @@ func (p *previewer) checkKind() {
 	current, primary := p.rec.Failover, p.obs.Nodes[p.Primary]
 	switch switchover := p.Kind == state.KindSwitchover; {
 	case switchover && current != nil:
-		p.refuse("a %s is already in progress (term %d): wait until it is complete (ramctrl status), or help it with ramctrl failover", current.Kind, p.rec.Term)
+		p.Refusals.Add(state.CodeFailoverInProgress, "a %s is already in progress (term %d): wait until it is complete (ramctrl status), or help it with ramctrl failover", current.Kind, p.rec.Term)
 	case switchover && !primary.Running():
-		p.refuse("the primary %s does not answer, but a switchover needs it: use ramctrl failover instead", p.Primary)
+		p.Refusals.Add(state.CodePrimaryUnreachable, "the primary %s does not answer, but a switchover needs it: use ramctrl failover instead", p.Primary)
 	case switchover && p.acceptLoss:
-		p.refuse("a switchover loses no data: leave out --accept-data-loss")
+		p.Refusals.Add(state.CodeInvalidRequest, "a switchover loses no data: leave out --accept-data-loss")
 	case !switchover && current != nil && !p.changes(*current):
-		p.refuse("a %s is already in progress (term %d), and only --to or --accept-data-loss would change it: ramctrl status shows what it waits for", current.Kind, p.rec.Term)
+		p.Refusals.Add(state.CodeFailoverInProgress, "a %s is already in progress (term %d), and only --to or --accept-data-loss would change it: ramctrl status shows what it waits for", current.Kind, p.rec.Term)
 	case !switchover && current == nil && primary.Running() && !primary.Report.Server.Recovery:
 		p.warn("node %s is healthy and accepts writes: ramctrl switchover would shut it down cleanly first", p.Primary)
 	}
@@ -180,9 +176,9 @@ func (p *previewer) checkTarget() {
 	}
 	view := p.obs.Nodes[p.target]
 	if refusal := p.wrongTarget(); refusal != "" {
-		p.refuse("%s", refusal)
+		p.Refusals.Add(state.CodeTargetIneligible, "%s", refusal)
 	} else if why := p.whyCannotPromise(view, p.rec.Assignments[p.target]); why != "" && !p.isUsableFormerPrimary(view) {
-		p.refuse("node %s cannot become the primary: %s; see ramctrl status", p.target, why)
+		p.Refusals.Add(state.CodeTargetIneligible, "node %s cannot become the primary: %s; see ramctrl status", p.target, why)
 	}
 }
 

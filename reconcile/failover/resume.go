@@ -34,7 +34,7 @@ func Resume(rec *state.Record, obs state.Observed, keep string, oldPrimaryStoppe
 	resumed.Pause = nil
 	p := PreviewOf(&resumed, obs, state.KindFailover, keep, Consent{Loss: true, OldPrimaryStopped: oldPrimaryStopped})
 	if p.Refused() {
-		return nil, errors.New("the cluster stays paused: " + strings.Join(p.Refusals, "; "))
+		return nil, errors.New("the cluster stays paused: " + p.Refusals.String())
 	}
 	return &state.SetPause{Failover: BeginRequested(&resumed, state.KindFailover, keep, true)}, nil
 }

@@ -3,6 +3,7 @@ package failover
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -37,7 +38,7 @@ func DecideScheduled(rec *state.Record, obs state.Observed, now time.Time) Sched
 	}
 	p := PreviewOf(rec, obs, state.KindSwitchover, s.To, Consent{})
 	if p.Refused() {
-		return ScheduledAction{Cancel: s.Cancel(strings.Join(p.Refusals, "; "))}
+		return ScheduledAction{Cancel: s.Cancel(p.Refusals.String())}
 	}
 	cmd := BeginRequested(rec, state.KindSwitchover, s.To, false)
 	cmd.Failover.Reason = strings.Join(append([]string{"it was scheduled for " + s.TimeText()}, p.Warnings...), "; ")
@@ -67,16 +68,16 @@ func CheckScheduled(rec *state.Record, to string, at, now time.Time) error {
 func PreviewScheduled(rec *state.Record, obs state.Observed, to string, at, now time.Time) Preview {
 	p := PreviewOf(rec, obs, state.KindSwitchover, to, Consent{})
 	p.At = at
-	for i, refusal := range p.Refusals {
-		p.Refusals[i] = "it would be refused if it began now: " + refusal
+	var warnings []string
+	for _, refusal := range p.Refusals {
+		warnings = append(warnings, "it would be refused if it began now: "+refusal.Message)
 	}
-	p.Warnings = append(p.Refusals, p.Warnings...)
-	p.Refusals = []string{}
+	p.Refusals, p.Warnings = state.Reasons{}, slices.Insert(p.Warnings, 0, warnings...)
 	if before := rec.Scheduled; before != nil {
 		p.Warnings = append(p.Warnings, before.Describe()+" is replaced")
 	}
 	if err := CheckScheduled(rec, to, at, now); err != nil {
-		p.Refusals, p.Warnings = append(p.Refusals, err.Error()), []string{}
+		p.Refusals, p.Warnings = state.Reasons{{Code: state.CodeInvalidRequest, Message: err.Error()}}, []string{}
 	}
 	return p
 }

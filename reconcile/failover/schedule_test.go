@@ -211,7 +211,7 @@ func TestThePreviewOfAScheduledSwitchoverWarnsOfPresentProblems(t *testing.T) {
 		t.Errorf("%+v", p)
 	}
 	p = failover.PreviewScheduled(w.Record, reconciletest.Observe(t, w, ""), "x", ten, nine)
-	if !p.Refused() || len(p.Warnings) != 0 || !strings.HasPrefix(p.Refusals[0], "there is no node") {
+	if !p.Refused() || len(p.Warnings) != 0 || !strings.HasPrefix(p.Refusals[0].Message, "there is no node") {
 		t.Errorf("%+v", p)
 	}
 	rec, obs := scheduled(t, "b")

@@ -125,7 +125,7 @@ func (h *host) runAgent() (acted bool) {
 		r.problem = nil
 		return false
 	case nodeplan.ActFail:
-		r.problem = &state.Problem{Step: action.Step, Text: action.Reason, Attempts: 1}
+		r.problem = &state.Problem{Code: state.CodeActionFailed, Step: action.Step, Text: action.Reason, Attempts: 1}
 		return false
 	}
 	if needsLease(r.assignment, action) && !h.hasLease(r.assignment.Term) {
@@ -150,5 +150,5 @@ func (r *ramd) recordFailure(action nodeplan.Action, problem string) {
 	if r.problem != nil && r.problem.Step == action.Step {
 		attempts += r.problem.Attempts
 	}
-	r.problem = &state.Problem{Step: action.Step, Text: problem, Attempts: attempts}
+	r.problem = &state.Problem{Code: state.CodeActionFailed, Step: action.Step, Text: problem, Attempts: attempts}
 }

@@ -188,7 +188,7 @@ func applyPhrase(v *state.NodeView, phrase string) error {
 	case "drift":
 		r.Drift = append(r.Drift, state.Drift{Where: "ALTER SYSTEM", Name: rest, Have: "by hand"})
 	case "problem", "impossible": // an impossible one is not solved by another attempt
-		r.Problem = &state.Problem{Text: rest, Attempts: 1, Impossible: verb == "impossible"}
+		r.Problem = &state.Problem{Code: state.CodeActionFailed, Text: rest, Attempts: 1, Impossible: verb == "impossible"}
 	case "free": // of a disk with 100 GB, which holds everything
 		free, err := pg.ParseBytes(rest)
 		r.FileSystems = []state.FileSystem{fileSystemWith(free)}
@@ -233,7 +233,7 @@ func applyStatePhrase(r *state.Report, phrase string) (known bool) {
 		r.LoadedSerial, r.StartedSerial, r.WrittenSerial = 0, 0, 0
 	case "unreadable": // its control file is damaged, and its marker is intact
 		r.Data, r.WrittenSerial, r.AppliedSerial = pg.DataDirectory{Generation: r.Data.Generation}, 0, 0
-		r.Problem = &state.Problem{Text: "pg_control is damaged", Attempts: 1}
+		r.Problem = &state.Problem{Code: state.CodeActionFailed, Text: "pg_control is damaged", Attempts: 1}
 	case "witnessing": // its ramd was started as a witness
 		r.Server, r.Data = pg.Server{}, pg.DataDirectory{}
 		r.LoadedSerial, r.StartedSerial, r.WrittenSerial = 0, 0, 0

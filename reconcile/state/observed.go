@@ -222,6 +222,8 @@ func (r Report) Current() Report {
 
 // Problem is why an agent cannot continue.
 type Problem struct {
+	// Code is CodeActionFailed, CodeActionImpossible or CodeObservationFailed.
+	Code Code `json:"code"`
 	// Step is the kind of step that fails; empty if the problem is not a step's.
 	Step StepKind `json:"step,omitempty"`
 	Text string   `json:"text"`

@@ -2,60 +2,65 @@ package status
 
 import (
 	"cmp"
-	"fmt"
 	"time"
 
 	"github.com/ramhq/ram/reconcile/state"
 )
 
 // Problems returns why the cluster is not healthy. The list is empty, and not nil, if it is.
-func (s Status) Problems() []string {
-	reasons := []string{}
-	add := func(format string, args ...any) { reasons = append(reasons, fmt.Sprintf(format, args...)) }
+func (s Status) Problems() []string { return s.ProblemReasons().Messages() }
+
+// ProblemReasons is Problems with a code for each message.
+func (s Status) ProblemReasons() state.Reasons {
+	reasons := state.Reasons{}
 	if !s.Raft.HasQuorum {
-		add("the Raft group has no quorum")
+		reasons.Add(state.CodeNoQuorum, "the Raft group has no quorum")
 	}
 	if s.Revision == 0 {
-		add("no spec has been applied yet")
+		reasons.Add(state.CodeNoSpec, "no spec has been applied yet")
 	}
 	if f := s.Failover; f != nil {
-		add("there is no primary: a %s from %s is in progress", f.Kind, f.OldPrimary)
+		reasons.Add(state.CodeFailoverInProgress, "there is no primary: a %s from %s is in progress", f.Kind, f.OldPrimary)
 	}
 	if s.WritesWait != "" {
-		add("%s%s", writesWaitPrefix, s.WritesWait)
+		reasons.Add(state.CodeWritesBlocked, "%s%s", writesWaitPrefix, s.WritesWait)
 	}
 	for _, n := range s.Nodes {
 		waits := s.Failover != nil && n.Role == state.RoleStandby && n.State == NodeRunning
 		switch {
 		case n.Healthy, waits: // a standby is well although there is no primary to follow
 		case n.Reason != "":
-			add("node %s: %s", n.Name, n.Reason)
+			reasons.Add(state.CodeNodeUnhealthy, "node %s: %s", n.Name, n.Reason)
 		default:
-			add("node %s is %s", n.Name, n.State)
+			reasons.Add(state.CodeNodeUnhealthy, "node %s is %s", n.Name, n.State)
 		}
 	}
 	for _, n := range s.Nodes {
 		for _, c := range n.Certificates {
 			if c.Expired {
-				add("node %s: the certificate %s has expired on %s", n.Name, cmp.Or(c.File, "for "+string(c.Use)), c.NotAfter.Format(time.DateTime))
+				reasons.Add(state.CodeCertificateExpired, "node %s: the certificate %s has expired on %s", n.Name, cmp.Or(c.File, "for "+string(c.Use)), c.NotAfter.Format(time.DateTime))
 			}
 		}
 	}
-	reasons = append(reasons, s.Watch...)
+	for _, problem := range s.Watch {
+		reasons.Add(state.CodeSpecFileProblem, "%s", problem)
+	}
 	if s.Backups != nil {
 		if problem := archiveProblem(s.Backups.Archive); problem != "" {
-			add("WAL is not archived: %s", problem)
+			reasons.Add(state.CodeArchiveFailing, "WAL is not archived: %s", problem)
 		}
-		reasons = append(reasons, s.Backups.Unusable...)
+		for _, problem := range s.Backups.Unusable {
+			reasons.Add(state.CodeBackupUnusable, "%s", problem)
+		}
 	}
 	if s.Converged || s.Window != nil {
 		return reasons
 	}
 	if s.Run != 0 {
-		add("run %d is in progress", s.Run)
+		reasons.Add(state.CodeRunInProgress, "run %d is in progress", s.Run)
 	}
 	if len(reasons) == 0 {
-		add("the cluster does not match its spec: see ramctrl plan")
+		reasons.Add(state.CodeNotConverged, "the cluster does not match its spec: see ramctrl plan")
 	}
 	return reasons
 }

@@ -245,7 +245,7 @@ func decodeAnswer(addr string, status int, text []byte, out any) error {
 		return fmt.Errorf("%s does not answer as a ramd does (HTTP %d): check --addr", addr, status)
 	}
 	if status >= 300 || !envelope.Success {
-		return &Error{Status: status, Message: envelope.Message, Addr: addr}
+		return &Error{Status: status, Code: envelope.Code, Message: envelope.Message, Addr: addr}
 	}
 	if len(envelope.Data) == 0 {
 		return nil

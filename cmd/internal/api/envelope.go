@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -16,6 +17,8 @@ type Envelope struct {
 	Success bool `json:"success"`
 	// Data is null on error.
 	Data json.RawMessage `json:"data"`
+	// Code identifies the kind of error for programs, and never changes. It is empty on success.
+	Code state.Code `json:"code"`
 	// Message says what went wrong and what to do. It is empty on success.
 	Message   string    `json:"message"`
 	Timestamp time.Time `json:"timestamp"`
@@ -33,7 +36,7 @@ func WriteData(w http.ResponseWriter, data any) {
 
 // WriteError writes an answer of error, with the status that HTTPStatus returns.
 func WriteError(w http.ResponseWriter, err error) {
-	write(w, HTTPStatus(err), Envelope{Message: err.Error(), Timestamp: time.Now().UTC()})
+	write(w, HTTPStatus(err), Envelope{Code: CodeOf(err), Message: err.Error(), Timestamp: time.Now().UTC()})
 }
 
 func write(w http.ResponseWriter, status int, e Envelope) {
@@ -64,4 +67,39 @@ func HTTPStatus(err error) int {
 		return http.StatusServiceUnavailable
 	}
 	return http.StatusInternalServerError
+}
+
+// Conflictf returns an *Error with status 409 and a specific code.
+func Conflictf(code state.Code, format string, args ...any) error {
+	return &Error{Status: http.StatusConflict, Code: code, Message: fmt.Sprintf(format, args...)}
+}
+
+var statusCodes = map[int]state.Code{
+	http.StatusBadRequest:            state.CodeInvalidRequest,
+	http.StatusMethodNotAllowed:      state.CodeInvalidRequest,
+	http.StatusRequestEntityTooLarge: state.CodeInvalidRequest,
+	http.StatusUnsupportedMediaType:  state.CodeInvalidRequest,
+	http.StatusUnauthorized:          state.CodeUnauthenticated,
+	http.StatusForbidden:             state.CodeForbidden,
+	http.StatusNotFound:              state.CodeNotFound,
+	http.StatusGone:                  state.CodeNotFound,
+	http.StatusConflict:              state.CodeConflict,
+	http.StatusPreconditionFailed:    state.CodeStalePlan,
+	http.StatusMisdirectedRequest:    state.CodeLeaderChanged,
+	http.StatusTooManyRequests:       state.CodeRateLimited,
+	http.StatusServiceUnavailable:    state.CodeUnavailable,
+}
+
+// CodeOf returns the code of a non-nil error: its own if it has one, otherwise that of its HTTP status.
+func CodeOf(err error) state.Code {
+	var e *Error
+	switch {
+	case errors.As(err, &e) && e.Code != "":
+		return e.Code
+	case errors.Is(err, state.ErrStale):
+		return state.CodeStateChanged
+	case errors.Is(err, state.ErrNotFormed):
+		return state.CodeNotFormed
+	}
+	return cmp.Or(statusCodes[HTTPStatus(err)], state.CodeInternal)
 }

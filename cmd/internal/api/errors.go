@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/reconcile/state"
 )
 
 // Errors of Client that callers check with errors.Is.
@@ -52,6 +53,8 @@ var statusErrors = map[int]error{
 type Error struct {
 	// Status is the HTTP status.
 	Status int
+	// Code identifies the kind of error. On a server, empty stands for the code of Status; see CodeOf.
+	Code state.Code
 	// Message is ramd's message for people.
 	Message string
 	// Addr is the host:port that answered.

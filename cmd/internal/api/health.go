@@ -39,14 +39,18 @@ type ClusterHealth struct {
 	Healthy bool `json:"healthy"`
 	// Reasons says why the cluster is not healthy.
 	Reasons []string `json:"reasons"`
+	// Problems are the same reasons, each with its code.
+	Problems state.Reasons `json:"problems"`
 	// Warnings are what operators should know although the cluster is healthy.
 	Warnings []string `json:"warnings,omitempty"`
 }
 
 func clusterHealth(b Backend, ctx context.Context) (ClusterHealth, error) {
 	s, err := b.Status(ctx)
-	reasons := s.Problems()
-	return ClusterHealth{Healthy: len(reasons) == 0, Reasons: reasons, Warnings: s.Warnings}, err
+	problems := s.ProblemReasons()
+	return ClusterHealth{
+		Healthy: len(problems) == 0, Reasons: problems.Messages(), Problems: problems, Warnings: s.Warnings,
+	}, err
 }
 
 // Health is the state of one node for load balancers.

@@ -62,7 +62,7 @@ func TestRefusedPreflightNamesNoNewPrimary(t *testing.T) {
 	err := Preflight(&out, failover.Preview{
 		Kind: state.KindFailover, Term: 5, InProgress: true, Primary: "a",
 		Nodes:    []failover.PreviewNode{{Node: "b", LSN: 0x5000060, Lag: 4096, Note: "it has\npromised"}, {Node: "c", Note: "its ramd does not answer"}},
-		Refusals: []string{"no node could be chosen now"}, Warnings: []string{"run 7 is under way"},
+		Refusals: state.Reasons{{Message: "no node could be chosen now"}}, Warnings: []string{"run 7 is under way"},
 	}, Style{})
 	want := `Failover: no primary, and a failover from a is in progress (term 5)
 

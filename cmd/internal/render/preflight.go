@@ -30,7 +30,7 @@ func Preflight(w io.Writer, p failover.Preview, style Style) error {
 	}
 	list(&out, style.Notice("Does not survive:"), notSurviving(p.NotSurviving))
 	list(&out, style.Notice("Warnings:"), p.Warnings)
-	list(&out, style.Bad("Refused:"), p.Refusals)
+	list(&out, style.Bad("Refused:"), p.Refusals.Messages())
 	_, err := io.WriteString(w, out.String())
 	return err
 }

@@ -48,7 +48,7 @@ func MinorUpgrade(w io.Writer, s status.Status, u minorupgrade.Plan, p *failover
 		list(&out, style.Notice("Does not survive:"), notSurviving(p.NotSurviving))
 		list(&out, style.Notice("Warnings:"), p.Warnings)
 	}
-	list(&out, style.Bad("Refused:"), u.Refusals)
+	list(&out, style.Bad("Refused:"), u.Refusals.Messages())
 	_, err := io.WriteString(w, out.String())
 	return err
 }

@@ -50,7 +50,7 @@ func Start(rec *state.Record, plan Plan, confirmed *Plan) (state.StateChange, er
 	case active != nil:
 		return state.StateChange{}, active.Conflict()
 	case len(plan.Refusals) > 0:
-		return state.StateChange{}, errors.New(strings.Join(plan.Refusals, "; "))
+		return state.StateChange{}, errors.New(plan.Refusals.String())
 	case confirmed != nil && !confirmed.Equal(plan):
 		return state.StateChange{}, errors.New("the cluster has changed since the steps were shown, so nothing was restarted: " +
 			"run ramctrl upgrade --minor again")
@@ -68,7 +68,7 @@ func Start(rec *state.Record, plan Plan, confirmed *Plan) (state.StateChange, er
 func next(in operation.Input) (r operation.Result) {
 	p, plan := operation.Params[params](in.Operation), PlanOf(in.Record, in.Observed)
 	for _, refusal := range plan.Refusals {
-		r.Block("", "%s", refusal)
+		r.Block("", "%s", refusal.Message)
 	}
 	ready := len(plan.Refusals) == 0 && settled(in, slices.Concat(p.Standbys, p.Primaries))
 	unchanged := slices.DeleteFunc(slices.Clone(plan.Standbys), func(n string) bool { return !slices.Contains(p.Standbys, n) })
@@ -114,7 +114,7 @@ func planSwitchover(in operation.Input, p params, ready bool, r *operation.Resul
 	switch postponed := in.Observed.Postponed; {
 	case preview.Refused():
 		s.WaitingFor = "a standby that can be promoted"
-		r.Block(rec.Primary, "the switchover cannot begin: %s", strings.Join(preview.Refusals, "; "))
+		r.Block(rec.Primary, "the switchover cannot begin: %s", preview.Refusals.String())
 	case postponed.Waits(in.Observed.Now):
 		s.WaitingFor = "the next attempt, at " + postponed.Until.UTC().Format(time.RFC3339)
 		r.Block(rec.Primary, "the switchover was postponed: %s", postponed.Reason)

@@ -64,7 +64,7 @@ func TestPlan(t *testing.T) {
 				got += " in place"
 			}
 		}
-		if diff := cmp.Diff(c.want, strings.Join(append([]string{got}, u.Refusals...), "; ")); diff != "" {
+		if diff := cmp.Diff(c.want, strings.Join(append([]string{got}, u.Refusals.Messages()...), "; ")); diff != "" {
 			t.Errorf("%s: %s", c.rule, diff)
 		}
 		if u.Empty() != (got == "standbys []") {

@@ -19,7 +19,7 @@ type Plan struct {
 	// InPlace is set if no other node has data, so that the primary is restarted instead.
 	InPlace bool `json:"in_place,omitempty"`
 	// Refusals are the problems that prevent the upgrade, each with the next action.
-	Refusals []string `json:"refusals,omitempty"`
+	Refusals state.Reasons `json:"refusals,omitempty"`
 }
 
 // Empty reports whether no server is known to run old files.
@@ -41,7 +41,7 @@ func PlanOf(rec *state.Record, obs state.Observed) Plan {
 		}
 		p.InPlace = p.InPlace && n.Name == rec.Primary
 		if refusal := unknownRelease(n.Name, view); refusal != "" {
-			p.Refusals = append(p.Refusals, refusal)
+			p.Refusals.Add(state.CodeNodeUnhealthy, "%s", refusal)
 			continue
 		}
 		if !view.Running() {
@@ -53,7 +53,7 @@ func PlanOf(rec *state.Record, obs state.Observed) Plan {
 		switch {
 		case !programs.Outdated():
 		case assigned.StopReceiver: // its restart would never count as complete
-			p.Refusals = append(p.Refusals, fmt.Sprintf("node %s has to be restarted, and %s", n.Name, state.ReplicationStopped))
+			p.Refusals.Add(state.CodeReplicationStopped, "node %s has to be restarted, and %s", n.Name, state.ReplicationStopped)
 		case n.Name == rec.Primary:
 			p.Primary = n.Name
 		default:
@@ -66,7 +66,7 @@ func PlanOf(rec *state.Record, obs state.Observed) Plan {
 			where = append(where, release+" on "+strings.Join(nodes, ", "))
 		}
 		slices.Sort(where)
-		p.Refusals = append(p.Refusals, "different releases of PostgreSQL are installed: "+strings.Join(where, ", ")+
+		p.Refusals.Add(state.CodeVersionMismatch, "%s", "different releases of PostgreSQL are installed: "+strings.Join(where, ", ")+
 			"; install the same one on every host first")
 	}
 	return p

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
+	"github.com/ramhq/ram/reconcile/state"
 )
 
 func (a app) healthCommand() *cobra.Command {
@@ -42,6 +43,8 @@ type healthOutput struct {
 	// Paused does not make a cluster unhealthy.
 	Paused  bool     `json:"paused"`
 	Reasons []string `json:"reasons"`
+	// Problems are the same reasons, each with its code.
+	Problems state.Reasons `json:"problems"`
 	// Disks are those that fill up. They do not make a cluster unhealthy before they are full.
 	Disks []string `json:"disks,omitempty"`
 	// Certificates are those that have to be replaced soon. They make a cluster unhealthy once they have expired.
@@ -56,6 +59,7 @@ func (a app) health(ctx context.Context, client *api.Client) error {
 		return err
 	}
 	out := healthOutput{Format: cli.OutputFormat, Cluster: status.Cluster, Paused: status.Paused, Reasons: status.Problems(), Disks: status.Disks, Certificates: status.Certificates}
+	out.Problems = status.ProblemReasons()
 	out.Healthy, out.Warnings = len(out.Reasons) == 0, status.ConditionWarnings()
 	switch {
 	case a.JSON():

@@ -3,7 +3,6 @@ package failovercmd
 import (
 	"context"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -147,7 +146,7 @@ func (a app) changePrimary(ctx context.Context, cause state.FailoverKind, f fail
 	}
 	result := failoverResult{Cause: cause, Term: p.Term, OldPrimary: p.Primary, Preflight: &p}
 	if p.Refused() {
-		result.Outcome, result.Reason = follow.Refused, strings.Join(p.Refusals, "; ")
+		result.Outcome, result.Reason = follow.Refused, p.Refusals.String()
 		if err := result.print(a); err != nil {
 			return err
 		}

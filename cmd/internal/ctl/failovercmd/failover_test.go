@@ -194,7 +194,7 @@ func TestCtrlCLeavesAFailoverRunning(t *testing.T) {
 
 func TestFailoverNeedsConfirmation(t *testing.T) {
 	refused := func(f *ctltest.Cluster) {
-		f.Always("GET /preflight/switchover", failover.Preview{Kind: state.KindSwitchover, Primary: "a", Refusals: []string{"node b is 144 MB behind"}})
+		f.Always("GET /preflight/switchover", failover.Preview{Kind: state.KindSwitchover, Primary: "a", Refusals: state.Reasons{{Message: "node b is 144 MB behind"}}})
 	}
 	for _, rule := range []struct {
 		name    string

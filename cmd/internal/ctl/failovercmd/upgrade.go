@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -82,7 +81,7 @@ func (a app) upgradeMinor(ctx context.Context, f follow.Flags, now bool) error {
 	}
 	switch plan := preview.Plan; {
 	case len(plan.Refusals) > 0:
-		result := follow.OperationResult{Outcome: follow.Refused, Reason: strings.Join(plan.Refusals, "; "), Plan: preview}
+		result := follow.OperationResult{Outcome: follow.Refused, Reason: plan.Refusals.String(), Plan: preview}
 		return result.Print(a.App, errors.New("the upgrade cannot begin for the reasons above; nothing was changed"))
 	case plan.Empty():
 		a.Say("\nNothing to do: every server runs what is installed.")

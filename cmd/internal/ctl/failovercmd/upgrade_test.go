@@ -83,7 +83,7 @@ Type yes to confirm:
 
 func TestUpgradeOutcomes(t *testing.T) {
 	type previews = []api.MinorUpgradeResponse
-	refused := api.MinorUpgradeResponse{Plan: minorupgrade.Plan{Primary: "a", Refusals: []string{"b is too far behind"}}}
+	refused := api.MinorUpgradeResponse{Plan: minorupgrade.Plan{Primary: "a", Refusals: state.Reasons{{Message: "b is too far behind"}}}}
 	for _, c := range []struct {
 		rule            string
 		previews        previews

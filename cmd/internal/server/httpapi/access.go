@@ -3,6 +3,7 @@ package httpapi
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"net/http"
 	"time"
 
@@ -36,7 +37,7 @@ func (s *Server) authorised(route api.Route, next http.Handler) http.Handler {
 			api.WriteError(w, err)
 			return
 		case errors.Is(err, state.ErrNotFormed):
-			api.WriteError(w, api.Errorf(http.StatusServiceUnavailable, "the cluster has not been formed yet: start ramd on every initial node; ramd status on that host says what it waits for"))
+			api.WriteError(w, fmt.Errorf("%w: start ramd on every initial node; ramd status on that host says what it waits for", state.ErrNotFormed))
 			return
 		case errors.Is(err, access.ErrUnknown):
 			err = api.Errorf(http.StatusUnauthorized, "missing or wrong token: use the one in the file admin.token of ramd's data directory, with ramctrl by --token-file")

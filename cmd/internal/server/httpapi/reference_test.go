@@ -30,7 +30,7 @@ Every node answers at its API port (` + "`ports.api`, " + api.DefaultPort + ` by
 in ramd's data directory, or with a token of ` + "`ramctrl token create`" + `. Use https, and verify the node with the ` + "`ca.crt`" + ` in that directory: from other hosts, a token is
 refused with http, because others on the network can read it. ramctrl is a client of this API.
 
-Every answer is a JSON object: ` + "`success`, `data`, `message`" + ` (says what went wrong and what to do) and ` + "`timestamp`" + `.
+Every answer is a JSON object: ` + "`success`, `data`, `code`, `message`" + ` (says what went wrong and what to do) and ` + "`timestamp`" + `.
 The types below are those of ` + "`data`" + `. The body of a POST is JSON too; unknown fields, and unknown parameters in the URL, are an error. What needs no token takes any parameter.
 
 Every ramd serves the same in the form of OpenAPI 3.1, from which clients can be generated, at ` + "`" + openAPIPath + "`" + `.
@@ -38,6 +38,9 @@ Every ramd serves the same in the form of OpenAPI 3.1, from which clients can be
 `
 
 const afterStatuses = `
+Errors, obstacles of a plan, refusals of a failover and problems have a stable ` + "`code`" + ` beside the message. Programs
+should test the code, because messages may change. [code.go](../../../reconcile/state/code.go) lists the codes.
+
 The api block of the spec can refuse an address (403), and too many requests or wrong tokens of one (429). With 429, the header Retry-After says how many seconds to wait.
 
 ## Requests

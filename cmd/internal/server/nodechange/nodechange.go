@@ -14,6 +14,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/hclspec"
 )
@@ -98,7 +99,7 @@ func (ch change) try(ctx context.Context, c Cluster) (api.NodesChanged, error) {
 		return none, err
 	}
 	if inForce.Revision == 0 {
-		return none, api.Errorf(http.StatusConflict, "no spec has been applied yet: begin with ramctrl apply")
+		return none, api.Conflictf(state.CodeNoSpec, "no spec has been applied yet: begin with ramctrl apply")
 	}
 	next, node, err := ch.edit(inForce.Spec)
 	var known *api.Error
@@ -116,7 +117,7 @@ func (ch change) try(ctx context.Context, c Cluster) (api.NodesChanged, error) {
 	}
 	for _, step := range planned.Plan.Steps {
 		if step.Destroys != "" && !(ch.removes && step.Node == node) {
-			return none, api.Errorf(http.StatusConflict, "this would also destroy %s: use ramctrl plan and ramctrl apply", step.Destroys)
+			return none, api.Conflictf(state.CodeDestructive, "this would also destroy %s: use ramctrl plan and ramctrl apply", step.Destroys)
 		}
 	}
 	answer, err := c.Apply(ctx, api.ApplyRequest{

@@ -21,10 +21,10 @@ import (
 	"github.com/ramhq/ram/spec/hclspec"
 )
 
-var errNoSpec = api.Errorf(http.StatusConflict, "no spec has been applied yet: ramctrl apply")
+var errNoSpec = api.Conflictf(state.CodeNoSpec, "no spec has been applied yet: ramctrl apply")
 
 func errPaused(rec *state.Record) error {
-	return api.Errorf(http.StatusConflict, "the cluster is paused by %s: ramctrl resume first", rec.Pause.By)
+	return api.Conflictf(state.CodePaused, "the cluster is paused by %s: ramctrl resume first", rec.Pause.By)
 }
 
 // desired returns the spec that a request is about, and its text: the given one, the one in
@@ -215,11 +215,11 @@ func refuseApply(rec *state.Record, plan reconcile.Plan, r api.ApplyRequest) err
 	case rec.Pause != nil:
 		return errPaused(rec)
 	case plan.Refused():
-		return api.Errorf(http.StatusConflict, "%s", plan.Blocked[0].Reason)
+		return api.Conflictf(plan.Blocked[0].Code, "%s", plan.Blocked[0].Reason)
 	case r.Base != nil && *r.Base != plan.Base:
 		return api.Errorf(http.StatusPreconditionFailed, "the plan is stale: it was made for revision %d, in force is revision %d, or a node has changed since; plan again", r.Base.Revision, plan.Base.Revision)
 	case plan.Summary.Destructive && !r.AllowDestroy:
-		return api.Errorf(http.StatusConflict, "the plan destroys %s: repeat with --allow-destroy if that is meant", destroyed(plan))
+		return api.Conflictf(state.CodeDestructive, "the plan destroys %s: repeat with --allow-destroy if that is meant", destroyed(plan))
 	}
 	return nil
 }

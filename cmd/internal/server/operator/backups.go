@@ -12,6 +12,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -174,7 +175,7 @@ func (b *Backend) TakeOver(ctx context.Context, r api.TakeoverRequest) (api.Take
 	}
 	answer = api.TakeoverAnswer{Repository: found.Name, Cluster: owner.Cluster, ClusterID: owner.ClusterID, Since: owner.At, Own: owner.ClusterID == self.ClusterID}
 	if owner.SystemID != self.SystemID {
-		return answer, api.Errorf(http.StatusConflict, "repository %s belongs to another PostgreSQL cluster (system identifier %s, this cluster has %s): give this cluster a URL of its own", found.Name, owner.SystemID, self.SystemID)
+		return answer, api.Conflictf(state.CodeWrongCluster, "repository %s belongs to another PostgreSQL cluster (system identifier %s, this cluster has %s): give this cluster a URL of its own", found.Name, owner.SystemID, self.SystemID)
 	}
 	if r.DryRun || answer.Own {
 		return answer, nil

@@ -155,7 +155,7 @@ func eventsAfter(rec *state.Record, after uint64, limit int) []state.Event {
 // cluster can begin to work on it.
 func (b *Backend) Pause(ctx context.Context, r api.PauseRequest) error {
 	if rec := b.Store.Record(); rec.Assignments[rec.Primary].MakesWay() { // there would be no primary until the end of the pause
-		return api.Errorf(http.StatusConflict, "a standby is about to take the place of %s: pause when ramctrl status shows the new primary, or apply the spec without switchover_to first", rec.Primary)
+		return api.Conflictf(state.CodeFailoverInProgress, "a standby is about to take the place of %s: pause when ramctrl status shows the new primary, or apply the spec without switchover_to first", rec.Primary)
 	}
 	err := b.Store.Propose(ctx, state.Command{
 		At: time.Now().UTC(), By: r.By, Pause: &state.SetPause{Paused: true, Reason: r.Reason},
@@ -183,7 +183,7 @@ func (b *Backend) Resume(ctx context.Context, r api.ResumeRequest) error {
 	}
 	cmd, err := failover.Resume(b.Store.Record(), b.Leader.Observed(), r.Primary, r.OldPrimaryStopped)
 	if err != nil {
-		return api.Errorf(http.StatusConflict, "%s", err)
+		return api.Conflictf(state.CodeManuallyPromoted, "%s", err)
 	}
 	if err := b.Store.Propose(ctx, state.Command{At: time.Now().UTC(), By: r.By, Pause: cmd}); err != nil {
 		return err

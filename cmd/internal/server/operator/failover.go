@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"strings"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
@@ -69,7 +68,7 @@ func (b *Backend) Failover(ctx context.Context, kind state.FailoverKind, r api.F
 	begin := failover.BeginRequested(rec, kind, r.To, r.AcceptLoss)
 	if planned {
 		if whyNot := b.Leader.HoldClients(ctx); whyNot != "" {
-			return api.FailoverAnswer{}, api.Errorf(http.StatusConflict, "the switchover was given up, nothing has changed, and clients go on: %s", whyNot)
+			return api.FailoverAnswer{}, api.Conflictf(state.CodeSwitchoverAborted, "the switchover was given up, nothing has changed, and clients go on: %s", whyNot)
 		}
 		if ctx.Err() != nil { // who asked has gone, and some clients go on already
 			b.Leader.ResumeClients(context.WithoutCancel(ctx))
@@ -93,11 +92,11 @@ func (b *Backend) Failover(ctx context.Context, kind state.FailoverKind, r api.F
 func (b *Backend) permit(kind state.FailoverKind, r api.FailoverRequest) (*state.Record, failover.Preview, error) {
 	rec := b.Store.Record()
 	if r.Term != nil && *r.Term != rec.Term {
-		return nil, failover.Preview{}, api.Errorf(http.StatusConflict, "the primary has changed in the meantime (term %d is over, it is term %d now): look at ramctrl status, and repeat the command if it is still needed", *r.Term, rec.Term)
+		return nil, failover.Preview{}, api.Conflictf(state.CodeStateChanged, "the primary has changed in the meantime (term %d is over, it is term %d now): look at ramctrl status, and repeat the command if it is still needed", *r.Term, rec.Term)
 	}
 	p, err := b.preview(rec, kind, r)
 	if err == nil && p.Refused() {
-		err = api.Errorf(http.StatusConflict, "%s", strings.Join(p.Refusals, "; "))
+		err = api.Conflictf(p.Refusals[0].Code, "%s", p.Refusals.String())
 	}
 	return rec, p, err
 }

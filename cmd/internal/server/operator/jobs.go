@@ -121,7 +121,7 @@ func (b *Backend) VerifyBackup(ctx context.Context, r api.VerifyBackupRequest) (
 		}
 	}
 	if n, known := rec.Spec.Node(job.Node); !known || n.Witness || !obs.Nodes[job.Node].Reachable {
-		return api.JobAnswer{}, api.Errorf(http.StatusConflict, "node %q holds no data, or its ramd does not answer: name another", job.Node)
+		return api.JobAnswer{}, api.Conflictf(state.CodeNodeUnreachable, "node %q holds no data, or its ramd does not answer: name another", job.Node)
 	}
 	return b.beginJob(ctx, job)
 }
@@ -155,7 +155,7 @@ func (b *Backend) DeleteBackups(ctx context.Context, r api.DeleteBackupsRequest)
 		}
 	}
 	if reason := backups.DeletionForbidden(catalog, r.Backups); reason != "" {
-		return api.JobAnswer{}, api.Errorf(http.StatusConflict, "%s", reason)
+		return api.JobAnswer{}, api.Conflictf(state.CodeBackupProtected, "%s", reason)
 	}
 	return b.beginJob(ctx, state.Job{
 		Kind: state.JobPrune, Repository: found.Name, Delete: r.Backups, Node: b.Store.Record().Primary, By: r.By, Attempt: 1,
@@ -193,11 +193,11 @@ func (b *Backend) CancelJob(ctx context.Context, r api.CancelJobRequest) (api.Jo
 func refuseJob(rec *state.Record) error {
 	switch {
 	case rec.Job != nil:
-		return api.Errorf(http.StatusConflict, "job %d (%s) is under way: wait for its end, or ramctrl backup cancel", rec.Job.ID, rec.Job.Title())
+		return api.Conflictf(state.CodeJobInProgress, "job %d (%s) is under way: wait for its end, or ramctrl backup cancel", rec.Job.ID, rec.Job.Title())
 	case rec.PlanningBlocker() != nil && !rec.Releasing(): // a release may be stuck for days, with working servers
 		return conflict(rec.PlanningBlocker().Conflict())
 	case rec.SystemID == 0:
-		return api.Errorf(http.StatusConflict, "the cluster has no data yet: see ramctrl status")
+		return api.Conflictf(state.CodeNoPrimary, "the cluster has no data yet: see ramctrl status")
 	}
 	return nil
 }
@@ -207,7 +207,7 @@ func (b *Backend) beginJob(ctx context.Context, job state.Job) (api.JobAnswer, e
 		return api.JobAnswer{}, err
 	}
 	if job.Node == "" {
-		return api.JobAnswer{}, api.Errorf(http.StatusConflict, "the cluster has no primary at present: try again when ramctrl status shows one")
+		return api.JobAnswer{}, api.Conflictf(state.CodeNoPrimary, "the cluster has no primary at present: try again when ramctrl status shows one")
 	}
 	after, err := b.Store.ProposeRecord(ctx, state.Command{At: time.Now().UTC(), By: job.By, BeginJob: &state.BeginJob{Job: job}})
 	if err != nil {

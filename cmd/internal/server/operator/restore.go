@@ -89,7 +89,7 @@ func (b *Backend) checkRestore(ctx context.Context, a state.Assignment) error {
 		return nil
 	}
 	if whyNot := b.CheckRestore(ctx, a); whyNot != "" {
-		return api.Errorf(http.StatusConflict, "node %s cannot be restored, so nothing was changed: %s", a.Node, whyNot)
+		return api.Conflictf(state.CodeBackupUnusable, "node %s cannot be restored, so nothing was changed: %s", a.Node, whyNot)
 	}
 	return nil
 }
@@ -107,7 +107,7 @@ const walReadLimit = 15 * time.Second
 // chooseBackup returns the backup for a restore, after it has checked that the WAL leads from there to the target.
 func (b *Backend) chooseBackup(ctx context.Context, rec *state.Record, repository *backup.Repository, r api.RestoreRequest) (chosenBackup, error) {
 	refuse := func(format string, args ...any) (chosenBackup, error) {
-		return chosenBackup{}, api.Errorf(http.StatusConflict, format, args...)
+		return chosenBackup{}, api.Conflictf(state.CodeBackupUnusable, format, args...)
 	}
 	entries, err := b.Repositories.Backups(ctx, r.Repository, repository)
 	if err != nil {

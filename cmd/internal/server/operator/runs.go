@@ -180,7 +180,7 @@ func (b *Backend) Ask(ctx context.Context, action state.Trigger, r api.NodesRequ
 // restartDuringRelease starts a primary that has ended. Nothing else that is asked of nodes is done while ram releases them.
 func (b *Backend) restartDuringRelease(ctx context.Context, rec *state.Record, action state.Trigger, by string, nodes []string) (api.RunStarted, error) {
 	if action != state.TriggerRestart {
-		return api.RunStarted{}, api.Errorf(http.StatusConflict, "ram releases the servers, and does no %s any more", action)
+		return api.RunStarted{}, api.Conflictf(state.CodeReleased, "ram releases the servers, and does no %s any more", action)
 	}
 	change, whyNot := failover.RestartDuringRelease(rec, b.Leader.Observed(), nodes)
 	if whyNot != "" {
@@ -200,7 +200,7 @@ func (b *Backend) restartDuringRelease(ctx context.Context, rec *state.Record, a
 // source is nil. The node's server would be stopped for nothing.
 func (b *Backend) checkNewCopy(ctx context.Context, rec *state.Record, node string, source *state.RestoreSource) error {
 	if r := b.Leader.Observed().Nodes[node].Report; r.Problem != nil && r.Data == (pg.DataDirectory{}) {
-		return api.Errorf(http.StatusConflict, "ramd on node %s cannot identify its data directory, so it does not replace it: %s", node, r.Problem.Text)
+		return api.Conflictf(state.CodeDataDirUnusable, "ramd on node %s cannot identify its data directory, so it does not replace it: %s", node, r.Problem.Text)
 	}
 	if source == nil {
 		if whyNot := reconcile.NoRoomToClone(rec, b.Leader.Observed(), node); whyNot != "" {
@@ -239,7 +239,7 @@ func nodesFor(rec *state.Record, action state.Trigger, names []string) ([]string
 		case n.Witness:
 			return nil, api.Errorf(http.StatusConflict, "node %s is a witness and has no PostgreSQL", name)
 		case action == state.TriggerReinit && name == rec.Primary:
-			return nil, api.Errorf(http.StatusConflict, "node %s is the primary, and its data directory is the one that the others copy: it cannot be reinitialised; switch over to another node first", name)
+			return nil, api.Conflictf(state.CodeSwitchoverRequired, "node %s is the primary, and its data directory is the one that the others copy: it cannot be reinitialised; switch over to another node first", name)
 		}
 	}
 	return names, nil
