@@ -12,7 +12,7 @@ import (
 	"path/filepath"
 	"strconv"
 
-	"golang.org/x/sys/unix"
+	"github.com/ramhq/ram/pg/flock"
 )
 
 // directoryFormat is the format of the directory that this code writes. It reads this one and
@@ -83,12 +83,12 @@ func lockDirectory(path string) (*os.File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("raft directory: %w", err)
 	}
-	err = unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB)
+	err = flock.Lock(lock, 0)
 	if err == nil {
 		return lock, nil
 	}
 	_ = lock.Close()
-	if errors.Is(err, unix.EWOULDBLOCK) {
+	if errors.Is(err, flock.ErrLocked) {
 		return nil, fmt.Errorf("raft directory %s: %w", path, ErrLocked)
 	}
 	return nil, fmt.Errorf("lock raft directory %s: %w", path, err)

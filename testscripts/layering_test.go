@@ -23,7 +23,7 @@ const modulePath = "github.com/ramhq/ram"
 // levels lists the packages from the bottom up: a package imports only packages of levels before its own.
 // A name that ends in "/..." stands for everything below it.
 var levels = [][]string{
-	0:  {"pg", "pg/sysuser", "pg/secretfile", "pg/backup/internal/rest"},
+	0:  {"pg", "pg/backoff", "pg/flock", "pg/sysuser", "pg/secretfile", "pg/backup/internal/rest"},
 	1:  {"spec", "reconcile/access", "pg/clock", "pg/internal/...", "pg/backup/ident", "pg/backup/internal/manifest", "pg/backup/internal/s3", "pg/backup/internal/gcs", "pg/backup/internal/azure"},
 	2:  {"reconcile/state", "reconcile/pooling"},
 	3:  {"reconcile/pgconf"},
@@ -72,7 +72,7 @@ var testOnly = []string{"reconcile/sim", "reconcile/reconciletest", "pg/pgtest",
 // pure packages decide by their arguments alone. True: seeded randomness is
 // allowed, as the simulation's schedules need it.
 var pure = map[string]bool{
-	"spec": false, "pg": false, "reconcile": false, "reconcile/access": false, "reconcile/state": false, "reconcile/pooling": false, "reconcile/pgconf": false, "reconcile/nodeplan": false,
+	"spec": false, "pg": false, "pg/backoff": false, "reconcile": false, "reconcile/access": false, "reconcile/state": false, "reconcile/pooling": false, "reconcile/pgconf": false, "reconcile/nodeplan": false,
 	"reconcile/backups": false, "reconcile/failover": false, "reconcile/filechange": false, "reconcile/notify": false, "reconcile/status": false, "reconcile/preview": false, "reconcile/sim": true,
 	"reconcile/gitsync": false, "reconcile/operation": false, "reconcile/operation/minorupgrade": false, "reconcile/operation/restore": false,
 	"reconcile/operation/secrets": false, "reconcile/operation/tlsrollout": false,

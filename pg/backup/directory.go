@@ -12,7 +12,7 @@ import (
 	"sync"
 	"syscall"
 
-	"golang.org/x/sys/unix"
+	"github.com/ramhq/ram/pg/flock"
 )
 
 // tempDir is the directory for objects that are being written. No object has a name that begins with a
@@ -209,4 +209,4 @@ func syncIn(root *os.Root, dir string) error {
 
 // lock protects a file that is being written from sweepLeftovers. If the file system supports it, the
 // lock is also effective for other hosts.
-func lock(f *os.File) error { return unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) }
+func lock(f *os.File) error { return flock.Lock(f, 0) }

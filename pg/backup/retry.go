@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/ramhq/ram/pg/backoff"
 	"github.com/ramhq/ram/pg/backup/internal/rest"
 	"github.com/ramhq/ram/pg/clock"
 )
@@ -64,7 +65,8 @@ func isTemporary(err error) bool {
 // repeat calls attempt until it succeeds or fails permanently, or the time for retries is over.
 func (c retryingClient) repeat(ctx context.Context, attempt func() error) error {
 	deadline := time.Now().Add(c.retry.For)
-	for pause := minRetryPause; ; pause = min(2*pause, maxRetryPause) {
+	for retry := 0; ; retry++ {
+		pause := backoff.Delay(minRetryPause, maxRetryPause, retry)
 		err := attempt()
 		if !isTemporary(err) || ctx.Err() != nil || ctx.Value(withoutRetryKey{}) != nil || time.Now().After(deadline) {
 			return err

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
-	"golang.org/x/sys/unix"
 
+	"github.com/ramhq/ram/pg/flock"
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
@@ -111,19 +111,14 @@ func lockDataDir(as sysuser.User, path string) (*os.File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open the data directory: %w", err)
 	}
-	for deadline := time.Now().Add(lockWait); ; time.Sleep(5 * time.Millisecond) {
-		err := unix.Flock(int(dir.Fd()), unix.LOCK_EX|unix.LOCK_NB)
-		switch {
-		case err == nil:
-			return dir, nil
-		case err != unix.EWOULDBLOCK && err != unix.EINTR:
-			dir.Close()
-			return nil, fmt.Errorf("lock the data directory %s: %w", path, err)
-		case time.Now().After(deadline):
-			dir.Close()
+	if err := flock.Lock(dir, lockWait); err != nil {
+		dir.Close()
+		if errors.Is(err, flock.ErrLocked) {
 			return nil, fmt.Errorf("%w %s", ErrBusy, path)
 		}
+		return nil, fmt.Errorf("lock the data directory %s: %w", path, err)
 	}
+	return dir, nil
 }
 
 // dyingWait is longer than a postmaster needs to end after its guard was killed: it kills its

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backoff"
 )
 
 // databaseSize is the size of all databases. Reading it costs a look at every file, so it is
@@ -46,7 +47,7 @@ func (s *databaseSize) refresh(ctx context.Context, conn *pgx.Conn, end pg.LSN) 
 	pause := sizeEvery
 	switch {
 	case s.failures > 0:
-		pause = min(firstSizeRetry<<min(s.failures-1, 10), lastSizeRetry)
+		pause = backoff.Delay(firstSizeRetry, lastSizeRetry, s.failures-1)
 		if outdated {
 			s.bytes, s.each = 0, nil
 		}

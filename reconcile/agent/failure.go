@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ramhq/ram/pg/backoff"
 	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -55,7 +56,7 @@ func (a *Agent) recordFailure(action nodeplan.Action, err error) {
 	if a.failure != nil && a.failure.action == action.Kind {
 		f.attempts = a.failure.attempts
 	}
-	f.retryAt = time.Now().Add(min(firstRetryDelay<<min(f.attempts, 10), maxRetryDelay))
+	f.retryAt = time.Now().Add(backoff.Delay(firstRetryDelay, maxRetryDelay, f.attempts))
 	f.attempts++
 	f.impossible = errors.Is(err, ErrImpossible)
 	changed := a.failure == nil || a.failure.text != f.text

@@ -38,8 +38,8 @@ func (l *leadership) handleFailover(ctx context.Context) (more bool) {
 	case next.Evict != nil:
 		// A switchover that no operator has asked for may fail, and is tried again with backoff.
 		key, now := "evict/"+next.Evict.Failover.OldPrimary, time.Now()
-		mayTry := l.backoff.allows(key, now) && (next.Urgent || !l.postponedFor(rec).Waits(now))
-		if mayTry && l.clientsHeld(ctx, rec, next.Urgent) && l.backoff.try(key, time.Now()) {
+		mayTry := l.limiter.allows(key, now) && (next.Urgent || !l.postponedFor(rec).Waits(now))
+		if mayTry && l.clientsHeld(ctx, rec, next.Urgent) && l.limiter.try(key, time.Now()) {
 			return l.beginFailover(ctx, zerolog.InfoLevel, next.Evict)
 		}
 	case next.Restart != nil:
@@ -86,7 +86,7 @@ func (l *leadership) commitDecision(ctx context.Context, cmd state.Command, assi
 func (l *leadership) restartPrimary(ctx context.Context, change *state.StateChange) {
 	node := change.Assignments[0].Node
 	step := "revive/" + node
-	if !l.backoff.try(changeKey(step, *change), time.Now()) {
+	if !l.limiter.try(changeKey(step, *change), time.Now()) {
 		return
 	}
 	l.cfg.Logger.Warn().Str("node", node).Msg("PostgreSQL on the primary has ended; starting it again")
@@ -162,7 +162,7 @@ func (l *leadership) leavePrimaryHost(ctx context.Context) {
 	slices.SortFunc(candidates, func(a, b string) int {
 		return cmp.Or(compareWitness(rec, a, b), strings.Compare(a, b))
 	})
-	if !l.backoff.try("transfer leadership", time.Now()) {
+	if !l.limiter.try("transfer leadership", time.Now()) {
 		return
 	}
 	l.cfg.Logger.Info().Str("to", candidates[0]).Msg("transferring the Raft leadership, because the primary runs on this host")

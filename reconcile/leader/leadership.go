@@ -22,7 +22,7 @@ import (
 // leadership is what one call of Run remembers between its rounds.
 type leadership struct {
 	*Leader
-	backoff *backoff
+	limiter *limiter
 	monitor *primaryMonitor
 	// waitingFor is what the failover was waiting for in the last round, so that it is
 	// logged once.
@@ -67,7 +67,7 @@ func (l *Leader) Run(ctx context.Context) error {
 	defer monitor.calls.Wait()
 	defer l.monitor.Store(nil)
 
-	lead := leadership{Leader: l, backoff: newBackoff(), monitor: monitor, began: reports.since}
+	lead := leadership{Leader: l, limiter: newLimiter(), monitor: monitor, began: reports.since}
 	defer lead.calls.Wait()
 	ticker := time.NewTicker(l.cfg.Interval)
 	defer ticker.Stop()
@@ -176,10 +176,10 @@ func (l *leadership) beginStep(ctx context.Context, step reconcile.Step) error {
 	if !recordsOnly {
 		level = zerolog.InfoLevel
 		key, rec := changeKey(step.ID, *change), l.cfg.Store.Record()
-		if !l.backoff.allows(key, time.Now()) || stopsPrimary(rec, step) && !l.clientsHeld(ctx, rec, false) {
+		if !l.limiter.allows(key, time.Now()) || stopsPrimary(rec, step) && !l.clientsHeld(ctx, rec, false) {
 			return nil
 		}
-		l.backoff.try(key, time.Now())
+		l.limiter.try(key, time.Now())
 	}
 	l.cfg.Logger.WithLevel(level).Str("step", step.ID).Str("reason", step.Reason).Msg(step.Summary)
 	if err := l.changeMembership(ctx, *change); err != nil {

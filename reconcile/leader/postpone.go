@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/ramhq/ram/pg/backoff"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -39,7 +40,7 @@ func (l *leadership) postpone(ctx context.Context, rec *state.Record, reason str
 	now, pause := time.Now(), firstPostponement
 	before := l.postponedFor(rec)
 	if before != nil {
-		pause = min(2*before.Until.Sub(before.At), maxPostponement)
+		pause = backoff.Delay(before.Until.Sub(before.At), maxPostponement, 1)
 	}
 	next := &postponement{state.Postponed{At: now, Until: now.Add(pause), Reason: reason}, rec.Revision, rec.Term}
 	l.postponed.Store(next)

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ramhq/ram/pg/backoff"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -140,5 +141,5 @@ func shorten(text string, limit int) string {
 
 // RetryDelay returns how long to wait after so many failures in a row.
 func RetryDelay(failures int) time.Duration {
-	return min(time.Second<<min(max(0, failures-1), 10), time.Minute)
+	return backoff.Delay(time.Second, time.Minute, failures-1)
 }

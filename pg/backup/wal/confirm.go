@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/ramhq/ram/pg/backoff"
 	"github.com/ramhq/ram/pg/backup"
 )
 
@@ -23,7 +24,8 @@ func (a *Archiver) confirm(ctx context.Context, file string, waited time.Duratio
 		return waited, err
 	}
 	started := time.Now()
-	for pause := minConfirmInterval; ; pause = min(2*pause, maxConfirmInterval) {
+	for retry := 0; ; retry++ {
+		pause := backoff.Delay(minConfirmInterval, maxConfirmInterval, retry)
 		stored, err := a.isStored(ctx, object)
 		if err != nil || stored {
 			return 0, err

@@ -5,6 +5,8 @@ import (
 	"maps"
 	"path/filepath"
 	"time"
+
+	"github.com/ramhq/ram/pg/backoff"
 )
 
 const (
@@ -29,7 +31,7 @@ type uploader struct {
 	ready        []string // files to upload before PostgreSQL asks, oldest first
 	lastScan     time.Time
 	scanSoon     bool // PostgreSQL has asked, or an upload has failed, since the last scan
-	backoff      time.Duration
+	failures     int  // consecutive failed uploads
 	backoffUntil time.Time
 
 	// marked files are durable, and PostgreSQL has not asked for them yet. For confirmed files it
@@ -101,14 +103,14 @@ func (u *uploader) handleResult(r uploadResult) {
 	u.recordUpload(r.file, r.err)
 	switch {
 	case r.err != nil:
-		u.backoff = min(max(minBackoff, 2*u.backoff), maxBackoff)
-		u.backoffUntil = time.Now().Add(u.backoff)
+		u.backoffUntil = time.Now().Add(backoff.Delay(minBackoff, maxBackoff, u.failures))
+		u.failures++
 		u.ready, u.scanSoon = nil, true // the next scan finds the file again, in its order
 	case len(finished.waiters) > 0:
-		u.backoff, u.backoffUntil = 0, time.Time{}
+		u.failures, u.backoffUntil = 0, time.Time{}
 		u.confirmed[r.file] = true
 	default:
-		u.backoff, u.backoffUntil = 0, time.Time{}
+		u.failures, u.backoffUntil = 0, time.Time{}
 		u.mark(r.file)
 	}
 }

@@ -14,9 +14,9 @@ import (
 
 	"github.com/prometheus/procfs"
 	"github.com/rs/zerolog"
-	"golang.org/x/sys/unix"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/flock"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/program"
 	"github.com/ramhq/ram/pg/sysuser"
@@ -129,9 +129,9 @@ func Lock(as sysuser.User, path string) (*os.File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w; move it away", err)
 	}
-	if err := unix.Flock(int(dir.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+	if err := flock.Lock(dir, 0); err != nil {
 		dir.Close()
-		if errors.Is(err, unix.EWOULDBLOCK) {
+		if errors.Is(err, flock.ErrLocked) {
 			return nil, fmt.Errorf("%w (%s); wait for it or stop it", ErrBuilding, path)
 		}
 		return nil, err

@@ -9,8 +9,7 @@ import (
 	"strconv"
 	"time"
 
-	"golang.org/x/sys/unix"
-
+	"github.com/ramhq/ram/pg/flock"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/sysuser"
@@ -93,9 +92,9 @@ func (s *scratchDir) acquire() error {
 		if err != nil {
 			return fmt.Errorf("%w; move it away", err)
 		}
-		if err := unix.Flock(int(dir.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+		if err := flock.Lock(dir, 0); err != nil {
 			dir.Close()
-			if errors.Is(err, unix.EWOULDBLOCK) {
+			if errors.Is(err, flock.ErrLocked) {
 				return fmt.Errorf("%w (%s); wait for it or cancel it", ErrScratchBusy, s.path)
 			}
 			return err

@@ -12,7 +12,8 @@ import (
 	"syscall"
 
 	"github.com/google/renameio/v2"
-	"golang.org/x/sys/unix"
+
+	"github.com/ramhq/ram/pg/flock"
 )
 
 // savedState is the file that dev up writes into the directory. It marks the directory as made
@@ -163,7 +164,7 @@ func (p *clusterDir) claim() (release func(), err error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := unix.Flock(int(dir.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+	if err := flock.Lock(dir, 0); err != nil {
 		dir.Close()
 		return nil, fmt.Errorf("another ramctrl dev is working in %s: try again when it has ended", p.dir)
 	}

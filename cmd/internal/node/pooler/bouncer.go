@@ -15,6 +15,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ramhq/ram/pg/backoff"
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/state"
@@ -54,8 +55,7 @@ func (b *bouncer) run(ctx context.Context, command func(context.Context) ([]stri
 		defer made.close()
 		go made.serve()
 	}
-	pause := restartPause
-	for ctx.Err() == nil {
+	for retry := 0; ctx.Err() == nil; retry++ {
 		began := time.Now()
 		if err := b.runOnce(ctx, command); err != nil {
 			b.mu.Lock()
@@ -63,10 +63,9 @@ func (b *bouncer) run(ctx context.Context, command func(context.Context) ([]stri
 			b.mu.Unlock()
 		}
 		if time.Since(began) > soon {
-			pause = restartPause
+			retry = 0
 		}
-		clock.Sleep(ctx, pause)
-		pause = min(2*pause, maxRestartPause)
+		clock.Sleep(ctx, backoff.Delay(restartPause, maxRestartPause, retry))
 	}
 }
 

@@ -16,7 +16,8 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
-	"golang.org/x/sys/unix"
+
+	"github.com/ramhq/ram/pg/flock"
 )
 
 // Main runs PgBouncer and returns the exit code of the process. It reads its Settings from in, as Node writes them, and
@@ -94,7 +95,7 @@ func lockDir(dir string) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+	if err := flock.Lock(lock, 0); err != nil {
 		lock.Close()
 		return nil, fmt.Errorf("%w: %s", errBusy, dir)
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/base/statedir"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/pg/flock"
 )
 
 // LockPath returns the file that a ramd keeps locked.
@@ -30,7 +31,7 @@ func LockDataDir(dataDir string, s Start) (release func(), err error) {
 	if err != nil {
 		return nil, fmt.Errorf("ramd's data directory is not writable: %w: choose another with --data-dir", err)
 	}
-	if !flock(lock) {
+	if flock.Lock(lock, lockTimeout) != nil {
 		lock.Close()
 		who := "another ramd"
 		if r, err := FindRunning(dataDir); err == nil {
@@ -71,18 +72,6 @@ func writeInPlace(path string, content []byte) error {
 // and so does a child that was forked just before, until it executes its program.
 const lockTimeout = 3 * time.Second
 
-// flock reports whether it got the lock within lockTimeout.
-func flock(lock *os.File) bool {
-	for deadline := time.Now().Add(lockTimeout); ; time.Sleep(20 * time.Millisecond) {
-		if unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil {
-			return true
-		}
-		if time.Now().After(deadline) {
-			return false
-		}
-	}
-}
-
 // ErrNotRunning says that no ramd runs on a data directory.
 var ErrNotRunning = errors.New("no ramd runs")
 
@@ -97,21 +86,11 @@ func FindRunning(dataDir string) (statedir.Running, error) {
 	if len(bytes.TrimSpace(b)) > 0 {
 		return r, json.Unmarshal(b, &r)
 	}
-	if isLocked(dataDir) {
+	if flock.Held(LockPath(dataDir)) {
 		return r, fmt.Errorf("a ramd runs on %s and could not write its address there, because the disk was full, or the file was deleted: use ramctrl with --addr; "+
 			"to stop ramd, send it SIGTERM", dataDir)
 	}
 	return r, fmt.Errorf("%w on %s", ErrNotRunning, dataDir)
-}
-
-// isLocked reports whether a ramd keeps a data directory locked.
-func isLocked(dataDir string) bool {
-	lock, err := os.Open(LockPath(dataDir))
-	if err != nil {
-		return false
-	}
-	defer lock.Close()
-	return errors.Is(unix.Flock(int(lock.Fd()), unix.LOCK_SH|unix.LOCK_NB), unix.EWOULDBLOCK)
 }
 
 // HoldsLock reports whether a process is the ramd of a data directory, by looking for the lock file

@@ -3,11 +3,13 @@ package leader
 import (
 	"maps"
 	"time"
+
+	"github.com/ramhq/ram/pg/backoff"
 )
 
-// backoff limits how often the leader repeats a step that has no lasting effect. The first
+// limiter limits how often the leader repeats a step that has no lasting effect. The first
 // attempts follow each other at once, and then the delay doubles each time.
-type backoff struct {
+type limiter struct {
 	attempts map[string]attempts
 }
 
@@ -24,17 +26,17 @@ const (
 	forgetAfter = 5 * time.Minute
 )
 
-func newBackoff() *backoff { return &backoff{attempts: map[string]attempts{}} }
+func newLimiter() *limiter { return &limiter{attempts: map[string]attempts{}} }
 
 // allows reports whether the step may be attempted now.
-func (b *backoff) allows(step string, now time.Time) bool {
+func (b *limiter) allows(step string, now time.Time) bool {
 	maps.DeleteFunc(b.attempts, func(_ string, a attempts) bool { return now.Sub(a.last) > forgetAfter })
 	a := b.attempts[step]
-	return a.count < freeAttempts || now.Sub(a.last) >= min(firstDelay<<min(a.count-freeAttempts, 10), maxDelay)
+	return a.count < freeAttempts || now.Sub(a.last) >= backoff.Delay(firstDelay, maxDelay, a.count-freeAttempts)
 }
 
 // try reports whether the step may be attempted now, and if so counts the attempt.
-func (b *backoff) try(step string, now time.Time) bool {
+func (b *limiter) try(step string, now time.Time) bool {
 	if !b.allows(step, now) {
 		return false
 	}

@@ -1,0 +1,50 @@
+// Package flock takes advisory locks on open files and directories.
+//
+// A lock belongs to the open file description. It is released when the last descriptor is closed, including those that
+// child processes have inherited. See https://man7.org/linux/man-pages/man2/flock.2.html.
+package flock
+
+import (
+	"errors"
+	"os"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// ErrLocked is returned if another open file description holds the lock.
+var ErrLocked = errors.New("locked by another process")
+
+const pollInterval = 5 * time.Millisecond
+
+// Lock takes the exclusive lock of f, and waits up to timeout for its holder; zero means one attempt. It returns
+// ErrLocked after that, or the error of the system call, for example if the file system has no locks.
+func Lock(f *os.File, timeout time.Duration) error {
+	for deadline := time.Now().Add(timeout); ; time.Sleep(pollInterval) {
+		if err := try(f, unix.LOCK_EX); !errors.Is(err, ErrLocked) || !time.Now().Before(deadline) {
+			return err
+		}
+	}
+}
+
+// Held reports whether the file at path is locked exclusively. It is false if the file cannot be opened.
+func Held(path string) bool {
+	f, err := os.Open(path)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	return errors.Is(try(f, unix.LOCK_SH), ErrLocked)
+}
+
+func try(f *os.File, mode int) error {
+	for {
+		switch err := unix.Flock(int(f.Fd()), mode|unix.LOCK_NB); err {
+		case unix.EINTR:
+		case unix.EWOULDBLOCK:
+			return ErrLocked
+		default:
+			return err
+		}
+	}
+}
