@@ -259,14 +259,6 @@ func (j Job) Title() string {
 	return string(j.Kind)
 }
 
-// Count returns a number with its noun: "1 file", "3 files".
-func Count(n int, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
-}
-
 func (j Job) eventReason() string {
 	reason := "requested by " + j.By
 	if j.Schedule != "" {
