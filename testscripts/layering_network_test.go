@@ -26,7 +26,7 @@ var ownConnections = map[string]string{
 	"pg/instance":                 "checks that PostgreSQL's own port is free",
 	"pg/guard":                    "controls the guard over a Unix socket",
 	"cmd/internal/server/console": "the Unix socket of the SQL console",
-	"cmd/internal/node/pooler":    "the Unix socket of the process that runs PgBouncer",
+	"pg/pgbouncer":                "the Unix socket of the process that runs PgBouncer",
 	"cmd/internal/ramd/systemd":   "systemd's notification socket",
 	"pg/internal/socket":          "Unix sockets of the local programs",
 	"pg/backup/wal":               "passes WAL from and to PostgreSQL's commands over a Unix socket",

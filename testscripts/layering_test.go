@@ -35,7 +35,7 @@ var levels = [][]string{
 	9:  {"reconcile/status", "reconcile/preview", "reconcile/sim"},
 	10: {"spec/hclspec", "raftstore", "pg/guard", "pg/backup", "spec/ramdconf", "spec/hostfile"},
 	11: {"pg/backup/...", "pg/instance/...", "spec/specfile", "spec/gitrepo"},
-	12: {"pg/instance", "pg/pgraft"},
+	12: {"pg/instance", "pg/pgraft", "pg/pgbouncer"},
 	13: {"reconcile/agent", "reconcile/leader"},
 	14: {"cmd/internal/base/..."},
 	15: {"cmd/internal/api"},

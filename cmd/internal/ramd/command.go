@@ -17,8 +17,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ramhq/ram/cmd/internal/base/buildinfo"
-	"github.com/ramhq/ram/cmd/internal/node/pooler"
 	"github.com/ramhq/ram/pg/guard"
+	"github.com/ramhq/ram/pg/pgbouncer"
 	"github.com/ramhq/ram/spec/specfile"
 )
 
@@ -43,7 +43,7 @@ func Main(args []string, stdin io.Reader, stdout, stderr *os.File) int {
 		return guard.Main(stdin, stdout, stderr)
 	}
 	if len(args) > 0 && args[0] == poolerCommand {
-		return pooler.Main(stdin, stdout, stderr)
+		return pgbouncer.Main(stdin, stdout, stderr)
 	}
 	if len(args) == 1 && args[0] == evaluateCommand {
 		return specfile.ServeEvaluation(stdin, stdout)

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/ramhq/ram/pg/pgbouncer"
 	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/state"
@@ -32,7 +34,7 @@ func (h *host) change(line string, change func(*spec.Pooler)) {
 		text, err := os.ReadFile(pooling.Config{Dir: h.node.writes.dir}.File())
 		return err == nil && strings.Contains(string(text), line+"\n")
 	})
-	if _, err := call(h.Context(), h.node.writes.dir, request{Op: opStatus}); err != nil { // it is answered when PgBouncer has read the file
+	if _, err := (pgbouncer.Client{Dir: h.node.writes.dir}).Status(h.Context()); err != nil { // it is answered when PgBouncer has read the file
 		h.Fatal(err)
 	}
 }
@@ -194,4 +196,34 @@ func TestAPoolerThatCannotHaveItsNewPortSaysSoAndTriesAgain(t *testing.T) {
 		conn, err := h.connect(port, "app", "secret")
 		return err == nil && conn.Close(t.Context()) == nil
 	})
+}
+
+func TestClientsWaitWhilePostgreSQLIsDown(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("this needs the capability NET_ADMIN")
+	}
+	h := newHost(t)
+	first, second := h.mustConnect(h.pooler.Port), h.mustConnect(h.pooler.Port)
+	h.goesOn(h.query(first))
+	h.server.MustStop(t)
+	queries := []<-chan error{h.query(first)}
+	time.Sleep(100 * time.Millisecond) // PgBouncer would be refused by now, and turn the next client away
+	queries = append(queries, h.query(second))
+	h.waits(queries[1])
+	h.server.MustStart(t)
+	for _, query := range queries {
+		h.goesOn(query)
+	}
+}
+
+// The directory of ramd may be as long as PostgreSQL's socket in it allows. See instance.CheckStateDir.
+func TestSocketsOfPoolersHaveNoLongerNamesThanThatOfPostgreSQL(t *testing.T) {
+	n := NewNode(Config{DataDir: "/ram"})
+	for _, s := range []*service{n.writes, n.reads} {
+		for _, socket := range []string{pgbouncer.SocketPath(s.dir), filepath.Join(s.dir, ".s.PGSQL.6433")} {
+			if len(socket) > len("/ram/run/.s.PGSQL.5432") {
+				t.Errorf("%s is too long", socket)
+			}
+		}
+	}
 }

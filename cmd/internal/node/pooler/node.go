@@ -10,6 +10,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/pgbouncer"
 	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -127,23 +128,23 @@ func (n *Node) update(ctx context.Context, s *service) (again bool) {
 }
 
 // keepRunning starts the process if it does not run, and tells it what the record says.
-func (n *Node) keepRunning(ctx context.Context, rec *state.Record, s *service) (Status, error) {
+func (n *Node) keepRunning(ctx context.Context, rec *state.Record, s *service) (pgbouncer.Status, error) {
 	inst, err := n.cfg.Instance(ctx)
 	if err != nil {
-		return Status{}, err
+		return pgbouncer.Status{}, err
 	}
 	if !s.reads {
 		n.ensureLogin(ctx, rec, inst)
 	}
 	settings, err := n.settings(ctx, rec, inst)
 	if err != nil && rec.Spec.Pooler.Hook != nil {
-		return Status{}, errors.Join(err, s.stop(ctx)) // the host may not allow its commands any more
+		return pgbouncer.Status{}, errors.Join(err, s.stop(ctx)) // the host may not allow its commands any more
 	}
 	if err != nil {
-		return Status{}, err
+		return pgbouncer.Status{}, err
 	}
 	if s.reads {
-		settings = settings.forReaders(rec.Spec, n.cfg.Node, s.dir)
+		settings = forReaders(settings, rec.Spec, n.cfg.Node, s.dir)
 	}
 	return s.keepRunning(ctx, settings, inst.SystemUser())
 }
@@ -180,7 +181,7 @@ func (n *Node) Resume(ctx context.Context) error {
 		return nil
 	}
 	return n.both(rec.Spec.Pooler, func(s *service) error {
-		_, err := call(ctx, s.dir, request{Op: opResume})
+		_, err := (pgbouncer.Client{Dir: s.dir}).Resume(ctx)
 		return err
 	})
 }

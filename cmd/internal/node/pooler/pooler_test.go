@@ -18,6 +18,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/pgbouncer"
 	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -28,7 +29,7 @@ const poolerCommand = "pooler"
 
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == poolerCommand {
-		os.Exit(Main(os.Stdin, os.Stdout, os.Stderr))
+		os.Exit(pgbouncer.Main(os.Stdin, os.Stdout, os.Stderr))
 	}
 	pgtest.Main(m)
 }
@@ -160,9 +161,9 @@ func (h *host) hold(limit time.Duration) (idle bool) {
 	return h.holdFor(limit).Idle
 }
 
-func (h *host) holdFor(limit time.Duration) answer {
+func (h *host) holdFor(limit time.Duration) pgbouncer.Response {
 	h.Helper()
-	a, err := call(h.Context(), h.node.writes.dir, request{Op: opHold, HoldNS: limit})
+	a, err := (pgbouncer.Client{Dir: h.node.writes.dir}).Hold(h.Context(), limit)
 	if err != nil {
 		h.Fatal(err)
 	}
@@ -286,12 +287,12 @@ func TestAHoldEnds(t *testing.T) {
 		if _, err := tx.Exec(t.Context(), "SELECT 1"); err != nil {
 			t.Fatal(err)
 		}
-		var a answer
+		var a pgbouncer.Response
 		var began time.Time
 		limit := time.Second
 		for ; ; limit *= 2 {
 			began = time.Now()
-			a, err = call(t.Context(), h.node.writes.dir, request{Op: opHold, HoldNS: limit})
+			a, err = (pgbouncer.Client{Dir: h.node.writes.dir}).Hold(t.Context(), limit)
 			if err == nil && a.Status.Held && len(a.Open) > 0 {
 				break
 			}
@@ -399,22 +400,9 @@ func TestAProcessIsNotLeftBehindWhenRamdEndsDuringItsStart(t *testing.T) {
 		t.Error("the start was not interrupted")
 	}
 	for range 30 {
-		if _, err := call(t.Context(), dir, request{Op: opStatus}); !refused(err) {
+		if _, err := (pgbouncer.Client{Dir: dir}).Status(t.Context()); !refused(err) {
 			t.Fatalf("a process is left: %v", errors.Join(err, s.stop(t.Context())))
 		}
 		time.Sleep(100 * time.Millisecond)
-	}
-}
-
-// An error would end the copying of PgBouncer's messages, and PgBouncer would lose all later ones.
-func TestPgBouncersErrorsAreKnownWhileItsLogCannotBeWritten(t *testing.T) {
-	full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer full.Close()
-	b := bouncer{logs: full}
-	if _, err := fmt.Fprintln(&b, "2026-01-31 12:00:00.000 UTC [7] FATAL cannot listen"); err != nil || b.problem != "cannot listen" {
-		t.Errorf("the problem is %q; %v", b.problem, err)
 	}
 }

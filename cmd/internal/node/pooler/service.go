@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/pgbouncer"
 	"github.com/ramhq/ram/pg/sysuser"
 	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/state"
@@ -54,7 +55,7 @@ func (s *service) setReport(r *state.PoolerReport) {
 }
 
 // note reports a state, and logs a problem that is new.
-func (s *service) note(p *spec.Pooler, status Status, err error) {
+func (s *service) note(p *spec.Pooler, status pgbouncer.Status, err error) {
 	report := state.PoolerReport{
 		Problem: status.Problem, Port: p.Port, Version: status.Version, Server: status.Server, Held: status.Held,
 		Clients: status.Clients, Waiting: status.Waiting, LongestWait: status.LongestWait, Connections: status.Connections,
@@ -73,38 +74,38 @@ func (s *service) note(p *spec.Pooler, status Status, err error) {
 }
 
 // keepRunning starts the process if it does not run, and tells it the settings.
-func (s *service) keepRunning(ctx context.Context, settings Settings, as sysuser.User) (Status, error) {
-	a, err := call(ctx, s.dir, request{Op: opSettings, Settings: &settings})
+func (s *service) keepRunning(ctx context.Context, settings pgbouncer.Settings, as sysuser.User) (pgbouncer.Status, error) {
+	a, err := (pgbouncer.Client{Dir: s.dir}).Apply(ctx, settings)
 	switch hook := settings.Hook != nil; {
 	case err == nil && a.Status.Hook != hook:
-		return Status{Problem: state.PoolerStarting}, s.stop(ctx) // the next call starts it
+		return pgbouncer.Status{Problem: state.PoolerStarting}, s.stop(ctx) // the next call starts it
 	case err == nil && (hook || a.Status.Version != ""):
 		return a.Status, nil
 	}
 	notRunning := refused(err)
 	if err != nil && !notRunning {
-		return Status{}, err
+		return pgbouncer.Status{}, err
 	}
 	port := settings.Config.Pooler.Port
 	if holder := instance.PortHolder(settings.Config.Host, port); holder != "" && !isOwn(holder, a.Status) && settings.Hook == nil {
-		return Status{}, fmt.Errorf("port %d is taken by %s: stop that, or choose another port in the pooler block (Debian's package starts a PgBouncer of its own; to end it: systemctl disable --now pgbouncer)", port, holder)
+		return pgbouncer.Status{}, fmt.Errorf("port %d is taken by %s: stop that, or choose another port in the pooler block (Debian's package starts a PgBouncer of its own; to end it: systemctl disable --now pgbouncer)", port, holder)
 	}
 	if !notRunning {
 		return a.Status, nil
 	}
 	if err := s.spawn(ctx, settings, as); err != nil {
-		return Status{}, err
+		return pgbouncer.Status{}, err
 	}
-	return Status{Problem: state.PoolerStarting}, nil
+	return pgbouncer.Status{Problem: state.PoolerStarting}, nil
 }
 
 // isOwn reports whether the process that has the port is the one that this node has just started.
-func isOwn(holder string, s Status) bool {
+func isOwn(holder string, s pgbouncer.Status) bool {
 	return s.PID != 0 && strings.HasPrefix(holder, fmt.Sprintf("process %d,", s.PID))
 }
 
 // spawn starts the process in a session of its own, so that it goes on without ramd.
-func (s *service) spawn(ctx context.Context, settings Settings, as sysuser.User) error {
+func (s *service) spawn(ctx context.Context, settings pgbouncer.Settings, as sysuser.User) error {
 	input, err := json.Marshal(settings)
 	if err != nil {
 		return err
@@ -131,7 +132,7 @@ func (s *service) spawn(ctx context.Context, settings Settings, as sysuser.User)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(input), outWriter, logs
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Credential: as.Credential()}
 	if settings.Hook == nil {
-		cmd.SysProcAttr.AmbientCaps = filterCapability() // see sockets
+		cmd.SysProcAttr.AmbientCaps = pgbouncer.FilterCapability() // see sockets
 	}
 	err = cmd.Start()
 	outWriter.Close()
@@ -140,8 +141,8 @@ func (s *service) spawn(ctx context.Context, settings Settings, as sysuser.User)
 	}
 	go func() { _ = cmd.Wait() }() // this reaps the process if it ends before ramd
 	defer context.AfterFunc(ctx, func() { _ = out.SetReadDeadline(time.Unix(1, 0)) })()
-	var said answer
-	if err := json.NewDecoder(io.LimitReader(out, maxAnswer)).Decode(&said); err != nil {
+	var said pgbouncer.Response
+	if err := json.NewDecoder(io.LimitReader(out, pgbouncer.MaxResponse)).Decode(&said); err != nil {
 		_ = cmd.Process.Kill() // ramd may be about to end, and could not tell it to stop yet
 		return fmt.Errorf("the pooler has ended without an answer; see %s", logs.Name())
 	}
@@ -153,7 +154,7 @@ func (s *service) spawn(ctx context.Context, settings Settings, as sysuser.User)
 
 // stop ends PgBouncer and the process that runs it.
 func (s *service) stop(ctx context.Context) error {
-	_, err := call(ctx, s.dir, request{Op: opStop})
+	_, err := (pgbouncer.Client{Dir: s.dir}).Stop(ctx)
 	if refused(err) || errors.Is(err, io.EOF) {
 		return nil
 	}
@@ -171,7 +172,7 @@ func (s *service) hold(ctx context.Context, p *spec.Pooler) ([]pooling.OpenTrans
 	limit := p.HoldTimeout.Std()
 	ctx, cancel := context.WithTimeout(ctx, limit+requestTimeout)
 	defer cancel()
-	a, err := call(ctx, s.dir, request{Op: opHold, HoldNS: limit})
+	a, err := (pgbouncer.Client{Dir: s.dir}).Hold(ctx, limit)
 	notRunning := a.Status.Problem != "" && !a.Status.Hook
 	if err != nil || a.Idle || notRunning || p.Mode != spec.PoolTransactions {
 		return nil, err

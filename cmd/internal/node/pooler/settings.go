@@ -12,22 +12,23 @@ import (
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/session"
+	"github.com/ramhq/ram/pg/pgbouncer"
 	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
 
 // settings returns what the process has to know that leads clients to the primary.
-func (n *Node) settings(ctx context.Context, rec *state.Record, inst *instance.Instance) (Settings, error) {
+func (n *Node) settings(ctx context.Context, rec *state.Record, inst *instance.Instance) (pgbouncer.Settings, error) {
 	own, poolerSpec := rec.Assignments[n.cfg.Node], *rec.Spec.Pooler
 	program, err := n.programs(poolerSpec.Hook)
 	if err != nil {
-		return Settings{}, err
+		return pgbouncer.Settings{}, err
 	}
 	hook := poolerSpec.Hook
 	poolerSpec.Hook, poolerSpec.HoldTimeoutAction = nil, ""
 	poolerSpec.ReadPort, poolerSpec.MaxLag = 0, 0 // see forReaders
-	s := Settings{
+	s := pgbouncer.Settings{
 		Program: program, Hook: hook, Node: n.cfg.Node, Primary: rec.Primary, Password: n.password(ctx, rec, inst),
 		Config: pooling.Config{Host: own.Server.Host, Pooler: poolerSpec, Dir: n.writes.dir},
 	}
@@ -53,7 +54,7 @@ func (n *Node) settings(ctx context.Context, rec *state.Record, inst *instance.I
 }
 
 // forReaders returns the settings of the process that leads clients to standbys.
-func (s Settings) forReaders(c *spec.Cluster, node, dir string) Settings {
+func forReaders(s pgbouncer.Settings, c *spec.Cluster, node, dir string) pgbouncer.Settings {
 	s.Config.Reads, s.Config.Dir, s.Config.Pooler.Port = true, dir, c.Pooler.ReadPort
 	s.Readers = pooling.NewReaders(c, node)
 	return s
@@ -94,7 +95,7 @@ func CheckHost(ctx context.Context, c *spec.Cluster) *state.InstalledPooler {
 	var version pooling.Version
 	program, err := findProgram()
 	if err == nil {
-		version, err = versionOf(ctx, program)
+		version, err = pgbouncer.Version(ctx, program)
 	}
 	if err != nil {
 		return &state.InstalledPooler{Problem: err.Error()}

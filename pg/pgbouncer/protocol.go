@@ -1,4 +1,4 @@
-package pooler
+package pgbouncer
 
 import (
 	"context"
@@ -41,7 +41,8 @@ func (s Settings) server(node string) (pooling.Server, bool) {
 	return pooling.Server{}, false
 }
 
-func socketPath(dir string) string { return filepath.Join(dir, "pooler.sock") }
+// SocketPath returns the control socket of the supervisor that uses dir.
+func SocketPath(dir string) string { return filepath.Join(dir, "pooler.sock") }
 
 // Status is the state of PgBouncer.
 type Status struct {
@@ -90,21 +91,22 @@ const (
 	opStop     = "stop"
 )
 
-type answer struct {
+// Response is the supervisor's reply to a request.
+type Response struct {
 	Status Status `json:"status"`
 	// Idle is the answer to opHold: whether no transaction runs any more.
 	Idle bool `json:"idle,omitempty"`
-	// Open are transactions that still run, if Idle is false. There may be more, or none if the process is of an earlier version.
+	// Open are transactions that still run, if Idle is false. There may be more.
 	Open  []pooling.OpenTransaction `json:"open,omitempty"`
 	Error string                    `json:"error,omitempty"`
 }
 
-// maxAnswer is how many bytes an answer may have. PostgreSQL's user could put a process of its own in the place of this one.
-const maxAnswer = 64 << 10
+// MaxResponse is how many bytes an answer may have. PostgreSQL's user could put a process of its own in the place of this one.
+const MaxResponse = 64 << 10
 
 // call sends a request to the process that uses a directory.
-func call(ctx context.Context, dir string, r request) (a answer, err error) {
-	conn, err := new(net.Dialer).DialContext(ctx, "unix", socketPath(dir))
+func call(ctx context.Context, dir string, r request) (a Response, err error) {
+	conn, err := new(net.Dialer).DialContext(ctx, "unix", SocketPath(dir))
 	if err != nil {
 		return a, err
 	}
@@ -113,11 +115,40 @@ func call(ctx context.Context, dir string, r request) (a answer, err error) {
 	if err := json.NewEncoder(conn).Encode(r); err != nil {
 		return a, err
 	}
-	if err := json.NewDecoder(io.LimitReader(conn, maxAnswer)).Decode(&a); err != nil {
+	if err := json.NewDecoder(io.LimitReader(conn, MaxResponse)).Decode(&a); err != nil {
 		return a, err
 	}
 	if a.Error != "" {
 		return a, errors.New(a.Error)
 	}
 	return a, nil
+}
+
+// Client controls the supervisor that uses Dir. Each call makes a new connection, so calls may be concurrent. They
+// return the error of the connection if no supervisor runs.
+type Client struct{ Dir string }
+
+// Status returns the state of PgBouncer.
+func (c Client) Status(ctx context.Context) (Response, error) {
+	return call(ctx, c.Dir, request{Op: opStatus})
+}
+
+// Apply replaces the settings, and returns the state of PgBouncer.
+func (c Client) Apply(ctx context.Context, s Settings) (Response, error) {
+	return call(ctx, c.Dir, request{Op: opSettings, Settings: &s})
+}
+
+// Hold makes clients wait, and gives running transactions up to limit to finish. Response.Idle reports whether they have.
+func (c Client) Hold(ctx context.Context, limit time.Duration) (Response, error) {
+	return call(ctx, c.Dir, request{Op: opHold, HoldNS: limit})
+}
+
+// Resume ends a hold.
+func (c Client) Resume(ctx context.Context) (Response, error) {
+	return call(ctx, c.Dir, request{Op: opResume})
+}
+
+// Stop stops PgBouncer and the supervisor.
+func (c Client) Stop(ctx context.Context) (Response, error) {
+	return call(ctx, c.Dir, request{Op: opStop})
 }

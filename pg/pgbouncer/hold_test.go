@@ -1,7 +1,8 @@
-package pooler
+package pgbouncer
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"net"
 	"os"
@@ -15,20 +16,54 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/rs/zerolog"
 
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/session"
 	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/spec"
 )
 
-// newTestProcess returns a process with the settings that ramd gives the one of this host, in a directory of its own. Its PgBouncer
-// does not run yet.
-func (h *host) newTestProcess(t *testing.T, change func(*Settings)) *process {
+func TestMain(m *testing.M) { pgtest.Main(m) }
+
+// patience is the timeout for anything that has to happen, even on a loaded machine.
+const patience = time.Minute
+
+const loginPassword = "pooler-secret"
+
+// ensureLogin creates the role with which the supervisor probes a server.
+func ensureLogin(t *testing.T, server *pgtest.Node) {
 	t.Helper()
-	s, err := h.node.settings(t.Context(), h.node.cfg.Record(), h.server.Instance)
-	if err != nil {
+	login := instance.PoolerLogin{
+		Role:     session.Role{Name: pooling.LoginRole, Password: loginPassword, OnlyLogin: true},
+		Function: pooling.LoginFunction,
+	}
+	if _, err := server.EnsurePoolerLogin(t.Context(), login, nil); err != nil {
 		t.Fatal(err)
 	}
-	s.Config.Dir = newDir(t)
+}
+
+// host has a running primary, node a.
+type host struct{ server *pgtest.Node }
+
+func newHost(t *testing.T) *host {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	h := &host{pgtest.NewPrimary(t).MustStart(t)}
+	ensureLogin(t, h.server)
+	return h
+}
+
+// newTestProcess returns a supervisor for the host's server, in a directory of its own. Its PgBouncer does not run yet.
+func (h *host) newTestProcess(t *testing.T, change func(*Settings)) *process {
+	t.Helper()
+	s := Settings{
+		Node: "a", Primary: "a", Password: loginPassword,
+		Config:  pooling.Config{Host: "127.0.0.1", Pooler: spec.NewPooler(), Dir: newDir(t)},
+		Servers: []pooling.Server{{Node: "a", Host: "127.0.0.1", Port: h.server.Config.Port}},
+	}
+	s.Config.Pooler.Port, s.Config.Pooler.HoldTimeout = pgtest.FreePort(t), spec.Duration(patience)
 	if change != nil {
 		change(&s)
 	}
@@ -232,4 +267,17 @@ func (c *fakeConsole) received() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return slices.Clone(c.commands)
+}
+
+// An error would end the copying of PgBouncer's messages, and PgBouncer would lose all later ones.
+func TestPgBouncersErrorsAreKnownWhileItsLogCannotBeWritten(t *testing.T) {
+	full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer full.Close()
+	b := bouncer{logs: full}
+	if _, err := fmt.Fprintln(&b, "2026-01-31 12:00:00.000 UTC [7] FATAL cannot listen"); err != nil || b.problem != "cannot listen" {
+		t.Errorf("the problem is %q; %v", b.problem, err)
+	}
 }

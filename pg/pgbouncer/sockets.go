@@ -1,4 +1,4 @@
-package pooler
+package pgbouncer
 
 import (
 	"fmt"
@@ -196,9 +196,9 @@ func ignoreRefusals(socket int) error {
 	return unix.SetsockoptSockFprog(socket, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(program)), Filter: &program[0]})
 }
 
-// filterCapability returns the capability that Linux wants of who filters the packets of a TCP socket, if this process has it. Older
+// FilterCapability returns the capability that Linux wants of who filters the packets of a TCP socket, if this process has it. Older
 // versions want none.
-func filterCapability() []uintptr {
+func FilterCapability() []uintptr {
 	header, sets := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, [2]unix.CapUserData{}
 	if err := unix.Capget(&header, &sets[0]); err != nil || sets[0].Permitted&(1<<unix.CAP_NET_ADMIN) == 0 {
 		return nil

@@ -1,8 +1,7 @@
-package pooler
+package pgbouncer
 
 import (
 	"io"
-	"path/filepath"
 	"testing"
 	"time"
 
@@ -11,7 +10,6 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/reconcile/pooling"
-	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -20,14 +18,11 @@ func TestAStandbyStopsWhenItsReadersHaveLeft(t *testing.T) {
 		t.Skip("integration test")
 	}
 	a, b := pgtest.Pair(t)
-	secrets := state.Secrets{Superuser: pgtest.Password}
-	if _, err := a.EnsurePoolerLogin(t.Context(), loginWith(secrets), nil); err != nil {
-		t.Fatal(err)
-	}
+	ensureLogin(t, a)
 	s := Settings{
 		Config:  pooling.Config{Pooler: spec.NewPooler(), Dir: newDir(t), Reads: true},
 		Servers: []pooling.Server{{Node: "a", Host: "127.0.0.1", Port: a.Config.Port}, {Node: "b", Host: "127.0.0.1", Port: b.Config.Port}},
-		Primary: "a", Readers: pooling.Readers{Standbys: []string{"b"}, MaxLag: pg.GB}, Password: secrets.Pooler(),
+		Primary: "a", Readers: pooling.Readers{Standbys: []string{"b"}, MaxLag: pg.GB}, Password: loginPassword,
 	}
 	p := newProcess(s, io.Discard, zerolog.Nop())
 	t.Cleanup(p.close)
@@ -66,16 +61,4 @@ func TestAStandbyStopsWhenItsReadersHaveLeft(t *testing.T) {
 		<-left
 	}
 	pgtest.WaitFor(t, "clients read at the primary", func() bool { return readAt("a") })
-}
-
-// The directory of ramd may be as long as PostgreSQL's socket in it allows. See instance.CheckStateDir.
-func TestSocketsOfPoolersHaveNoLongerNamesThanThatOfPostgreSQL(t *testing.T) {
-	n := NewNode(Config{DataDir: "/ram"})
-	for _, s := range []*service{n.writes, n.reads} {
-		for _, socket := range []string{socketPath(s.dir), filepath.Join(s.dir, ".s.PGSQL.6433")} {
-			if len(socket) > len("/ram/run/.s.PGSQL.5432") {
-				t.Errorf("%s is too long", socket)
-			}
-		}
-	}
 }

@@ -1,4 +1,4 @@
-package pooler
+package pgbouncer
 
 import (
 	"bufio"
@@ -27,7 +27,7 @@ func Main(in io.Reader, out, logs io.Writer) int {
 	err := run(in, out, logs, log)
 	if err != nil {
 		log.Error().Err(err).Msg("the pooler did not start")
-		writeLine(out, answer{Error: err.Error()})
+		writeLine(out, Response{Error: err.Error()})
 		return 1
 	}
 	return 0
@@ -51,7 +51,7 @@ func run(in io.Reader, out, logs io.Writer, log zerolog.Logger) error {
 		return err
 	}
 	defer lock.Close()
-	listener, err := listen(socketPath(s.Config.Dir))
+	listener, err := listen(SocketPath(s.Config.Dir))
 	if err != nil {
 		return err
 	}
@@ -61,15 +61,15 @@ func run(in io.Reader, out, logs io.Writer, log zerolog.Logger) error {
 	if p.hook == nil {
 		work.Go(func() { p.bouncer.run(ctx, p.commandLine) })
 	}
-	go serve(ctx, listener, func(r request) answer {
+	go serve(ctx, listener, func(r request) Response {
 		if r.Op == opStop {
 			stop()
 			work.Wait()
-			return answer{}
+			return Response{}
 		}
 		return p.answer(ctx, r)
 	})
-	writeLine(out, answer{})
+	writeLine(out, Response{})
 	log.Info().Str("server", p.target.Node).Bool("hook", p.hook != nil).Msg("holding clients for planned changes")
 	<-ctx.Done()
 	work.Wait()
@@ -111,7 +111,7 @@ func listen(path string) (net.Listener, error) {
 }
 
 // serve answers one request on each connection until the listener is closed.
-func serve(ctx context.Context, listener net.Listener, answerTo func(request) answer) {
+func serve(ctx context.Context, listener net.Listener, answerTo func(request) Response) {
 	for {
 		conn, err := listener.Accept()
 		if errors.Is(err, net.ErrClosed) || ctx.Err() != nil {
@@ -129,7 +129,7 @@ func serve(ctx context.Context, listener net.Listener, answerTo func(request) an
 			}
 			var r request
 			if err := json.Unmarshal(line, &r); err != nil {
-				writeLine(conn, answer{Error: err.Error()})
+				writeLine(conn, Response{Error: err.Error()})
 				return
 			}
 			writeLine(conn, answerTo(r))

@@ -1,4 +1,4 @@
-package pooler
+package pgbouncer
 
 import (
 	"context"
@@ -61,22 +61,6 @@ func TestAProgramWaitsForAPortWhereNobodyListens(t *testing.T) {
 	defer listener.Close()
 	if err := <-connected; err != nil {
 		t.Errorf("it is not connected when somebody listens: %v", err)
-	}
-}
-
-func TestClientsWaitWhilePostgreSQLIsDown(t *testing.T) {
-	needFilters(t)
-	h := newHost(t)
-	first, second := h.mustConnect(h.pooler.Port), h.mustConnect(h.pooler.Port)
-	h.goesOn(h.query(first))
-	h.server.MustStop(t)
-	queries := []<-chan error{h.query(first)}
-	time.Sleep(100 * time.Millisecond) // PgBouncer would be refused by now, and turn the next client away
-	queries = append(queries, h.query(second))
-	h.waits(queries[1])
-	h.server.MustStart(t)
-	for _, query := range queries {
-		h.goesOn(query)
 	}
 }
 

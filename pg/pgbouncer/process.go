@@ -1,4 +1,4 @@
-package pooler
+package pgbouncer
 
 import (
 	"cmp"
@@ -80,7 +80,7 @@ func (p *process) close() {
 func (p *process) commandLine(ctx context.Context) ([]string, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	version, err := versionOf(ctx, p.settings.Program)
+	version, err := Version(ctx, p.settings.Program)
 	if err != nil {
 		return nil, err
 	}
@@ -119,7 +119,7 @@ func identify(c pooling.Config) (text string) {
 }
 
 // answer carries out a request of ramd's.
-func (p *process) answer(ctx context.Context, r request) (a answer) {
+func (p *process) answer(ctx context.Context, r request) (a Response) {
 	var err error
 	switch {
 	case r.Op == opStatus:

@@ -1,4 +1,4 @@
-package pooler
+package pgbouncer
 
 import (
 	"bytes"
@@ -172,8 +172,8 @@ func (b *bouncer) running() bool {
 	return pid != 0
 }
 
-// versionOf asks the program for its version.
-func versionOf(ctx context.Context, program string) (pooling.Version, error) {
+// Version asks the program for its version.
+func Version(ctx context.Context, program string) (pooling.Version, error) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	out, err := exec.CommandContext(ctx, program, "--version").Output()
