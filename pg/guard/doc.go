@@ -9,7 +9,7 @@
 //
 //  1. The agent on the primary's host asks the other ramds to confirm its lease. It needs a
 //     majority of them, or the Raft leader.
-//  2. After each confirmation it calls instance.Instance.Renew, which calls Client.Renew.
+//  2. After each confirmation it calls instance.Process.Renew, which calls Client.Renew.
 //  3. The guard receives the renewal and sets a new end of the lease (guard.renew).
 //  4. If the lease runs out before the next renewal, guard.fence kills the whole server.
 //

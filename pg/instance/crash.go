@@ -75,4 +75,4 @@ func (c *crashDetector) describe(s *pg.Server, now time.Time) {
 
 // SessionPID returns the process ID of the backend of Probe's lasting session, or zero. A crash of any process of the
 // server ends that backend at once. SessionPID may be called concurrently.
-func (i *Instance) SessionPID() int { return int(i.monitor.sessionPID.Load()) }
+func (mon *Monitor) SessionPID() int { return int(mon.sessions.cached.sessionPID.Load()) }

@@ -17,7 +17,7 @@ func TestProbeCountsCrashes(t *testing.T) {
 	}
 	crash := func() {
 		t.Helper()
-		session := a.SessionPID()
+		session := a.Monitor.SessionPID()
 		pgtest.Kill(t, session, syscall.SIGKILL)
 		if err := guard.AwaitExit(t.Context(), session); err != nil {
 			t.Fatal(err)
@@ -26,7 +26,7 @@ func TestProbeCountsCrashes(t *testing.T) {
 	for want := 1; want <= 2; want++ {
 		crash()
 		pgtest.WaitFor(t, "the end of crash recovery", func() bool {
-			s, err := a.Probe(t.Context(), nil)
+			s, err := a.Monitor.Probe(t.Context(), nil)
 			if s.Crashes > want {
 				t.Fatalf("%d crashes are counted, want %d", s.Crashes, want)
 			}

@@ -49,9 +49,9 @@ const (
 //
 // The error is ErrNotStandby or ErrStillConfigured if the standby cannot be disconnected. All waiting
 // ends with ctx.
-func (i *Instance) Detach(ctx context.Context) (end DetachedEnd, err error) {
-	err = i.withCachedSession(ctx, func(conn *pgx.Conn) error {
-		f := detacher{Instance: i, conn: conn}
+func (repl *Replication) Detach(ctx context.Context) (end DetachedEnd, err error) {
+	err = repl.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
+		f := detacher{Replication: repl, conn: conn}
 		if err := f.detach(ctx); err != nil {
 			return err
 		}
@@ -66,7 +66,7 @@ func (i *Instance) Detach(ctx context.Context) (end DetachedEnd, err error) {
 
 // detacher is one call of Detach.
 type detacher struct {
-	*Instance
+	*Replication
 	conn *pgx.Conn // for queries
 	// pausing is set once detacher has changed the pause state of replay; wasPaused is the
 	// state before.
@@ -113,7 +113,7 @@ func (r walReaders) blocked() bool {
 }
 
 func (f *detacher) detach(ctx context.Context) error {
-	if err := f.Reload(); err != nil {
+	if err := f.process.Reload(); err != nil {
 		return err
 	}
 	if err := f.reloadStartup(ctx, f.conn); err != nil {
@@ -152,8 +152,8 @@ func (f *detacher) awaitConninfoCleared(ctx context.Context) error {
 // Reload for the other settings. Reload alone would connect it too, but late, because the
 // postmaster is busy with clients that look for the new primary. The error is ErrNotStandby if
 // the server is not a standby.
-func (i *Instance) ReconnectUpstream(ctx context.Context) error {
-	err := i.withCachedSession(ctx, func(conn *pgx.Conn) error { return i.reloadStartup(ctx, conn) })
+func (repl *Replication) ReconnectUpstream(ctx context.Context) error {
+	err := repl.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error { return repl.reloadStartup(ctx, conn) })
 	if err != nil {
 		return fmt.Errorf("follow the primary: %w", err)
 	}
@@ -162,14 +162,14 @@ func (i *Instance) ReconnectUpstream(ctx context.Context) error {
 
 // reloadStartup tells the startup process to reload its configuration. The postmaster does that
 // too after a reload, but only a session forked later could prove it, and a fork takes time.
-func (i *Instance) reloadStartup(ctx context.Context, conn *pgx.Conn) error {
+func (repl *Replication) reloadStartup(ctx context.Context, conn *pgx.Conn) error {
 	r, err := readWALReaders(ctx, conn)
 	switch {
 	case err != nil:
 		return err
 	case !r.recovery:
 		return ErrNotStandby
-	case !guard.Signal(i.cfg.DataDir, r.startup, syscall.SIGHUP):
+	case !guard.Signal(repl.cfg.DataDir, r.startup, syscall.SIGHUP):
 		return errors.New("could not signal its startup process, which may have just ended")
 	}
 	return nil
@@ -270,7 +270,7 @@ func (f *detacher) restorePause(ctx context.Context) {
 	defer cancel()
 	conn, err := f.conn, error(nil)
 	if conn.IsClosed() {
-		if conn, err = f.login().Connect(ctx); err == nil {
+		if conn, err = f.sessions.login().Connect(ctx); err == nil {
 			defer session.Close(conn)
 		}
 	}
@@ -316,31 +316,8 @@ func readEnd(ctx context.Context, conn *pgx.Conn) (DetachedEnd, error) {
 	return frozen, nil
 }
 
-// warmUp runs, once in each cached session of a standby, the queries that a failover will need.
-// PostgreSQL takes ten times as long for the first execution of a statement in a session.
-func (i *Instance) warmUp(ctx context.Context) {
-	m := &i.monitor
-	if m.warmedUp == m.conn {
-		return
-	}
-	m.warmedUp = m.conn
-	_, _, err := readConninfoCleared(ctx, m.conn)
-	if err == nil {
-		_, err = readWALReaders(ctx, m.conn)
-	}
-	if err == nil {
-		_, err = readEnd(ctx, m.conn)
-	}
-	if err == nil {
-		_, err = readPromoting(ctx, m.conn)
-	}
-	if err != nil {
-		i.logger.Debug().Err(err).Msg("could not prepare the session for a failover, which may take a little longer")
-	}
-}
-
 // terminateClients terminates all client sessions except ramd's.
-func (i *Instance) terminateClients(ctx context.Context, conn *pgx.Conn, why string) error {
+func (repl *Replication) terminateClients(ctx context.Context, conn *pgx.Conn, why string) error {
 	var ended int
 	err := conn.QueryRow(ctx, `SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity
 		WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()
@@ -350,7 +327,7 @@ func (i *Instance) terminateClients(ctx context.Context, conn *pgx.Conn, why str
 		return fmt.Errorf("terminate the client sessions on the standby: %w", err)
 	}
 	if ended > 0 {
-		i.logger.Warn().Int("sessions", ended).Str("why", why).Msg("terminated client sessions on the standby")
+		repl.logger.Warn().Int("sessions", ended).Str("why", why).Msg("terminated client sessions on the standby")
 	}
 	return nil
 }

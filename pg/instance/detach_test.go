@@ -92,10 +92,10 @@ func TestFrozenStandbyAcknowledgesNothingMore(t *testing.T) {
 		"blocked replay": blockReplay,
 		"blocked replay, the receiver gone already": func(t *testing.T, a, b *pgtest.Node) {
 			blockReplay(t, a, b)
-			if err := b.WriteConfig(pgtest.DetachedFiles(patient)); err != nil {
+			if err := b.Data.WriteConfig(pgtest.DetachedFiles(patient)); err != nil {
 				t.Fatal(err)
 			}
-			if err := b.Reload(); err != nil {
+			if err := b.Process.Reload(); err != nil {
 				t.Fatal(err)
 			}
 			pgtest.Kill(t, reading(t, b).Receiver, syscall.SIGTERM)
@@ -103,10 +103,10 @@ func TestFrozenStandbyAcknowledgesNothingMore(t *testing.T) {
 		},
 		"paused replay, the receiver gone already": func(t *testing.T, a, b *pgtest.Node) {
 			b.SQL(t, "SELECT pg_wal_replay_pause()")
-			if err := b.WriteConfig(pgtest.DetachedFiles(patient)); err != nil {
+			if err := b.Data.WriteConfig(pgtest.DetachedFiles(patient)); err != nil {
 				t.Fatal(err)
 			}
-			if err := b.Reload(); err != nil {
+			if err := b.Process.Reload(); err != nil {
 				t.Fatal(err)
 			}
 			if pid := reading(t, b).Receiver; pid != 0 {
@@ -120,7 +120,7 @@ func TestFrozenStandbyAcknowledgesNothingMore(t *testing.T) {
 			prepare(t, a, b)
 			paused := pgtest.Probe(t, b).ReplayPaused
 			writing(t, a)
-			if err := b.WriteConfig(pgtest.DetachedFiles(patient)); err != nil {
+			if err := b.Data.WriteConfig(pgtest.DetachedFiles(patient)); err != nil {
 				t.Fatal(err)
 			}
 			first := pgtest.Detach(t, b)
@@ -148,14 +148,14 @@ func TestFrozenStandbyAcknowledgesNothingMore(t *testing.T) {
 
 func TestFrozenStandbyFollowsAgainWhenTold(t *testing.T) {
 	a, b := pgtest.Pair(t)
-	if err := b.WriteConfig(pgtest.DetachedFiles()); err != nil {
+	if err := b.Data.WriteConfig(pgtest.DetachedFiles()); err != nil {
 		t.Fatal(err)
 	}
 	pgtest.Detach(t, b)
 	b.SetUpstream(t, a)
 	pgtest.WaitFor(t, "streaming", func() bool { return pgtest.Probe(t, b).Receiver.Streaming() })
 	writing(t, a)
-	if err := b.WriteConfig(pgtest.DetachedFiles()); err != nil {
+	if err := b.Data.WriteConfig(pgtest.DetachedFiles()); err != nil {
 		t.Fatal(err)
 	}
 	first := pgtest.Detach(t, b)
@@ -173,7 +173,7 @@ func TestStandbyThatWasRestartedKnowsItsEndOnceItHasReadAll(t *testing.T) {
 	pgtest.WaitFor(t, "all WAL at the standby", func() bool { return pgtest.Probe(t, b).LSN >= end })
 	want := pgtest.Probe(t, b).LSN
 	pgtest.Kill(t, pgtest.Probe(t, b).PID, syscall.SIGKILL)
-	pgtest.WaitClosed(t, "its end", b.Exited())
+	pgtest.WaitClosed(t, "its end", b.Process.Exited())
 	b.Write(t, pgtest.DetachedFiles())
 	b.MustStart(t)
 	got := pgtest.Detach(t, b)
@@ -193,7 +193,7 @@ func TestDetachingDoesNotWaitForThePostmaster(t *testing.T) {
 	a, b := pgtest.Pair(t)
 	writing(t, a)
 	postmaster := pgtest.Probe(t, b).PID
-	if err := b.WriteConfig(pgtest.DetachedFiles()); err != nil {
+	if err := b.Data.WriteConfig(pgtest.DetachedFiles()); err != nil {
 		t.Fatal(err)
 	}
 	pgtest.Kill(t, postmaster, syscall.SIGSTOP)
@@ -210,14 +210,14 @@ func TestAFrozenStandbyFollowsAgain(t *testing.T) {
 	a, b := pgtest.Pair(t)
 	b.Write(t, pgtest.DetachedFiles())
 	pgtest.Detach(t, b)
-	if err := b.WriteConfig(pgtest.StandbyFiles(a, "ram_b")); err != nil {
+	if err := b.Data.WriteConfig(pgtest.StandbyFiles(a, "ram_b")); err != nil {
 		t.Fatal(err)
 	}
-	if err := b.ReconnectUpstream(t.Context()); err != nil {
+	if err := b.Replication.ReconnectUpstream(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	pgtest.WaitFor(t, "streaming", func() bool { return pgtest.Probe(t, b).Receiver.Streaming() })
-	pgtest.WantError(t, a.ReconnectUpstream(t.Context()), instance.ErrNotStandby)
+	pgtest.WantError(t, a.Replication.ReconnectUpstream(t.Context()), instance.ErrNotStandby)
 }
 
 func TestWhatCannotBeFrozen(t *testing.T) {
@@ -225,9 +225,9 @@ func TestWhatCannotBeFrozen(t *testing.T) {
 		t.Skip("integration test")
 	}
 	a, b := pgtest.Pair(t)
-	_, err := a.Detach(t.Context())
+	_, err := a.Replication.Detach(t.Context())
 	pgtest.WantError(t, err, instance.ErrNotStandby)
-	_, err = b.Detach(t.Context())
+	_, err = b.Replication.Detach(t.Context())
 	pgtest.WantError(t, err, instance.ErrStillConfigured)
 }
 
@@ -247,7 +247,7 @@ func TestDetachingThatIsGivenUpLeavesReplayAsItWas(t *testing.T) {
 	b.Write(t, pgtest.DetachedFiles())
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
-	if _, err := b.Detach(ctx); !errors.Is(err, context.DeadlineExceeded) {
+	if _, err := b.Replication.Detach(ctx); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("%v, want the deadline", err)
 	}
 	if paused := b.SQL(t, "SELECT pg_is_wal_replay_paused()::text"); paused != "false" {

@@ -73,7 +73,7 @@ type RoleSettingFilter struct {
 
 // Diagnose runs the checks that need SQL, in the cached session. It sets neither WriteError, LoggedFault nor Error.
 // CommitWait is measured between calls, which must not be concurrent; it is positive while any commit waits.
-func (i *Instance) Diagnose(ctx context.Context, filter RoleSettingFilter) (pg.Diagnostics, error) {
+func (mon *Monitor) Diagnose(ctx context.Context, filter RoleSettingFilter) (pg.Diagnostics, error) {
 	var d pg.Diagnostics
 	var waiting []string
 	batch := &pgx.Batch{}
@@ -87,7 +87,7 @@ func (i *Instance) Diagnose(ctx context.Context, filter RoleSettingFilter) (pg.D
 		d.RoleSettings, err = pgx.CollectRows(rows, pgx.RowToStructByPos[pg.RoleSetting])
 		return err
 	})
-	err := i.withCachedSession(ctx, func(conn *pgx.Conn) (err error) {
+	err := mon.sessions.withCachedSession(ctx, func(conn *pgx.Conn) (err error) {
 		if err = conn.SendBatch(ctx, batch).Close(); err == nil && d.XID.Overdue() {
 			d.Horizon, err = horizon(ctx, conn, d.XID.Age/2) // VACUUM can halve the age despite any younger one
 		}
@@ -96,7 +96,7 @@ func (i *Instance) Diagnose(ctx context.Context, filter RoleSettingFilter) (pg.D
 	if err != nil {
 		return pg.Diagnostics{}, fmt.Errorf("check the state of PostgreSQL: %w", err)
 	}
-	d.CommitWait = i.waitingCommits.update(waiting, time.Now())
+	d.CommitWait = mon.waitingCommits.update(waiting, time.Now())
 	return d, nil
 }
 
@@ -129,35 +129,35 @@ func (w *waitingCommits) update(xids []string, now time.Time) (longest time.Dura
 }
 
 // ResetRoleSetting removes a setting that Diagnose has returned. It succeeds if the setting is already gone.
-func (i *Instance) ResetRoleSetting(ctx context.Context, s pg.RoleSetting) error {
-	return i.withSession(ctx, func(conn *pgx.Conn) error {
+func (mon *Monitor) ResetRoleSetting(ctx context.Context, s pg.RoleSetting) error {
+	return mon.sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		if _, err := conn.Exec(ctx, s.Scope+" RESET "+pgx.Identifier{s.Name}.Sanitize()); err != nil {
 			return fmt.Errorf("%s RESET %s: %w", s.Scope, s.Name, err)
 		}
-		i.logger.Warn().Str("scope", s.Scope).Str("setting", s.Name).Msg("reset a role setting that conflicts with the spec")
+		mon.logger.Warn().Str("scope", s.Scope).Str("setting", s.Name).Msg("reset a role setting that conflicts with the spec")
 		return nil
 	})
 }
 
 // NewLoggedFault returns the kind of the latest I/O or corruption error that the server has logged since the previous
 // call, or an empty string. The first call only finds the end of the logs. Calls must not be concurrent.
-func (i *Instance) NewLoggedFault() string {
+func (mon *Monitor) NewLoggedFault() string {
 	var files []*os.File
-	if f, err := os.Open(i.LogFile()); err == nil {
+	if f, err := os.Open(mon.LogFile()); err == nil {
 		files = append(files, f)
 	}
 	// With logging_collector, this file has lines such as "stderr log/postgresql.log". All of them get each message.
-	list, _, _ := i.dir.User.ReadFile(filepath.Join(i.cfg.DataDir, "current_logfiles"))
+	list, _, _ := mon.dir.User.ReadFile(filepath.Join(mon.cfg.DataDir, "current_logfiles"))
 	first, _, _ := strings.Cut(string(list), "\n")
 	if _, path, found := strings.Cut(first, " "); found {
 		if !filepath.IsAbs(path) {
-			path = filepath.Join(i.cfg.DataDir, path)
+			path = filepath.Join(mon.cfg.DataDir, path)
 		}
-		if f, err := i.dir.User.OpenRegular(path); err == nil {
+		if f, err := mon.dir.User.OpenRegular(path); err == nil {
 			files = append(files, f)
 		}
 	}
-	fault := i.logTail.Scan(files)
+	fault := mon.logTail.Scan(files)
 	for _, f := range files {
 		f.Close()
 	}

@@ -22,7 +22,7 @@ func TestDiagnose(t *testing.T) {
 	filter := instance.RoleSettingFilter{Important: []string{"synchronous_commit"}, Other: []string{"datestyle"}, Roles: []string{"own"}}
 	diagnose := func(t *testing.T, n *pgtest.Node) pg.Diagnostics {
 		t.Helper()
-		d, err := n.Diagnose(t.Context(), filter)
+		d, err := n.Monitor.Diagnose(t.Context(), filter)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -87,7 +87,7 @@ func TestDiagnose(t *testing.T) {
 			t.Fatal(diff)
 		}
 		for _, s := range append(got, got[0]) {
-			if err := a.ResetRoleSetting(t.Context(), s); err != nil {
+			if err := a.Monitor.ResetRoleSetting(t.Context(), s); err != nil {
 				t.Fatal(err)
 			}
 		}

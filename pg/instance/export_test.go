@@ -13,7 +13,7 @@ import (
 var MayListen = mayListen
 
 func (i *Instance) Horizon(ctx context.Context, minAge int64) (h *pg.Horizon, err error) {
-	err = i.withSession(ctx, func(conn *pgx.Conn) error {
+	err = i.Sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		h, err = horizon(ctx, conn, minAge)
 		return err
 	})
@@ -28,7 +28,7 @@ type Reading struct {
 }
 
 func (i *Instance) ReadWALReading(ctx context.Context) (reading Reading, err error) {
-	err = i.withSession(ctx, func(conn *pgx.Conn) error {
+	err = i.Sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		r, err := readWALReaders(ctx, conn)
 		reading = Reading{Receiver: r.receiver, Event: r.event, Blocked: r.blocked()}
 		return err
@@ -36,18 +36,20 @@ func (i *Instance) ReadWALReading(ctx context.Context) (reading Reading, err err
 	return reading, err
 }
 
-func (i *Instance) Guard() *guard.Client { return i.runningGuard() }
+func (i *Instance) Guard() *guard.Client { return i.Process.runningGuard() }
 
 // OccupyProber delays every probe until its result is called.
 func (i *Instance) OccupyProber() (leave func()) {
-	i.monitor.busy <- struct{}{}
-	return i.monitor.unlock
+	i.Sessions.cached.busy <- struct{}{}
+	return i.Sessions.cached.unlock
 }
 
 // ForgetSettings makes the next probe read the settings again.
-func (i *Instance) ForgetSettings() { i.monitor.slow.settingsDue = time.Time{} }
+func (i *Instance) ForgetSettings() { i.Sessions.cached.slow.settingsDue = time.Time{} }
 
-func (i *Instance) ProbeStopped(ctx context.Context) (pg.Server, error) { return i.probeStopped(ctx) }
+func (i *Instance) ProbeStopped(ctx context.Context) (pg.Server, error) {
+	return i.Monitor.probeStopped(ctx)
+}
 
 func (i *Instance) PostmasterPID() pg.PostmasterPID { return i.readPostmasterPID() }
 

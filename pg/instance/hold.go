@@ -10,6 +10,13 @@ import (
 	"github.com/ramhq/ram/pg/guard"
 )
 
+// Clients holds and drains client connections around planned interruptions.
+type Clients struct {
+	*installation
+	process  *Process
+	sessions *Sessions
+}
+
 // Before a restart, clients that have just connected get shortestGrace to log in. Transactions get up to
 // longestGrace to end.
 const (
@@ -28,14 +35,14 @@ const (
 // short transactions end. It does a checkpoint before, so that the shutdown is short. StartOptions.Hold
 // makes clients wait until the server accepts them again. If HoldClients returns an error, new
 // clients are refused during the restart.
-func (i *Instance) HoldClients(ctx context.Context, h guard.Hold) error {
+func (c *Clients) HoldClients(ctx context.Context, h guard.Hold) error {
 	limited, stop := context.WithTimeout(ctx, checkpointLimit)
-	err := i.checkpointFirst(limited)
+	err := c.checkpointFirst(limited)
 	stop()
 	if err != nil {
-		i.logger.Warn().Err(err).Msg("could not do a checkpoint before the restart, which may take longer")
+		c.logger.Warn().Err(err).Msg("could not do a checkpoint before the restart, which may take longer")
 	}
-	client := i.runningGuard()
+	client := c.process.runningGuard()
 	if client == nil {
 		return guard.ErrNoGuard
 	}
@@ -45,7 +52,7 @@ func (i *Instance) HoldClients(ctx context.Context, h guard.Hold) error {
 	if err := sleep(ctx, shortestGrace); err != nil {
 		return err
 	}
-	i.awaitTransactions(ctx)
+	c.awaitTransactions(ctx)
 	return nil
 }
 
@@ -54,34 +61,34 @@ func (i *Instance) HoldClients(ctx context.Context, h guard.Hold) error {
 //
 // Poolers watch the server in sessions of the role watcher, with the application_name ramd. When the server ends these sessions, they
 // take it for lost. Each begins another session when its readers have left.
-func (i *Instance) SendReadersAway(ctx context.Context, watcher string) error {
+func (c *Clients) SendReadersAway(ctx context.Context, watcher string) error {
 	const sessions = "FROM pg_stat_activity WHERE usename = $1 AND application_name = 'ramd' AND "
 	var ended []int32
 	limited, stop := context.WithTimeout(ctx, watchersLimit)
 	defer stop()
-	err := i.withSession(limited, func(conn *pgx.Conn) error {
+	err := c.sessions.withSession(limited, func(conn *pgx.Conn) error {
 		return conn.QueryRow(limited, "SELECT array_agg(pid) FILTER (WHERE pg_terminate_backend(pid)) "+sessions+"pg_is_in_recovery()", watcher).Scan(&ended)
 	})
 	if err != nil || len(ended) == 0 {
 		return err
 	}
-	i.await(ctx, readersGrace, "SELECT count(*) >= cardinality($2::int[]) "+sessions+"pid <> ALL ($2)", watcher, ended)
-	i.awaitTransactions(ctx)
+	c.await(ctx, readersGrace, "SELECT count(*) >= cardinality($2::int[]) "+sessions+"pid <> ALL ($2)", watcher, ended)
+	c.awaitTransactions(ctx)
 	return ctx.Err()
 }
 
 // awaitTransactions waits until no client is in a transaction, but not for long.
-func (i *Instance) awaitTransactions(ctx context.Context) {
-	i.await(ctx, longestGrace-shortestGrace, `SELECT NOT EXISTS (SELECT FROM pg_stat_activity
+func (c *Clients) awaitTransactions(ctx context.Context) {
+	c.await(ctx, longestGrace-shortestGrace, `SELECT NOT EXISTS (SELECT FROM pg_stat_activity
 		WHERE backend_type = 'client backend' AND state <> 'idle' AND pid <> pg_backend_pid())`)
 }
 
 // await repeats a query until its result is true, but not for longer than limit.
-func (i *Instance) await(ctx context.Context, limit time.Duration, query string, args ...any) {
+func (c *Clients) await(ctx context.Context, limit time.Duration, query string, args ...any) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	// An error means that the time is over, or that nobody can be asked.
-	_ = i.withSession(ctx, func(conn *pgx.Conn) error {
+	_ = c.sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		for {
 			var done bool
 			err := conn.QueryRow(ctx, query, args...).Scan(&done)
@@ -96,9 +103,9 @@ func (i *Instance) await(ctx context.Context, limit time.Duration, query string,
 }
 
 // TransactionStarts returns when the transactions of some sessions began, by process ID. Those that have ended are left out.
-func (i *Instance) TransactionStarts(ctx context.Context, pids []int) (map[int]time.Time, error) {
+func (c *Clients) TransactionStarts(ctx context.Context, pids []int) (map[int]time.Time, error) {
 	starts := map[int]time.Time{}
-	err := i.withSession(ctx, func(conn *pgx.Conn) error {
+	err := c.sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		rows, err := conn.Query(ctx, "SELECT pid, xact_start FROM pg_stat_activity WHERE pid = ANY($1) AND xact_start IS NOT NULL", pids)
 		if err != nil {
 			return err
@@ -118,8 +125,8 @@ func (i *Instance) TransactionStarts(ctx context.Context, pids []int) (map[int]t
 const holdPoll = 10 * time.Millisecond
 
 // HoldClientsAfterCrash makes new clients wait if the server ends by itself. Nil has them refused.
-func (i *Instance) HoldClientsAfterCrash(ctx context.Context, h *guard.Hold) error {
-	client := i.runningGuard()
+func (c *Clients) HoldClientsAfterCrash(ctx context.Context, h *guard.Hold) error {
+	client := c.process.runningGuard()
 	if client == nil {
 		return guard.ErrNoGuard
 	}
@@ -128,12 +135,24 @@ func (i *Instance) HoldClientsAfterCrash(ctx context.Context, h *guard.Hold) err
 
 // AdmitClients ends the effect of HoldClients on the port of a stopped server: from then on
 // clients are refused, and try other nodes.
-func (i *Instance) AdmitClients(ctx context.Context) error {
-	return guard.ReleasePort(ctx, i.guardSocket())
+func (c *Clients) AdmitClients(ctx context.Context) error {
+	return guard.ReleasePort(ctx, c.guardSocket())
 }
 
 // KeepsPort reports whether the port of a restarting server is kept open. stateDir is
 // Config.StateDir.
 func KeepsPort(stateDir string) bool {
 	return guard.KeepsPort(filepath.Join(stateDir, guardSocketName))
+}
+
+// checkpointFirst does a checkpoint while clients can still write, so that the one of the
+// shutdown is short. It also closes ramd's cached session.
+func (c *Clients) checkpointFirst(ctx context.Context) error {
+	conn, err := c.sessions.acquireSession(ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.Close(context.WithoutCancel(ctx))
+	_, err = conn.Exec(ctx, "CHECKPOINT")
+	return err
 }

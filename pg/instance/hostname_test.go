@@ -25,7 +25,7 @@ func TestAStandbyMayConnectWhoseAddressHasAnotherName(t *testing.T) {
 	n := pgtest.NewPrimary(t)
 	n.Write(t, files)
 	n.MustStart(t)
-	if err := n.EnsureReplicationRole(t.Context(), state.ReplicationRole, "secret"); err != nil {
+	if err := n.Roles.EnsureReplicationRole(t.Context(), state.ReplicationRole, "secret"); err != nil {
 		t.Fatal(err)
 	}
 	for password, want := range map[string]bool{"secret": true, "wrong": false} {

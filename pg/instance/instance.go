@@ -1,21 +1,22 @@
 package instance
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"sync"
-	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/program"
 	"github.com/ramhq/ram/pg/instance/recovery"
-	"github.com/ramhq/ram/pg/instance/session"
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
@@ -57,32 +58,32 @@ type Config struct {
 	Step func(name string) `json:"-"`
 }
 
-// Instance is one local server. Its methods may be called concurrently. Those that change the
-// data directory wait for each other.
+// Instance is one local server, as the set of parts that manage it. All methods of the parts may be called concurrently.
+// Those that change the data directory wait for each other.
 type Instance struct {
-	diagnosis
+	*installation
 
+	Data        *datadir.Dir
+	Recovery    *recovery.Recoverer
+	Process     *Process
+	Sessions    *Sessions
+	Monitor     *Monitor
+	Roles       *Roles
+	Slots       *Slots
+	Clients     *Clients
+	Replication *Replication
+	History     *History
+}
+
+// installation has what all parts of an Instance share: the configuration, PostgreSQL's programs and the paths.
+type installation struct {
 	cfg    Config
 	logger zerolog.Logger
+	dir    *datadir.Dir
 	peers  []string
 	// requiresSCRAM reports whether libpq knows pg.RequireAuth. The first call runs a program.
 	requiresSCRAM func() bool
 	supportsTLS   func() bool // likewise
-	dir           *datadir.Dir
-	recoverer     *recovery.Recoverer
-
-	trying sync.Mutex // held by TryStart, which has one directory for all calls
-
-	mu     sync.Mutex
-	server *guard.Client // nil while no guard is known
-
-	password    atomic.Pointer[string] // of the superuser; never nil
-	outsideRole atomic.Pointer[string] // see SetOutsideRole; nil for none
-
-	monitor    monitor
-	entrance   session.Entrance
-	statistics statistics
-	passwords  session.Comparisons
 }
 
 // Open finds PostgreSQL's programs and system user, and checks the configuration. It changes
@@ -112,16 +113,32 @@ func Open(cfg Config) (*Instance, error) {
 	if programs.Binaries, err = program.Find(cfg.BinDir, cfg.Major, programs.User); err != nil {
 		return nil, err
 	}
-	i := &Instance{cfg: cfg, logger: cfg.Logger, peers: programs.User.PeerAuthUsers()}
-	i.SetSuperuserPassword(cfg.SuperuserPassword)
-	i.dir = datadir.New(datadir.Config{
+	return assemble(cfg, programs), nil
+}
+
+// assemble connects the parts of an Instance.
+func assemble(cfg Config, programs program.Runner) *Instance {
+	base := &installation{
+		cfg: cfg, logger: cfg.Logger, peers: programs.User.PeerAuthUsers(),
+		requiresSCRAM: sync.OnceValue(programs.KnowsRequireAuth), supportsTLS: sync.OnceValue(programs.SupportsTLS),
+	}
+	i := &Instance{installation: base}
+	i.Process = &Process{installation: base}
+	i.Sessions = &Sessions{installation: base, process: i.Process}
+	i.History = &History{installation: base, process: i.Process}
+	i.Monitor = &Monitor{installation: base, process: i.Process, sessions: i.Sessions}
+	i.Roles = &Roles{installation: base, sessions: i.Sessions}
+	i.Slots = &Slots{installation: base, sessions: i.Sessions}
+	i.Clients = &Clients{installation: base, process: i.Process, sessions: i.Sessions}
+	i.Replication = &Replication{installation: base, clients: i.Clients, process: i.Process, sessions: i.Sessions}
+	i.Sessions.cached.busy = make(chan struct{}, 1)
+	i.Sessions.SetSuperuserPassword(cfg.SuperuserPassword)
+	base.dir = datadir.New(datadir.Config{
 		Cluster: cfg.Cluster, Node: cfg.Name, Path: cfg.DataDir, StateDir: cfg.StateDir, Major: cfg.Major,
-		SuperuserPassword: i.superuserPassword, Runner: programs, Logger: cfg.Logger, Step: cfg.Step,
+		SuperuserPassword: i.Sessions.superuserPassword, Runner: programs, Logger: cfg.Logger, Step: cfg.Step,
 	})
-	i.requiresSCRAM, i.supportsTLS = sync.OnceValue(programs.KnowsRequireAuth), sync.OnceValue(programs.SupportsTLS)
-	i.recoverer = recovery.New(i.dir, i.login)
-	i.monitor.busy = make(chan struct{}, 1)
-	return i, nil
+	i.Data, i.Recovery = base.dir, recovery.New(base.dir, i.Sessions.login)
+	return i
 }
 
 // maxSocketPath is the maximum length of a unix socket's path, in the kernel and in PostgreSQL.
@@ -130,7 +147,7 @@ const maxSocketPath = 107
 // CheckStateDir returns an error if the path of ramd's directory is too long for the unix
 // sockets in it.
 func CheckStateDir(dir string, port int) error {
-	i := Instance{cfg: Config{StateDir: dir, Port: port}, dir: datadir.New(datadir.Config{StateDir: dir})}
+	i := installation{cfg: Config{StateDir: dir, Port: port}, dir: datadir.New(datadir.Config{StateDir: dir})}
 	longest := max(len(i.serverSocket()), len(i.guardSocket()))
 	if longest <= maxSocketPath {
 		return nil
@@ -140,84 +157,123 @@ func CheckStateDir(dir string, port int) error {
 }
 
 // Binaries returns PostgreSQL's programs.
-func (i *Instance) Binaries() program.Binaries { return i.dir.Binaries }
+func (in *installation) Binaries() program.Binaries { return in.dir.Binaries }
 
 // Runner returns what runs PostgreSQL's programs.
-func (i *Instance) Runner() program.Runner { return i.dir.Runner }
-
-// SetSuperuserPassword says with which password ramd logs in from now on. It does not change the role.
-func (i *Instance) SetSuperuserPassword(password string) { i.password.Store(&password) }
-
-func (i *Instance) superuserPassword() string { return *i.password.Load() }
+func (in *installation) Runner() program.Runner { return in.dir.Runner }
 
 // User returns the name of the system user that PostgreSQL runs as.
-func (i *Instance) User() string { return i.dir.User.Name }
+func (in *installation) User() string { return in.dir.User.Name }
 
 // SystemUser returns the system user that PostgreSQL runs as.
-func (i *Instance) SystemUser() sysuser.User { return i.dir.User }
+func (in *installation) SystemUser() sysuser.User { return in.dir.User }
 
 // PeerAuthUsers returns the system users that may log in as superuser without a password; see
 // pgconf.HostValues.
-func (i *Instance) PeerAuthUsers() []string { return i.peers }
+func (in *installation) PeerAuthUsers() []string { return in.peers }
 
 // RequiresSCRAM reports whether connection strings for the server may have pg.RequireAuth.
-func (i *Instance) RequiresSCRAM() bool { return i.requiresSCRAM() }
+func (in *installation) RequiresSCRAM() bool { return in.requiresSCRAM() }
 
 // SupportsTLS reports whether the server is built with OpenSSL.
-func (i *Instance) SupportsTLS() bool { return i.supportsTLS() }
+func (in *installation) SupportsTLS() bool { return in.supportsTLS() }
 
 // CertificateFile returns the path for the server's certificate and its key. Only ramd and PostgreSQL's user can read it.
-func (i *Instance) CertificateFile() string { return filepath.Join(i.SocketDir(), "server.pem") }
+func (in *installation) CertificateFile() string { return filepath.Join(in.SocketDir(), "server.pem") }
 
 // DataDir returns the data directory without symbolic links.
-func (i *Instance) DataDir() string { return i.cfg.DataDir }
+func (in *installation) DataDir() string { return in.cfg.DataDir }
 
 // SocketDir returns the directory of the server's unix socket. Only ramd and PostgreSQL's user
 // may enter it.
-func (i *Instance) SocketDir() string { return i.dir.SocketDir() }
+func (in *installation) SocketDir() string { return in.dir.SocketDir() }
 
 // LogFile returns the file to which the output of the postmaster is appended.
-func (i *Instance) LogFile() string { return LogFileIn(i.cfg.StateDir) }
+func (in *installation) LogFile() string { return LogFileIn(in.cfg.StateDir) }
 
 // LogFileIn returns the log of a server that has yet to become the instance with a state directory.
 func LogFileIn(stateDir string) string { return filepath.Join(stateDir, "postgresql.log") }
 
-func (i *Instance) serverSocket() string {
-	return filepath.Join(i.SocketDir(), ".s.PGSQL."+strconv.Itoa(i.cfg.Port))
+func (in *installation) serverSocket() string {
+	return filepath.Join(in.SocketDir(), ".s.PGSQL."+strconv.Itoa(in.cfg.Port))
 }
 
 const guardSocketName = "guard.sock"
 
-func (i *Instance) guardSocket() string { return filepath.Join(i.cfg.StateDir, guardSocketName) }
+func (in *installation) guardSocket() string { return filepath.Join(in.cfg.StateDir, guardSocketName) }
 
-func (i *Instance) exitFile() string { return filepath.Join(i.cfg.StateDir, "guard.exit") }
+func (in *installation) exitFile() string { return filepath.Join(in.cfg.StateDir, "guard.exit") }
 
-func (i *Instance) guardLog() string { return filepath.Join(i.cfg.StateDir, "guard.log") }
+func (in *installation) guardLog() string { return filepath.Join(in.cfg.StateDir, "guard.log") }
 
 // PrepareStateDir creates the directories below StateDir. Call it before creating other sockets in
 // SocketDir.
-func (i *Instance) PrepareStateDir() error { return i.dir.Locked(i.dir.PrepareState) }
+func (in *installation) PrepareStateDir() error { return in.dir.Locked(in.dir.PrepareState) }
 
 // PasswordFile returns the path of the file that WritePasswordFile writes. Only ramd and
 // PostgreSQL's user can read it.
-func (i *Instance) PasswordFile() string { return filepath.Join(i.SocketDir(), "password") }
+func (in *installation) PasswordFile() string { return filepath.Join(in.SocketDir(), "password") }
 
 // WritePasswordFile writes a password file that a connection string can name as its passfile. It
 // leaves an unchanged file alone.
-func (i *Instance) WritePasswordFile(entry pg.PassfileEntry) error {
+func (in *installation) WritePasswordFile(entry pg.PassfileEntry) error {
 	line, err := entry.Line()
 	if err != nil {
 		return err
 	}
-	if err := i.dir.PrepareState(); err != nil {
+	if err := in.dir.PrepareState(); err != nil {
 		return err
 	}
-	have, exists, err := i.dir.User.ReadFile(i.PasswordFile())
+	have, exists, err := in.dir.User.ReadFile(in.PasswordFile())
 	if err == nil && exists && string(have) == line {
 		return nil
 	}
-	if err := i.dir.User.WriteFile(i.PasswordFile(), []byte(line)); err != nil {
+	if err := in.dir.User.WriteFile(in.PasswordFile(), []byte(line)); err != nil {
 		return fmt.Errorf("write the replication password file: %w", err)
 	}
 	return nil
+}
+
+// Close closes the connections to guard and server. Both keep running.
+func (i *Instance) Close() error {
+	i.Process.mu.Lock()
+	client := i.Process.server
+	i.Process.server = nil
+	i.Process.mu.Unlock()
+	i.Sessions.cached.close()
+	i.Monitor.statistics.close()
+	if client == nil {
+		return nil
+	}
+	return client.Close()
+}
+
+// hasLockFile reports whether postmaster.pid may exist: a postmaster runs, or did not shut down
+// cleanly. An unreadable directory does not prove that the file is absent.
+func (in *installation) hasLockFile() bool {
+	_, err := in.dir.User.Lstat(filepath.Join(in.cfg.DataDir, "postmaster.pid"))
+	return !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR)
+}
+
+// readPostmasterPID returns the zero value if the file does not exist or is incomplete.
+func (in *installation) readPostmasterPID() pg.PostmasterPID {
+	text, exists, err := in.dir.User.ReadFile(filepath.Join(in.cfg.DataDir, "postmaster.pid"))
+	if err != nil || !exists {
+		return pg.PostmasterPID{}
+	}
+	file, err := pg.ParsePostmasterPID(string(text))
+	if err != nil {
+		return pg.PostmasterPID{}
+	}
+	return file
+}
+
+// UnusableSocketDirs returns those of the directories in which PostgreSQL cannot make a socket. Names that begin with @ are no files.
+func (in *installation) UnusableSocketDirs(dirs []string) (unusable []string) {
+	for _, dir := range dirs {
+		if !strings.HasPrefix(dir, "@") && in.dir.User.WithoutRoot().CheckWritable(dir) != nil {
+			unusable = append(unusable, dir)
+		}
+	}
+	return unusable
 }

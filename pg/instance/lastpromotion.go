@@ -10,6 +10,12 @@ import (
 	"github.com/ramhq/ram/pg/instance/history"
 )
 
+// History records starts and promotions in the data directory, and inspects its timelines and WAL.
+type History struct {
+	*installation
+	process *Process
+}
+
 const launchFile = "launched.json"
 
 // launch records for which assignment the server was last started or promoted.
@@ -29,11 +35,11 @@ type launch struct {
 // RecordStart records, durably, the serial of the assignment for which the server is being
 // started or was promoted, and the timeline that its promotion begins. The timeline is zero if
 // the server was never promoted.
-func (i *Instance) RecordStart(serial uint64, timeline pg.Timeline) error {
-	pid, _ := i.postmaster()
-	mark, _, err := datadir.ReadMarker(i.dir.User, i.cfg.DataDir)
+func (hist *History) RecordStart(serial uint64, timeline pg.Timeline) error {
+	pid, _ := hist.process.postmaster()
+	mark, _, err := datadir.ReadMarker(hist.dir.User, hist.cfg.DataDir)
 	if err == nil {
-		err = i.dir.WriteState(launchFile, launch{Serial: serial, Promoted: pid, Timeline: timeline, Generation: mark.Generation})
+		err = hist.dir.WriteState(launchFile, launch{Serial: serial, Promoted: pid, Timeline: timeline, Generation: mark.Generation})
 	}
 	if err != nil {
 		return fmt.Errorf("record the start or promotion: %w", err)
@@ -43,36 +49,36 @@ func (i *Instance) RecordStart(serial uint64, timeline pg.Timeline) error {
 
 // RecordStandby records, durably, that the server runs as a standby on a timeline. From then on only
 // RecordStart makes it a primary, or somebody who promotes it by hand.
-func (i *Instance) RecordStandby(timeline pg.Timeline) error {
+func (hist *History) RecordStandby(timeline pg.Timeline) error {
 	var l launch
-	if _, err := i.dir.ReadState(launchFile, &l); err != nil || l.StandbyTimeline == timeline {
+	if _, err := hist.dir.ReadState(launchFile, &l); err != nil || l.StandbyTimeline == timeline {
 		return err
 	}
 	l.StandbyTimeline = timeline
-	return i.dir.WriteState(launchFile, l)
+	return hist.dir.WriteState(launchFile, l)
 }
 
 // PromotedByHand reports whether somebody else than ramd has promoted the server whose data directory is
 // here, and returns the history that it began.
-func (i *Instance) PromotedByHand(ctx context.Context) (pg.TimelineHistory, bool, error) {
+func (hist *History) PromotedByHand(ctx context.Context) (pg.TimelineHistory, bool, error) {
 	var l launch
-	if _, err := i.dir.ReadState(launchFile, &l); err != nil || l.StandbyTimeline == 0 {
+	if _, err := hist.dir.ReadState(launchFile, &l); err != nil || l.StandbyTimeline == 0 {
 		return pg.TimelineHistory{}, false, err
 	}
-	h, err := i.dir.HistoryIn(ctx, i.cfg.DataDir)
+	h, err := hist.dir.HistoryIn(ctx, hist.cfg.DataDir)
 	return h, err == nil && h.Timeline > l.StandbyTimeline, err
 }
 
 // DumpWAL reads the WAL of the data directory; see datadir.Dir.DumpWAL.
-func (i *Instance) DumpWAL(ctx context.Context, from pg.Switchpoint, dump *pg.WALDump) error {
-	return i.dir.DumpWAL(ctx, i.cfg.DataDir, from, dump)
+func (hist *History) DumpWAL(ctx context.Context, from pg.Switchpoint, dump *pg.WALDump) error {
+	return hist.dir.DumpWAL(ctx, hist.cfg.DataDir, from, dump)
 }
 
 // LastStart returns the serial that RecordStart recorded last, and the process ID of the
 // postmaster at that time. Both are zero if there is no record.
-func (i *Instance) LastStart() (serial uint64, promoted int, err error) {
+func (hist *History) LastStart() (serial uint64, promoted int, err error) {
 	var l launch
-	if _, err := i.dir.ReadState(launchFile, &l); err != nil {
+	if _, err := hist.dir.ReadState(launchFile, &l); err != nil {
 		return 0, 0, fmt.Errorf("read the record of the last start: %w", err)
 	}
 	return l.Serial, l.Promoted, nil
@@ -80,8 +86,8 @@ func (i *Instance) LastStart() (serial uint64, promoted int, err error) {
 
 // ReserveTimelines makes the next promotion begin timeline next or a later one; see
 // history.Reserve.
-func (i *Instance) ReserveTimelines(next pg.Timeline) error {
-	return history.Reserve(i.dir.User, i.cfg.DataDir, next)
+func (hist *History) ReserveTimelines(next pg.Timeline) error {
+	return history.Reserve(hist.dir.User, hist.cfg.DataDir, next)
 }
 
 // undoPromotion turns a stopped server whose promotion was interrupted into a standby again, so
@@ -90,18 +96,18 @@ func (i *Instance) ReserveTimelines(next pg.Timeline) error {
 // PostgreSQL removes standby.signal before it begins the new timeline (StartupXLOG, versions 13
 // to 18). If the server ended in between, it would start as a primary on the old timeline, and
 // its WAL would diverge from that of other servers on that timeline.
-func (i *Instance) undoPromotion(ctx context.Context) error {
-	dir := i.cfg.DataDir
-	control, err := i.dir.ReadControl(ctx)
+func (p *Process) undoPromotion(ctx context.Context) error {
+	dir := p.cfg.DataDir
+	control, err := p.dir.ReadControl(ctx)
 	if err != nil {
 		return err
 	}
-	mark, _, err := datadir.ReadMarker(i.dir.User, dir)
+	mark, _, err := datadir.ReadMarker(p.dir.User, dir)
 	if err != nil {
 		return err
 	}
 	var last launch
-	if _, err := i.dir.ReadState(launchFile, &last); err != nil {
+	if _, err := p.dir.ReadState(launchFile, &last); err != nil {
 		return err
 	}
 	promoted := last.Timeline != 0 && last.Generation == mark.Generation
@@ -110,13 +116,13 @@ func (i *Instance) undoPromotion(ctx context.Context) error {
 	begun := promoted && max(control.Timeline, control.MinRecoveryEndTimeline) >= last.Timeline
 	if control.InRecovery() && !begun {
 		if promoted { // otherwise the files came from the archive, and a new copy may need them
-			if err := history.Remove(i.dir.User, dir, last.Timeline); err != nil {
+			if err := history.Remove(p.dir.User, dir, last.Timeline); err != nil {
 				return err
 			}
 		}
-		if err := i.dir.SetSignalFile(filepath.Join(dir, datadir.StandbySignal), true); err != nil {
+		if err := p.dir.SetSignalFile(filepath.Join(dir, datadir.StandbySignal), true); err != nil {
 			return err
 		}
 	}
-	return history.RemoveUnfollowed(i.dir.User, dir, max(control.Timeline, control.MinRecoveryEndTimeline))
+	return history.RemoveUnfollowed(p.dir.User, dir, max(control.Timeline, control.MinRecoveryEndTimeline))
 }

@@ -40,18 +40,18 @@ WHERE datallowconn AND datconnlimit <> -2 AND NOT pg_is_in_recovery() ORDER BY d
 // EnsurePoolerLogin creates what is missing of a PoolerLogin, if the server is a primary. The databases in done have the function
 // already; the new ones are returned as well, also with an error, which may be that of one database. A new database has the
 // function from its template most of the time.
-func (i *Instance) EnsurePoolerLogin(ctx context.Context, login PoolerLogin, done []string) (now []string, err error) {
-	state, err := i.RoleState(ctx, login.Role)
+func (r *Roles) EnsurePoolerLogin(ctx context.Context, login PoolerLogin, done []string) (now []string, err error) {
+	state, err := r.RoleState(ctx, login.Role)
 	if err != nil {
 		return nil, err
 	}
 	if state != session.RoleValid {
-		if err := i.EnsureRole(ctx, login.Role); err != nil {
+		if err := r.EnsureRole(ctx, login.Role); err != nil {
 			return nil, err
 		}
 	}
 	var found, refused []string
-	err = i.withCachedSession(ctx, func(conn *pgx.Conn) error {
+	err = r.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
 		rows, err := conn.Query(ctx, poolerDatabases, login.Role.Name)
 		if err != nil {
 			return err
@@ -72,7 +72,7 @@ func (i *Instance) EnsurePoolerLogin(ctx context.Context, login PoolerLogin, don
 	}
 	for _, name := range found {
 		if !slices.Contains(done, name) || slices.Contains(refused, name) {
-			if failed := i.ensurePoolerFunction(ctx, login, name); failed != nil {
+			if failed := r.ensurePoolerFunction(ctx, login, name); failed != nil {
 				err = errors.Join(err, fmt.Errorf("let poolers look up roles in database %s: %w", name, failed))
 				continue
 			}
@@ -82,8 +82,8 @@ func (i *Instance) EnsurePoolerLogin(ctx context.Context, login PoolerLogin, don
 	return now, err
 }
 
-func (i *Instance) ensurePoolerFunction(ctx context.Context, login PoolerLogin, database string) error {
-	conn, err := i.ConnectTo(ctx, database)
+func (r *Roles) ensurePoolerFunction(ctx context.Context, login PoolerLogin, database string) error {
+	conn, err := r.sessions.ConnectTo(ctx, database)
 	if err != nil {
 		return err
 	}
@@ -114,8 +114,8 @@ const removePoolerLogin = `DO $$ DECLARE name text; BEGIN
 END $$; DROP ROLE IF EXISTS %[2]s; DROP FUNCTION %[1]s(text)`
 
 // HasPoolerLogin reports whether RemovePoolerLogin has something to remove. A role of that name alone was created by somebody else.
-func (i *Instance) HasPoolerLogin(ctx context.Context, login PoolerLogin) (exists bool, err error) {
-	err = i.withCachedSession(ctx, func(conn *pgx.Conn) error {
+func (r *Roles) HasPoolerLogin(ctx context.Context, login PoolerLogin) (exists bool, err error) {
+	err = r.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
 		return conn.QueryRow(ctx, "SELECT to_regproc($1) IS NOT NULL", login.Function).Scan(&exists)
 	})
 	return exists, err
@@ -123,9 +123,9 @@ func (i *Instance) HasPoolerLogin(ctx context.Context, login PoolerLogin) (exist
 
 // RemovePoolerLogin removes what EnsurePoolerLogin has created. The databases in done have lost the function already. They are
 // returned with those that have lost it now, also with an error.
-func (i *Instance) RemovePoolerLogin(ctx context.Context, login PoolerLogin, done []string) (now []string, err error) {
+func (r *Roles) RemovePoolerLogin(ctx context.Context, login PoolerLogin, done []string) (now []string, err error) {
 	var others []string
-	err = i.withCachedSession(ctx, func(conn *pgx.Conn) error {
+	err = r.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
 		return conn.QueryRow(ctx, "SELECT ARRAY(SELECT datname::text FROM pg_database WHERE datallowconn AND datconnlimit <> -2 AND datname <> current_database())").Scan(&others)
 	})
 	if err != nil {
@@ -136,7 +136,7 @@ func (i *Instance) RemovePoolerLogin(ctx context.Context, login PoolerLogin, don
 		if slices.Contains(done, name) {
 			continue
 		}
-		if failed := i.dropPoolerFunction(ctx, login, name); failed == nil {
+		if failed := r.dropPoolerFunction(ctx, login, name); failed == nil {
 			now = append(now, name)
 		} else if err = errors.Join(err, fmt.Errorf("remove the function for poolers from database %s: %w", name, failed)); ctx.Err() != nil {
 			break
@@ -145,7 +145,7 @@ func (i *Instance) RemovePoolerLogin(ctx context.Context, login PoolerLogin, don
 	if err != nil {
 		return now, err
 	}
-	return now, i.withSession(ctx, func(conn *pgx.Conn) error {
+	return now, r.sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		_, err := conn.Exec(ctx, fmt.Sprintf(removePoolerLogin, login.Function, login.Role.Name))
 		var refusal *pgconn.PgError
 		if errors.As(err, &refusal) && refusal.Detail != "" {
@@ -154,13 +154,13 @@ func (i *Instance) RemovePoolerLogin(ctx context.Context, login PoolerLogin, don
 		if err != nil {
 			return fmt.Errorf("drop role %s: %w", login.Role.Name, err)
 		}
-		i.logger.Info().Str("role", login.Role.Name).Msg("dropped the role of the poolers, which the spec no longer has")
+		r.logger.Info().Str("role", login.Role.Name).Msg("dropped the role of the poolers, which the spec no longer has")
 		return nil
 	})
 }
 
-func (i *Instance) dropPoolerFunction(ctx context.Context, login PoolerLogin, database string) error {
-	conn, err := i.ConnectTo(ctx, database)
+func (r *Roles) dropPoolerFunction(ctx context.Context, login PoolerLogin, database string) error {
+	conn, err := r.sessions.ConnectTo(ctx, database)
 	if err != nil {
 		return err
 	}

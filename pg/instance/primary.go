@@ -12,9 +12,9 @@ import (
 
 // RestorePoint creates a named restore point on a primary and returns its position. It also
 // switches to a new WAL segment, so that the restore point is archived soon.
-func (i *Instance) RestorePoint(ctx context.Context, name string) (pg.LSN, error) {
+func (repl *Replication) RestorePoint(ctx context.Context, name string) (pg.LSN, error) {
 	var text string
-	err := i.withSession(ctx, func(conn *pgx.Conn) error {
+	err := repl.sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		if err := conn.QueryRow(ctx, "SELECT pg_create_restore_point($1)::text", name).Scan(&text); err != nil {
 			return err
 		}
@@ -34,8 +34,8 @@ func (i *Instance) RestorePoint(ctx context.Context, name string) (pg.LSN, error
 // reload, so all WAL senders have been told about that value. Whether commits wait at all is
 // decided by the checkpointer. With settled, EffectiveSyncNames first does a checkpoint, before which
 // the checkpointer reloads its configuration. That is necessary if commits did not wait before.
-func (i *Instance) EffectiveSyncNames(ctx context.Context, settled bool) (names string, end pg.LSN, err error) {
-	conn, err := i.login().Connect(ctx)
+func (repl *Replication) EffectiveSyncNames(ctx context.Context, settled bool) (names string, end pg.LSN, err error) {
+	conn, err := repl.sessions.login().Connect(ctx)
 	if err != nil {
 		return "", 0, fmt.Errorf("open a session: %w", err)
 	}

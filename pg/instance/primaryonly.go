@@ -47,15 +47,15 @@ WHERE c.relpersistence = 'u' AND c.relkind = 'r' ORDER BY size DESC, 1`
 
 // PrimaryOnly looks for what this server has and its standbys have not, in all databases that
 // accept connections. It takes two seconds at most.
-func (i *Instance) PrimaryOnly(ctx context.Context) (found pg.PrimaryOnly, err error) {
+func (mon *Monitor) PrimaryOnly(ctx context.Context) (found pg.PrimaryOnly, err error) {
 	ctx, cancel := context.WithTimeout(ctx, primaryOnlyTimeout)
 	defer cancel()
 	var databases []string
 	var role string
-	err = i.withSession(ctx, func(conn *pgx.Conn) error {
+	err = mon.sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		role = conn.Config().User
 		slots := logicalSlotsQuery
-		if i.cfg.Major >= 17 {
+		if mon.cfg.Major >= 17 {
 			slots += " AND NOT failover"
 		}
 		batch := &pgx.Batch{}
@@ -76,7 +76,7 @@ func (i *Instance) PrimaryOnly(ctx context.Context) (found pg.PrimaryOnly, err e
 		asked.Go(func() {
 			free <- struct{}{}
 			defer func() { <-free }()
-			inDatabase, err := i.primaryOnlyObjects(ctx, role, database)
+			inDatabase, err := mon.primaryOnlyObjects(ctx, role, database)
 			if err != nil {
 				inDatabase = pg.PrimaryOnlyObjects{Problem: describeTimeout(ctx, err).Error()}
 			}
@@ -91,8 +91,8 @@ func (i *Instance) PrimaryOnly(ctx context.Context) (found pg.PrimaryOnly, err e
 	return found, nil
 }
 
-func (i *Instance) primaryOnlyObjects(ctx context.Context, role, database string) (found pg.PrimaryOnlyObjects, err error) {
-	config, err := i.login().ConnConfig(role, database)
+func (mon *Monitor) primaryOnlyObjects(ctx context.Context, role, database string) (found pg.PrimaryOnlyObjects, err error) {
+	config, err := mon.sessions.login().ConnConfig(role, database)
 	if err != nil {
 		return found, err
 	}

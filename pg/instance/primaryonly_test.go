@@ -40,7 +40,7 @@ func TestWhatOnlyThePrimaryHas(t *testing.T) {
 		t.Helper()
 		pgtest.WaitFor(t, "answers of the other databases", func() bool {
 			var err error
-			if found, err = n.PrimaryOnly(t.Context()); err != nil {
+			if found, err = n.Monitor.PrimaryOnly(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 			silent := 0

@@ -19,12 +19,22 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
-// monitor caches one session with the server and the results of slow queries. Its other fields
+// Monitor observes the server: its state, statistics and conditions.
+type Monitor struct {
+	*installation
+	process  *Process
+	sessions *Sessions
+
+	diagnosis
+	statistics statistics
+}
+
+// cachedSession caches one session with the server and the results of slow queries. Its other fields
 // belong to the goroutine that has put a value into busy.
-type monitor struct {
+type cachedSession struct {
 	// busy holds one value while a probe is running.
 	busy chan struct{}
-	// sessionPID is the result of Instance.SessionPID. Any goroutine may read it.
+	// sessionPID is the result of Monitor.SessionPID. Any goroutine may read it.
 	sessionPID atomic.Uint32
 
 	conn    *pgx.Conn
@@ -38,7 +48,7 @@ type monitor struct {
 	warmedUp *pgx.Conn
 }
 
-func (m *monitor) lock(ctx context.Context) error {
+func (m *cachedSession) lock(ctx context.Context) error {
 	select {
 	case m.busy <- struct{}{}:
 		return nil
@@ -47,10 +57,10 @@ func (m *monitor) lock(ctx context.Context) error {
 	}
 }
 
-func (m *monitor) unlock() { <-m.busy }
+func (m *cachedSession) unlock() { <-m.busy }
 
 // drop closes the session. The next probe opens another.
-func (m *monitor) drop() {
+func (m *cachedSession) drop() {
 	if m.conn == nil {
 		return
 	}
@@ -61,49 +71,7 @@ func (m *monitor) drop() {
 	m.slow = cachedFacts{}
 }
 
-// acquireSession takes the cached session, or opens one, which costs PostgreSQL a fork. Return
-// it with releaseSession.
-func (i *Instance) acquireSession(ctx context.Context) (*pgx.Conn, error) {
-	m := &i.monitor
-	if err := m.lock(ctx); err != nil {
-		return nil, fmt.Errorf("another probe is still running: %w", err)
-	}
-	conn := m.conn
-	m.conn = nil
-	m.unlock()
-	if conn != nil && conn.Ping(ctx) == nil {
-		return conn, nil
-	}
-	if conn != nil {
-		session.Close(conn)
-	}
-	return i.login().Connect(ctx)
-}
-
-func (i *Instance) releaseSession(conn *pgx.Conn) {
-	m := &i.monitor
-	m.busy <- struct{}{}
-	defer m.unlock()
-	// A probe may have opened another one, or an ended context may have closed this one.
-	if m.conn != nil || conn.IsClosed() || !i.entrance.IsLasting(conn) {
-		session.Close(conn)
-		return
-	}
-	m.conn = conn
-}
-
-// withCachedSession runs fn in the cached session. fn should be quick, because a probe in the
-// meantime opens another session.
-func (i *Instance) withCachedSession(ctx context.Context, fn func(*pgx.Conn) error) error {
-	conn, err := i.acquireSession(ctx)
-	if err != nil {
-		return fmt.Errorf("connect to the local PostgreSQL: %w", err)
-	}
-	defer i.releaseSession(conn)
-	return fn(conn)
-}
-
-func (m *monitor) close() {
+func (m *cachedSession) close() {
 	m.busy <- struct{}{}
 	defer m.unlock()
 	m.drop()
@@ -116,16 +84,16 @@ func (m *monitor) close() {
 // an error if the server runs but refuses the query, for example because of a wrong password.
 // The fields below PID are unknown then. If the postmaster is dead and processes of it are
 // left, Probe kills them and reports ServerStopping until they are gone.
-func (i *Instance) Probe(ctx context.Context, names []string) (pg.Server, error) {
-	if err := i.monitor.lock(ctx); err != nil {
+func (mon *Monitor) Probe(ctx context.Context, names []string) (pg.Server, error) {
+	if err := mon.sessions.cached.lock(ctx); err != nil {
 		return pg.Server{}, fmt.Errorf("another probe is still running: %w", err)
 	}
-	defer i.monitor.unlock()
-	if err := i.Attach(ctx); err != nil {
+	defer mon.sessions.cached.unlock()
+	if err := mon.process.Attach(ctx); err != nil {
 		return pg.Server{}, err
 	}
 	for {
-		server, err := i.probeOnce(ctx, names)
+		server, err := mon.probeOnce(ctx, names)
 		if !errors.Is(err, errRefused) {
 			return server, err
 		}
@@ -135,24 +103,24 @@ func (i *Instance) Probe(ctx context.Context, names []string) (pg.Server, error)
 		case <-ctx.Done():
 			return server, err
 		}
-		if pid, _ := i.postmaster(); pid == server.PID {
-			return i.probeOnce(ctx, names)
+		if pid, _ := mon.process.postmaster(); pid == server.PID {
+			return mon.probeOnce(ctx, names)
 		}
 	}
 }
 
 // Ping returns the state of the server, using a new session. Unlike Probe it kills nothing and waits for no other
 // call, so it may run while the server is being changed. With pg.ServerStopped, processes of the server may be left.
-func (i *Instance) Ping(ctx context.Context) pg.ServerState {
-	if pid, _ := i.postmaster(); pid == 0 {
+func (mon *Monitor) Ping(ctx context.Context) pg.ServerState {
+	if pid, _ := mon.process.postmaster(); pid == 0 {
 		return pg.ServerStopped
 	}
-	if client := i.runningGuard(); client != nil && client.Last().State != guard.Running {
+	if client := mon.process.runningGuard(); client != nil && client.Last().State != guard.Running {
 		return pg.ServerStopping // a new session would delay the shutdown
 	}
-	conn, err := i.login().Connect(ctx)
+	conn, err := mon.sessions.login().Connect(ctx)
 	if err != nil {
-		state, _ := i.classifyFailure(ctx, err) // the next Probe reports the cause
+		state, _ := mon.classifyFailure(ctx, err) // the next Probe reports the cause
 		return state
 	}
 	session.Close(conn)
@@ -165,41 +133,41 @@ var errRefused = errors.New("PostgreSQL reports that it is ready but refuses con
 // refusedAgain is longer than a killed postmaster takes to disappear.
 const refusedAgain = 50 * time.Millisecond
 
-func (i *Instance) probeOnce(ctx context.Context, names []string) (pg.Server, error) {
+func (mon *Monitor) probeOnce(ctx context.Context, names []string) (pg.Server, error) {
 	var server pg.Server
-	server.PID, server.Guarded = i.postmaster()
+	server.PID, server.Guarded = mon.process.postmaster()
 	if server.PID == 0 {
-		i.monitor.drop()
-		return i.probeStopped(ctx)
+		mon.sessions.cached.drop()
+		return mon.probeStopped(ctx)
 	}
-	if client := i.runningGuard(); client != nil && client.Last().State == guard.KillingOrphans {
-		i.monitor.drop()
+	if client := mon.process.runningGuard(); client != nil && client.Last().State == guard.KillingOrphans {
+		mon.sessions.cached.drop()
 		server.State, server.KillingOrphans = pg.ServerStopping, true
 		return server, nil
 	}
-	if client := i.runningGuard(); client != nil && client.Last().State == guard.Stopping {
-		i.monitor.drop()
+	if client := mon.process.runningGuard(); client != nil && client.Last().State == guard.Stopping {
+		mon.sessions.cached.drop()
 		server.State = pg.ServerStopping // a new session would delay the shutdown
 		return server, nil
 	}
-	answer, err := i.queryServer(ctx, server.PID, names)
-	i.monitor.sessionPID.Store(0)
-	if conn := i.monitor.conn; conn != nil {
-		i.monitor.sessionPID.Store(conn.PgConn().PID())
+	answer, err := mon.queryServer(ctx, server.PID, names)
+	mon.sessions.cached.sessionPID.Store(0)
+	if conn := mon.sessions.cached.conn; conn != nil {
+		mon.sessions.cached.sessionPID.Store(conn.PgConn().PID())
 	}
 	if err != nil {
-		server.State, err = i.classifyFailure(ctx, err)
+		server.State, err = mon.classifyFailure(ctx, err)
 		if server.State == pg.ServerStarting {
-			server.AwaitedWAL = i.awaitedWAL(ctx)
+			server.AwaitedWAL = mon.awaitedWAL(ctx)
 		}
-		i.monitor.crashes.describe(&server, time.Now())
+		mon.sessions.cached.crashes.describe(&server, time.Now())
 		return server, err
 	}
 	answer.State, answer.PID, answer.Guarded = pg.ServerRunning, server.PID, server.Guarded
-	if client := i.runningGuard(); client != nil && client.Last().State != guard.Running {
+	if client := mon.process.runningGuard(); client != nil && client.Last().State != guard.Running {
 		answer.State = pg.ServerStopping
 	}
-	i.monitor.crashes.describe(&answer, time.Now())
+	mon.sessions.cached.crashes.describe(&answer, time.Now())
 	return answer, nil
 }
 
@@ -207,33 +175,33 @@ func (i *Instance) probeOnce(ctx context.Context, names []string) (pg.Server, er
 // not shut down cleanly, and its other processes may still run: they are killed. But if the
 // process that wrote the lock file is alive, it has just started, for example by hand or in
 // single-user mode, and is left alone. So is all that runs on data that are not ram's.
-func (i *Instance) probeStopped(ctx context.Context) (pg.Server, error) {
+func (mon *Monitor) probeStopped(ctx context.Context) (pg.Server, error) {
 	stopped := pg.Server{State: pg.ServerStopped}
-	if !i.hasLockFile() {
+	if !mon.hasLockFile() {
 		return stopped, nil
 	}
-	left, err := guard.Processes(i.cfg.DataDir)
+	left, err := guard.Processes(mon.cfg.DataDir)
 	if err != nil || len(left) == 0 {
 		return stopped, err
 	}
 	stopping := pg.Server{State: pg.ServerStopping, PID: left[0].PID}
-	lock := i.readPostmasterPID()
-	if lock.PID == 0 || !i.BelongsToRam() || slices.ContainsFunc(left, func(p guard.Process) bool { return p.PID == lock.PID }) {
+	lock := mon.readPostmasterPID()
+	if lock.PID == 0 || !mon.process.BelongsToRam() || slices.ContainsFunc(left, func(p guard.Process) bool { return p.PID == lock.PID }) {
 		return stopping, nil
 	}
-	i.logger.Warn().Int("processes", len(left)).Msg("the postmaster is dead and left processes behind; killing them")
-	return stopping, guard.KillLeftovers(ctx, i.cfg.DataDir)
+	mon.logger.Warn().Int("processes", len(left)).Msg("the postmaster is dead and left processes behind; killing them")
+	return stopping, guard.KillLeftovers(ctx, mon.cfg.DataDir)
 }
 
 // queryServer runs query in the cached session. If the session has ended it tries once more in
 // a new one.
-func (i *Instance) queryServer(ctx context.Context, postmaster int, names []string) (pg.Server, error) {
-	m := &i.monitor
-	if m.conn != nil && !i.entrance.IsLasting(m.conn) {
+func (mon *Monitor) queryServer(ctx context.Context, postmaster int, names []string) (pg.Server, error) {
+	m := &mon.sessions.cached
+	if m.conn != nil && !mon.sessions.entrance.IsLasting(m.conn) {
 		m.drop()
 	}
 	if m.conn != nil {
-		answer, err := i.query(ctx, names)
+		answer, err := mon.query(ctx, names)
 		if err == nil {
 			return answer, nil
 		}
@@ -242,15 +210,15 @@ func (i *Instance) queryServer(ctx context.Context, postmaster int, names []stri
 			return pg.Server{}, err
 		}
 	}
-	lock := i.readPostmasterPID()
-	conn, err := i.login().Connect(ctx)
+	lock := mon.readPostmasterPID()
+	conn, err := mon.sessions.login().Connect(ctx)
 	m.crashes.add(postmaster, lock, err, time.Now())
 	if err != nil {
 		return pg.Server{}, err
 	}
 	m.conn = conn
-	answer, err := i.query(ctx, names)
-	if err != nil || !i.entrance.IsLasting(conn) {
+	answer, err := mon.query(ctx, names)
+	if err != nil || !mon.sessions.entrance.IsLasting(conn) {
 		m.drop()
 	}
 	return answer, err
@@ -265,9 +233,9 @@ const (
 // classifyFailure returns the state of a server whose query has failed. It uses the error and
 // the status in postmaster.pid. It returns an error only for what an operator must correct, not
 // for a server that starts, stops or hangs.
-func (i *Instance) classifyFailure(ctx context.Context, failure error) (pg.ServerState, error) {
-	says := i.readPostmasterPID().Status
-	if client := i.runningGuard(); says == "stopping" || client != nil && client.Last().State != guard.Running {
+func (mon *Monitor) classifyFailure(ctx context.Context, failure error) (pg.ServerState, error) {
+	says := mon.readPostmasterPID().Status
+	if client := mon.process.runningGuard(); says == "stopping" || client != nil && client.Last().State != guard.Running {
 		return pg.ServerStopping, nil
 	}
 	var refusal *pgconn.PgError

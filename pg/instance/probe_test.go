@@ -76,10 +76,10 @@ func TestProbeOfAPrimaryAndItsStandby(t *testing.T) {
 	})
 	t.Run("statistics, also after their session has ended", func(t *testing.T) {
 		for range 2 {
-			statistics, err := a.Statistics(t.Context())
+			statistics, err := a.Monitor.Statistics(t.Context())
 			pgtest.WaitFor(t, "statistics, for which a busy server has too little time", func() bool {
 				if err != nil {
-					statistics, err = a.Statistics(t.Context())
+					statistics, err = a.Monitor.Statistics(t.Context())
 				}
 				return err == nil
 			})
@@ -120,10 +120,10 @@ func TestProbeSeesChangedSettings(t *testing.T) {
 	n := pgtest.NewPrimary(t).MustStart(t)
 	names := []string{"work_mem", "max_connections"}
 	pgtest.Probe(t, n, names...)
-	if err := n.WriteConfig(pgtest.Files("work_mem = '7MB'", "max_connections = 55")); err != nil {
+	if err := n.Data.WriteConfig(pgtest.Files("work_mem = '7MB'", "max_connections = 55")); err != nil {
 		t.Fatal(err)
 	}
-	if err := n.Reload(); err != nil {
+	if err := n.Process.Reload(); err != nil {
 		t.Fatal(err)
 	}
 	pgtest.WaitFor(t, "the new value", func() bool { return pgtest.Probe(t, n, names...).Settings["work_mem"] == "7MB" })
@@ -204,7 +204,7 @@ func TestHungServerIsSeenAtTheDeadline(t *testing.T) {
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 			defer cancel()
-			got, err := n.Probe(ctx, nil)
+			got, err := n.Monitor.Probe(ctx, nil)
 			if err != nil || got.State != pg.ServerUnresponsive || got.PID == 0 {
 				t.Errorf("%s, process %d, %v", got.State, got.PID, err)
 			}
@@ -232,7 +232,7 @@ func TestRefusedProbeSaysWhy(t *testing.T) {
 	n := pgtest.NewPrimary(t).MustStart(t)
 	cfg := n.Config
 	cfg.SuperuserPassword = "another"
-	got, err := pgtest.Open(t, cfg).Probe(t.Context(), nil)
+	got, err := pgtest.Open(t, cfg).Monitor.Probe(t.Context(), nil)
 	pgtest.WantError(t, err, nil, "password authentication failed")
 	if got.State != pg.ServerRunning || got.PID == 0 {
 		t.Errorf("%s, process %d", got.State, got.PID)
@@ -308,7 +308,7 @@ func TestRamdLogsInAsPostgreSQLsSystemUser(t *testing.T) {
 	n := pgtest.NewPrimary(t)
 	files := pgtest.Files()
 	files.HBA = "local all all peer\n"
-	if err := n.WriteConfig(files); err != nil {
+	if err := n.Data.WriteConfig(files); err != nil {
 		t.Fatal(err)
 	}
 	n.MustStart(t)

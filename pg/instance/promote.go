@@ -14,6 +14,15 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
+// Replication changes the server's part in replication: it detaches and promotes a standby, and hands over
+// from a primary.
+type Replication struct {
+	*installation
+	clients  *Clients
+	process  *Process
+	sessions *Sessions
+}
+
 const (
 	// promotePoll is how often the progress of a promotion is read. Clients do not wait for
 	// that, but it costs CPU time that the promotion needs.
@@ -28,23 +37,23 @@ const (
 // Promote promotes a running standby and returns when it accepts writes. The standby first
 // replays all its WAL. Promote terminates sessions that block the replay. It does nothing if
 // the server is a primary already, and may be repeated after an interruption.
-func (i *Instance) Promote(ctx context.Context) error {
-	conn, err := i.acquireSession(ctx)
+func (repl *Replication) Promote(ctx context.Context) error {
+	conn, err := repl.sessions.acquireSession(ctx)
 	if err != nil {
 		return fmt.Errorf("promote: %w", err)
 	}
-	p := promotion{Instance: i, conn: conn}
+	p := promotion{Replication: repl, conn: conn}
 	if err := p.run(ctx); err != nil {
 		session.Close(conn)
 		return fmt.Errorf("promote: %w", err)
 	}
-	i.releaseSession(conn)
+	repl.sessions.releaseSession(conn)
 	return nil
 }
 
 // promotion is one call of Promote.
 type promotion struct {
-	*Instance
+	*Replication
 	conn           *pgx.Conn
 	promotionState // the last progress, at moved
 	moved          time.Time
@@ -152,5 +161,5 @@ func (p *promotion) unblock(ctx context.Context, eventType string) error {
 	if err := p.inRecovery(ctx, "SELECT pg_promote(false)"); err != nil {
 		return err
 	}
-	return p.Reload()
+	return p.process.Reload()
 }

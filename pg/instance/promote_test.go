@@ -49,7 +49,7 @@ func TestPromotedStandbyTakesWritesAndHasAllThatItReceived(t *testing.T) {
 			test.prepare(t, a, b)
 			received := pgtest.Probe(t, b).LSN
 			if test.frozen {
-				if err := b.WriteConfig(pgtest.DetachedFiles(test.settings...)); err != nil {
+				if err := b.Data.WriteConfig(pgtest.DetachedFiles(test.settings...)); err != nil {
 					t.Fatal(err)
 				}
 				if got := pgtest.Detach(t, b); got.LSN < received || !got.AllWALRead {
@@ -81,22 +81,22 @@ func TestPromotionThatWasCutShortIsRepeated(t *testing.T) {
 	for _, after := range []time.Duration{0, 2 * time.Millisecond, 5 * time.Millisecond, 10 * time.Millisecond, 20 * time.Millisecond} {
 		t.Run(after.String(), func(t *testing.T) {
 			_, b := pgtest.Pair(t)
-			if err := b.WriteConfig(pgtest.DetachedFiles()); err != nil {
+			if err := b.Data.WriteConfig(pgtest.DetachedFiles()); err != nil {
 				t.Fatal(err)
 			}
 			frozen := pgtest.Detach(t, b)
 			pid := pgtest.Probe(t, b).PID
-			if err := b.RecordStart(1, 2); err != nil {
+			if err := b.History.RecordStart(1, 2); err != nil {
 				t.Fatal(err)
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 			defer cancel()
 			done := make(chan error, 1)
-			go func() { done <- b.Promote(ctx) }()
+			go func() { done <- b.Replication.Promote(ctx) }()
 			time.Sleep(after)
 			pgtest.Kill(t, pid, syscall.SIGKILL)
 			<-done // either way
-			pgtest.WaitClosed(t, "its end", b.Exited())
+			pgtest.WaitClosed(t, "its end", b.Process.Exited())
 			b.MustStart(t)
 			pgtest.Promote(t, b)
 			server := pgtest.Probe(t, b)
@@ -129,15 +129,15 @@ func TestPromotionThatEndedBeforeItsTimelineBegan(t *testing.T) {
 			frozen := pgtest.Detach(t, b)
 			launch := func() {
 				t.Helper()
-				if err := errors.Join(b.RecordStart(1, 3), b.ReserveTimelines(3)); err != nil {
+				if err := errors.Join(b.History.RecordStart(1, 3), b.History.ReserveTimelines(3)); err != nil {
 					t.Fatal(err)
 				}
 			}
 			launch()
-			if err := b.Promote(t.Context()); err == nil {
+			if err := b.Replication.Promote(t.Context()); err == nil {
 				t.Fatal("the promotion was not cut short")
 			}
-			pgtest.WaitClosed(t, "its end", b.Exited())
+			pgtest.WaitClosed(t, "its end", b.Process.Exited())
 			if pgtest.Inspect(t, b).Standby {
 				t.Fatal("standby.signal is there")
 			}
@@ -147,7 +147,7 @@ func TestPromotionThatEndedBeforeItsTimelineBegan(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			config, err := b.ReadConfig()
+			config, err := b.Data.ReadConfig()
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -169,13 +169,13 @@ func TestPromotionThatEndedBeforeItsTimelineBegan(t *testing.T) {
 
 func TestStandbyWhosePromotionWasReservedAndNotDoneStartsAgain(t *testing.T) {
 	_, b := pgtest.Pair(t)
-	if err := b.ReserveTimelines(4); err != nil {
+	if err := b.History.ReserveTimelines(4); err != nil {
 		t.Fatal(err)
 	}
 	pgtest.Crash(t, b)
 	b.MustStart(t)
 	pgtest.WaitFor(t, "streaming", func() bool { return pgtest.Probe(t, b).Receiver.Streaming() })
-	if err := b.ReserveTimelines(4); err != nil {
+	if err := b.History.ReserveTimelines(4); err != nil {
 		t.Fatal(err)
 	}
 	pgtest.Promote(t, b)
@@ -186,7 +186,7 @@ func TestStandbyWhosePromotionWasReservedAndNotDoneStartsAgain(t *testing.T) {
 
 func TestPromotionOfAServerThatDoesNotRun(t *testing.T) {
 	n := pgtest.NewPrimary(t)
-	pgtest.WantError(t, n.Promote(t.Context()), nil, "promote")
+	pgtest.WantError(t, n.Replication.Promote(t.Context()), nil, "promote")
 }
 
 // When two primaries fail shortly after each other, the standby must not appear to have
@@ -202,7 +202,7 @@ func TestStandbyWhosePrimaryIsGoneKnowsTheTimelineThatItFollowed(t *testing.T) {
 	b.MustStart(t)
 	c.Write(t, pgtest.StandbyFiles(a, ""))
 	c.MustStart(t)
-	if err := c.CreateSlot(t.Context(), "ram_b"); err != nil {
+	if err := c.Slots.CreateSlot(t.Context(), "ram_b"); err != nil {
 		t.Fatal(err)
 	}
 	pgtest.WaitFor(t, "streaming", func() bool { return pgtest.Probe(t, b).Receiver.Streaming() && pgtest.Probe(t, c).Receiver.Streaming() })
@@ -212,7 +212,7 @@ func TestStandbyWhosePrimaryIsGoneKnowsTheTimelineThatItFollowed(t *testing.T) {
 		s := pgtest.Probe(t, b)
 		return s.Receiver.Streaming() && s.Receiver.Port == c.Config.Port
 	})
-	if err := c.Promote(t.Context()); err != nil {
+	if err := c.Replication.Promote(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	c.SQL(t, "CREATE TABLE public.after AS SELECT 1 AS n")

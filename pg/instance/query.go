@@ -98,8 +98,8 @@ LEFT JOIN (SELECT pid, usename, xact_start FROM pg_stat_activity
 )
 
 // query reads the state of the server through the cached session.
-func (i *Instance) query(ctx context.Context, names []string) (pg.Server, error) {
-	m := &i.monitor
+func (mon *Monitor) query(ctx context.Context, names []string) (pg.Server, error) {
+	m := &mon.sessions.cached
 	var server pg.Server
 	var loadedAt time.Time
 	var received pg.LSN
@@ -127,7 +127,7 @@ func (i *Instance) query(ctx context.Context, names []string) (pg.Server, error)
 	server.Senders, server.Slots, server.LogicalSlots = senders, slots, logicalSlots
 	urgent := server.Recovery && !server.Receiver.Streaming()
 	if urgent {
-		if err := i.inspectReplay(ctx, &server, received); err != nil {
+		if err := mon.inspectReplay(ctx, &server, received); err != nil {
 			return pg.Server{}, err
 		}
 	}
@@ -135,12 +135,12 @@ func (i *Instance) query(ctx context.Context, names []string) (pg.Server, error)
 	if err != nil {
 		return pg.Server{}, err
 	}
-	pid, _ := i.postmaster()
+	pid, _ := mon.process.postmaster()
 	if !urgent {
 		m.size.refresh(ctx, m.conn, server.LSN)
 	}
 	if !urgent || m.programs.IsLongAgo(pid) {
-		m.programs.Refresh(ctx, i.Runner(), pid, m.conn.PgConn().ParameterStatus("server_version"))
+		m.programs.Refresh(ctx, mon.Runner(), pid, m.conn.PgConn().ParameterStatus("server_version"))
 	}
 	server.Settings, server.PendingRestart = m.slow.settings, m.slow.pending
 	server.Defaults = m.slow.defaults
@@ -149,11 +149,11 @@ func (i *Instance) query(ctx context.Context, names []string) (pg.Server, error)
 	server.Size, server.DatabaseSizes = m.size.bytes, m.size.each
 	if server.Recovery {
 		if !urgent {
-			i.warmUp(ctx)
+			mon.warmUp(ctx)
 		}
 		return server, nil
 	}
-	server.SwitchPoint, err = m.timelineSwitchPoint(i.dir.User, i.cfg.DataDir, server.Timeline)
+	server.SwitchPoint, err = m.timelineSwitchPoint(mon.dir.User, mon.cfg.DataDir, server.Timeline)
 	return server, err
 }
 
@@ -221,7 +221,7 @@ func scanSlots(rows pgx.Rows) (physical, logical []pg.Slot, err error) {
 // refreshSettings reads settings and other slow facts again if they may have changed, which the
 // load time of the configuration tells. If urgent is set, it leaves the slowest queries for
 // later.
-func (m *monitor) refreshSettings(ctx context.Context, names []string, loadedAt time.Time, urgent bool) error {
+func (m *cachedSession) refreshSettings(ctx context.Context, names []string, loadedAt time.Time, urgent bool) error {
 	s := &m.slow
 	due := s.settings == nil || !slices.Equal(names, s.names) || !time.Now().Before(s.settingsDue)
 	if due || !loadedAt.Equal(s.loadedAt) {
@@ -239,7 +239,7 @@ func (m *monitor) refreshSettings(ctx context.Context, names []string, loadedAt 
 	return nil
 }
 
-func (m *monitor) readSettings(ctx context.Context, names []string) error {
+func (m *cachedSession) readSettings(ctx context.Context, names []string) error {
 	rows, err := m.conn.Query(ctx, settingsQuery, names)
 	if err != nil {
 		return err
@@ -259,7 +259,7 @@ func (m *monitor) readSettings(ctx context.Context, names []string) error {
 	return err
 }
 
-func (m *monitor) readPending(ctx context.Context) error {
+func (m *cachedSession) readPending(ctx context.Context) error {
 	var pending []string
 	var segment string
 	var segmentSize int64
@@ -309,7 +309,7 @@ func segmentStart(name string, size int64) (pg.LSN, error) {
 
 // timelineSwitchPoint returns where the timeline of a primary branched off. It reads the
 // history file once for each timeline.
-func (m *monitor) timelineSwitchPoint(as program.User, dataDir string, timeline pg.Timeline) (pg.LSN, error) {
+func (m *cachedSession) timelineSwitchPoint(as program.User, dataDir string, timeline pg.Timeline) (pg.LSN, error) {
 	if timeline == m.slow.switchPointOf || timeline <= 1 {
 		return m.slow.switchPointFor(timeline), nil
 	}
@@ -330,4 +330,27 @@ func (s *cachedFacts) switchPointFor(timeline pg.Timeline) pg.LSN {
 		return 0
 	}
 	return s.switchPoint
+}
+
+// warmUp runs, once in each cached session of a standby, the queries that a failover will need.
+// PostgreSQL takes ten times as long for the first execution of a statement in a session.
+func (mon *Monitor) warmUp(ctx context.Context) {
+	m := &mon.sessions.cached
+	if m.warmedUp == m.conn {
+		return
+	}
+	m.warmedUp = m.conn
+	_, _, err := readConninfoCleared(ctx, m.conn)
+	if err == nil {
+		_, err = readWALReaders(ctx, m.conn)
+	}
+	if err == nil {
+		_, err = readEnd(ctx, m.conn)
+	}
+	if err == nil {
+		_, err = readPromoting(ctx, m.conn)
+	}
+	if err != nil {
+		mon.logger.Debug().Err(err).Msg("could not prepare the session for a failover, which may take a little longer")
+	}
 }

@@ -20,7 +20,7 @@ const minSegmentSize = 1 << 20
 // inspectReplay sets ReplayPending and DamagedUpTo for a standby that does not stream. received is
 // pg_last_wal_receive_lsn(). It reads no file if the standby has replayed exactly what it received, which is the usual
 // case in a failover. The caller has locked the monitor.
-func (i *Instance) inspectReplay(ctx context.Context, s *pg.Server, received pg.LSN) error {
+func (mon *Monitor) inspectReplay(ctx context.Context, s *pg.Server, received pg.LSN) error {
 	behind := received > s.ReplayLSN
 	// After a start, PostgreSQL has no received position, and then uses the start of the segment that it requests.
 	endUnknown := s.AllWALRead && (received < s.ReplayLSN || received%minSegmentSize == 0)
@@ -28,9 +28,9 @@ func (i *Instance) inspectReplay(ctx context.Context, s *pg.Server, received pg.
 		return nil
 	}
 	s.ReplayPending = behind
-	wal, err := i.dir.OpenWAL(ctx, s.ReplayLSN)
+	wal, err := mon.dir.OpenWAL(ctx, s.ReplayLSN)
 	if err != nil {
-		i.logger.Debug().Err(err).Msg("could not read the WAL that follows the replay position")
+		mon.logger.Debug().Err(err).Msg("could not read the WAL that follows the replay position")
 		return nil
 	}
 	defer wal.Close()
@@ -47,7 +47,7 @@ func (i *Instance) inspectReplay(ctx context.Context, s *pg.Server, received pg.
 		}
 	case pg.RecordDamaged:
 		// PostgreSQL has to agree: replay may have advanced since, and the segment may have been recycled.
-		now, err := readPromoting(ctx, i.monitor.conn)
+		now, err := readPromoting(ctx, mon.sessions.cached.conn)
 		if err != nil {
 			return err
 		}
@@ -61,20 +61,20 @@ func (i *Instance) inspectReplay(ctx context.Context, s *pg.Server, received pg.
 // UnblockReplay resumes a paused WAL replay, and wakes a startup process that waits to retry. If terminate is set and
 // replay waits for a client session, it terminates all client sessions. It does not wait for replay to advance, and
 // does nothing on a primary.
-func (i *Instance) UnblockReplay(ctx context.Context, terminate bool) error {
-	err := i.withCachedSession(ctx, func(conn *pgx.Conn) error {
+func (repl *Replication) UnblockReplay(ctx context.Context, terminate bool) error {
+	err := repl.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
 		r, err := readWALReaders(ctx, conn)
 		switch {
 		case err != nil:
 			return err
 		case r.paused:
-			i.logger.Warn().Msg("resuming paused WAL replay, because the cluster needs this standby")
+			repl.logger.Warn().Msg("resuming paused WAL replay, because the cluster needs this standby")
 			_, err = conn.Exec(ctx, "SELECT pg_wal_replay_resume()")
 			return err
 		case r.blocked() && terminate:
-			return i.terminateClients(ctx, conn, "they blocked WAL replay on a standby that the cluster needs")
+			return repl.terminateClients(ctx, conn, "they blocked WAL replay on a standby that the cluster needs")
 		case r.event == retryWaitEvent:
-			guard.Signal(i.cfg.DataDir, r.startup, syscall.SIGHUP)
+			guard.Signal(repl.cfg.DataDir, r.startup, syscall.SIGHUP)
 		}
 		return nil
 	})

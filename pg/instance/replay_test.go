@@ -28,7 +28,7 @@ func pausedWithBacklog(t *testing.T) (b *pgtest.Node, middle pg.LSN) {
 	a.SQL(t, "SELECT pg_logical_emit_message(true, 'test', repeat('x', 200000))::text")
 	end := pgtest.Probe(t, a).LSN
 	pgtest.WaitFor(t, "all WAL at the standby", func() bool { return pgtest.Probe(t, b).LSN >= end })
-	if err := b.WriteConfig(pgtest.DetachedFiles()); err != nil {
+	if err := b.Data.WriteConfig(pgtest.DetachedFiles()); err != nil {
 		t.Fatal(err)
 	}
 	pgtest.Detach(t, b)
@@ -62,7 +62,7 @@ func overwriteWAL(t *testing.T, n *pgtest.Node, at pg.LSN, data []byte) {
 func replayAll(t *testing.T, n *pgtest.Node) (s pg.Server) {
 	t.Helper()
 	pgtest.WaitFor(t, "the end of replay", func() bool {
-		if err := n.UnblockReplay(t.Context(), true); err != nil {
+		if err := n.Replication.UnblockReplay(t.Context(), true); err != nil {
 			t.Fatal(err)
 		}
 		s = pgtest.Probe(t, n)
@@ -111,7 +111,7 @@ func TestProbeTellsDamagedWALFromItsEnd(t *testing.T) {
 		pgtest.Kill(t, receiver, syscall.SIGCONT)
 		pgtest.WaitFor(t, "that part to be received", func() bool { return pgtest.Probe(t, b).LSN > within })
 		pgtest.Crash(t, a)
-		if err := b.WriteConfig(pgtest.DetachedFiles()); err != nil {
+		if err := b.Data.WriteConfig(pgtest.DetachedFiles()); err != nil {
 			t.Fatal(err)
 		}
 		pgtest.Detach(t, b)
@@ -185,7 +185,7 @@ func TestUnblockReplayTerminatesBlockingSessions(t *testing.T) {
 	const wait = "max_standby_streaming_delay = -1"
 	a, b := pgtest.Pair(t, wait, "max_standby_archive_delay = -1")
 	blockReplay(t, a, b)
-	if err := b.WriteConfig(pgtest.DetachedFiles(wait, "max_standby_archive_delay = -1")); err != nil {
+	if err := b.Data.WriteConfig(pgtest.DetachedFiles(wait, "max_standby_archive_delay = -1")); err != nil {
 		t.Fatal(err)
 	}
 	pgtest.Detach(t, b)

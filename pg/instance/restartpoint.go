@@ -23,15 +23,15 @@ const (
 // timelines. After a failover, PostgreSQL takes minutes for the first checkpoint of the new timeline, and until then
 // standbys have no restartpoint on it. In that case AwaitRestartpoint requests a checkpoint on the primary and waits until the
 // standby has replayed it. On a primary it does nothing.
-func (i *Instance) AwaitRestartpoint(ctx context.Context, primary pg.Conninfo) error {
-	return i.withSession(ctx, func(conn *pgx.Conn) error {
+func (repl *Replication) AwaitRestartpoint(ctx context.Context, primary pg.Conninfo) error {
+	return repl.sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		isBehind, err := restartpointIsBehind(ctx, conn)
 		if err != nil || !isBehind {
 			return err
 		}
 		limited, cancel := context.WithTimeout(ctx, checkpointTimeout)
 		defer cancel()
-		if err := standby.CheckpointPrimary(limited, i.cfg.Major, primary, i.superuserPassword()); err != nil {
+		if err := standby.CheckpointPrimary(limited, repl.cfg.Major, primary, repl.sessions.superuserPassword()); err != nil {
 			return err
 		}
 		for deadline := time.Now().Add(replayTimeout); time.Now().Before(deadline); {

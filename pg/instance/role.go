@@ -11,23 +11,33 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
+// Roles manages the roles and databases that ram needs.
+type Roles struct {
+	*installation
+	sessions *Sessions
+
+	passwords session.Comparisons
+}
+
 // OwnSuperuser returns the role with which ramd logs in.
-func (i *Instance) OwnSuperuser() session.Role { return session.OwnSuperuser(i.superuserPassword()) }
+func (r *Roles) OwnSuperuser() session.Role {
+	return session.OwnSuperuser(r.sessions.superuserPassword())
+}
 
 // EnsureReplicationRole creates or corrects a role that may log in and replicate.
-func (i *Instance) EnsureReplicationRole(ctx context.Context, name, password string) error {
-	return i.EnsureRole(ctx, session.Role{Name: name, Password: password})
+func (r *Roles) EnsureReplicationRole(ctx context.Context, name, password string) error {
+	return r.EnsureRole(ctx, session.Role{Name: name, Password: password})
 }
 
 // EnsureRole creates or corrects a role.
-func (i *Instance) EnsureRole(ctx context.Context, role session.Role) error {
-	return i.withSession(ctx, func(conn *pgx.Conn) error {
+func (r *Roles) EnsureRole(ctx context.Context, role session.Role) error {
+	return r.sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		changed, err := role.Ensure(ctx, conn)
 		if changed && role.Name == pg.OwnSuperuser {
-			i.entrance.Forget()
+			r.sessions.entrance.Forget()
 		}
 		if changed {
-			i.logger.Info().Str("role", role.Name).Msg("created or corrected a role that ramd needs")
+			r.logger.Info().Str("role", role.Name).Msg("created or corrected a role that ramd needs")
 		}
 		return err
 	})
@@ -35,9 +45,9 @@ func (i *Instance) EnsureRole(ctx context.Context, role session.Role) error {
 
 // RoleState reads the state of a role. It may be called often: a password is compared only after it
 // was changed.
-func (i *Instance) RoleState(ctx context.Context, role session.Role) (state session.RoleState, err error) {
-	err = i.withCachedSession(ctx, func(conn *pgx.Conn) error {
-		state, err = role.State(ctx, conn, i.passwords.Verifies)
+func (r *Roles) RoleState(ctx context.Context, role session.Role) (state session.RoleState, err error) {
+	err = r.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
+		state, err = role.State(ctx, conn, r.passwords.Verifies)
 		return err
 	})
 	return state, err
@@ -53,8 +63,8 @@ const (
 )
 
 // DatabaseState reads the state of pg.Database.
-func (i *Instance) DatabaseState(ctx context.Context) (state DatabaseState, err error) {
-	err = i.withCachedSession(ctx, func(conn *pgx.Conn) error {
+func (r *Roles) DatabaseState(ctx context.Context) (state DatabaseState, err error) {
+	err = r.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
 		state, err = databaseState(ctx, conn)
 		return err
 	})
@@ -76,8 +86,8 @@ func databaseState(ctx context.Context, conn *pgx.Conn) (DatabaseState, error) {
 }
 
 // EnsureDatabase creates pg.Database if it was dropped, and lets clients connect to it.
-func (i *Instance) EnsureDatabase(ctx context.Context) error {
-	return i.withSession(ctx, func(conn *pgx.Conn) error {
+func (r *Roles) EnsureDatabase(ctx context.Context) error {
+	return r.sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		state, err := databaseState(ctx, conn)
 		if err != nil || state == DatabaseValid {
 			return err
@@ -94,15 +104,15 @@ func (i *Instance) EnsureDatabase(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("make database %s usable again: %w", pg.Database, err)
 		}
-		i.entrance.Forget()
-		i.logger.Warn().Str("database", pg.Database).Str("was", string(state)).Msg("made the database usable again, because ramd and other clients connect to it")
+		r.sessions.entrance.Forget()
+		r.logger.Warn().Str("database", pg.Database).Str("was", string(state)).Msg("made the database usable again, because ramd and other clients connect to it")
 		return nil
 	})
 }
 
 // CheckSuperuser returns an error unless a role is a superuser that can log in.
-func (i *Instance) CheckSuperuser(ctx context.Context, role string) error {
-	return i.withSession(ctx, func(conn *pgx.Conn) error {
+func (r *Roles) CheckSuperuser(ctx context.Context, role string) error {
+	return r.sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		var is bool
 		if err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_roles WHERE rolname = $1 AND rolsuper AND rolcanlogin)", role).Scan(&is); err != nil {
 			return err

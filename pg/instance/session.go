@@ -3,6 +3,7 @@ package instance
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 
 	"github.com/jackc/pgx/v5"
 
@@ -11,38 +12,49 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
+// Sessions opens superuser sessions on the server, and keeps one open for probes and urgent commands.
+type Sessions struct {
+	*installation
+	process *Process
+
+	password    atomic.Pointer[string] // of the superuser; never nil
+	outsideRole atomic.Pointer[string] // see SetOutsideRole; nil for none
+	entrance    session.Entrance
+	cached      cachedSession
+}
+
 // SetOutsideRole names the superuser of a server that somebody else has set up on the data directory, and that ram is to take
 // over. Without one, ramd does not log in to such a server.
-func (i *Instance) SetOutsideRole(role string) { i.outsideRole.Store(&role) }
+func (ss *Sessions) SetOutsideRole(role string) { ss.outsideRole.Store(&role) }
 
 // Outside returns the server that runs on the data directory if somebody else than ramd has started it, with sockets of its own.
-func (i *Instance) Outside() (outside.Server, bool) {
-	if i.runningGuard() != nil {
+func (ss *Sessions) Outside() (outside.Server, bool) {
+	if ss.process.runningGuard() != nil {
 		return outside.Server{}, false
 	}
-	s, found := outside.Find(i.dir.User, i.cfg.DataDir)
-	return s, found && s.SocketDir != i.SocketDir()
+	s, found := outside.Find(ss.dir.User, ss.cfg.DataDir)
+	return s, found && s.SocketDir != ss.SocketDir()
 }
 
 // login returns how ramd logs in to the server.
-func (i *Instance) login() session.Config {
+func (ss *Sessions) login() session.Config {
 	former := ""
-	if role := i.outsideRole.Load(); role != nil && *role != "" {
-		if s, is := i.Outside(); is {
-			login := s.Login(i.dir.User, *role, i.cfg.Major)
-			login.Entrance = &i.entrance
+	if role := ss.outsideRole.Load(); role != nil && *role != "" {
+		if s, is := ss.Outside(); is {
+			login := s.Login(ss.dir.User, *role, ss.cfg.Major)
+			login.Entrance = &ss.entrance
 			return login
 		}
 		former = *role
 	}
 	return session.Config{
-		SocketDir: i.SocketDir(), Port: i.cfg.Port, Host: i.cfg.Host, Password: i.superuserPassword(), Major: i.cfg.Major, Entrance: &i.entrance, Former: former, As: i.dir.User,
+		SocketDir: ss.SocketDir(), Port: ss.cfg.Port, Host: ss.cfg.Host, Password: ss.superuserPassword(), Major: ss.cfg.Major, Entrance: &ss.entrance, Former: former, As: ss.dir.User,
 	}
 }
 
 // RunningSettings reads the settings with which ramd's server runs.
-func (i *Instance) RunningSettings(ctx context.Context) ([]pg.RunningSetting, error) {
-	login := session.Config{SocketDir: i.SocketDir(), Port: i.cfg.Port, Major: i.cfg.Major, Role: pg.OwnSuperuser, As: i.dir.User, Plain: true}
+func (ss *Sessions) RunningSettings(ctx context.Context) ([]pg.RunningSetting, error) {
+	login := session.Config{SocketDir: ss.SocketDir(), Port: ss.cfg.Port, Major: ss.cfg.Major, Role: pg.OwnSuperuser, As: ss.dir.User, Plain: true}
 	conn, err := login.Connect(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("connect to the local PostgreSQL: %w", err)
@@ -52,16 +64,63 @@ func (i *Instance) RunningSettings(ctx context.Context) ([]pg.RunningSetting, er
 }
 
 // ConnectTo opens a session in any database. The caller closes it.
-func (i *Instance) ConnectTo(ctx context.Context, database string) (*pgx.Conn, error) {
-	return i.login().ConnectTo(ctx, database)
+func (ss *Sessions) ConnectTo(ctx context.Context, database string) (*pgx.Conn, error) {
+	return ss.login().ConnectTo(ctx, database)
 }
 
 // withSession runs fn in a new session, so that fn may take long without delaying probes.
-func (i *Instance) withSession(ctx context.Context, fn func(*pgx.Conn) error) error {
-	conn, err := i.login().Connect(ctx)
+func (ss *Sessions) withSession(ctx context.Context, fn func(*pgx.Conn) error) error {
+	conn, err := ss.login().Connect(ctx)
 	if err != nil {
 		return fmt.Errorf("connect to the local PostgreSQL: %w", err)
 	}
 	defer conn.Close(context.WithoutCancel(ctx))
+	return fn(conn)
+}
+
+// SetSuperuserPassword says with which password ramd logs in from now on. It does not change the role.
+func (ss *Sessions) SetSuperuserPassword(password string) { ss.password.Store(&password) }
+
+func (ss *Sessions) superuserPassword() string { return *ss.password.Load() }
+
+// acquireSession takes the cached session, or opens one, which costs PostgreSQL a fork. Return
+// it with releaseSession.
+func (ss *Sessions) acquireSession(ctx context.Context) (*pgx.Conn, error) {
+	m := &ss.cached
+	if err := m.lock(ctx); err != nil {
+		return nil, fmt.Errorf("another probe is still running: %w", err)
+	}
+	conn := m.conn
+	m.conn = nil
+	m.unlock()
+	if conn != nil && conn.Ping(ctx) == nil {
+		return conn, nil
+	}
+	if conn != nil {
+		session.Close(conn)
+	}
+	return ss.login().Connect(ctx)
+}
+
+func (ss *Sessions) releaseSession(conn *pgx.Conn) {
+	m := &ss.cached
+	m.busy <- struct{}{}
+	defer m.unlock()
+	// A probe may have opened another one, or an ended context may have closed this one.
+	if m.conn != nil || conn.IsClosed() || !ss.entrance.IsLasting(conn) {
+		session.Close(conn)
+		return
+	}
+	m.conn = conn
+}
+
+// withCachedSession runs fn in the cached session. fn should be quick, because a probe in the
+// meantime opens another session.
+func (ss *Sessions) withCachedSession(ctx context.Context, fn func(*pgx.Conn) error) error {
+	conn, err := ss.acquireSession(ctx)
+	if err != nil {
+		return fmt.Errorf("connect to the local PostgreSQL: %w", err)
+	}
+	defer ss.releaseSession(conn)
 	return fn(conn)
 }

@@ -10,6 +10,12 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
+// Slots manages replication slots.
+type Slots struct {
+	*installation
+	sessions *Sessions
+}
+
 var (
 	// ErrSlotActive is returned by DropSlot while a standby streams through the slot.
 	ErrSlotActive = errors.New("the replication slot is in use")
@@ -24,17 +30,17 @@ type slotState struct {
 }
 
 // CreateSlot creates a physical replication slot that keeps WAL from now on, unless it exists.
-func (i *Instance) CreateSlot(ctx context.Context, name string) error {
-	return i.createSlot(ctx, name, true)
+func (sl *Slots) CreateSlot(ctx context.Context, name string) error {
+	return sl.createSlot(ctx, name, true)
 }
 
 // CreateUnusedSlot is like CreateSlot, but the slot keeps no WAL before a standby uses it.
-func (i *Instance) CreateUnusedSlot(ctx context.Context, name string) error {
-	return i.createSlot(ctx, name, false)
+func (sl *Slots) CreateUnusedSlot(ctx context.Context, name string) error {
+	return sl.createSlot(ctx, name, false)
 }
 
-func (i *Instance) createSlot(ctx context.Context, name string, keepsWAL bool) error {
-	return i.withSession(ctx, func(conn *pgx.Conn) error {
+func (sl *Slots) createSlot(ctx context.Context, name string, keepsWAL bool) error {
+	return sl.sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		have, err := findSlot(ctx, conn, name)
 		if have != nil && have.kind != "physical" {
 			return fmt.Errorf("%w: %s; drop it or choose another name", ErrSlotKind, name)
@@ -45,7 +51,7 @@ func (i *Instance) createSlot(ctx context.Context, name string, keepsWAL bool) e
 		if _, err := conn.Exec(ctx, "SELECT pg_create_physical_replication_slot($1, $2)", name, keepsWAL); err != nil {
 			return fmt.Errorf("create replication slot %s: %w", name, err)
 		}
-		i.logger.Info().Str("slot", name).Msg("replication slot created")
+		sl.logger.Info().Str("slot", name).Msg("replication slot created")
 		return nil
 	})
 }
@@ -55,14 +61,14 @@ type LogicalSlot struct{ Name, Plugin, Database string }
 
 // CreateLogicalSlot creates a logical replication slot on a primary. From PostgreSQL 17 on, standbys can keep
 // a copy of it. It waits until the transactions that run now have ended, or ctx does.
-func (i *Instance) CreateLogicalSlot(ctx context.Context, s LogicalSlot) error {
-	conn, err := i.ConnectTo(ctx, s.Database)
+func (sl *Slots) CreateLogicalSlot(ctx context.Context, s LogicalSlot) error {
+	conn, err := sl.sessions.ConnectTo(ctx, s.Database)
 	if err != nil {
 		return fmt.Errorf("connect to database %s: %w", s.Database, err)
 	}
 	defer conn.Close(context.WithoutCancel(ctx))
 	options := ""
-	if i.cfg.Major >= 17 {
+	if sl.cfg.Major >= 17 {
 		options = ", failover => true"
 	}
 	// The server may have become a standby since the caller has looked.
@@ -70,7 +76,7 @@ func (i *Instance) CreateLogicalSlot(ctx context.Context, s LogicalSlot) error {
 	if _, err := conn.Exec(ctx, create, s.Name, s.Plugin); err != nil {
 		return fmt.Errorf("create logical replication slot %s: %w", s.Name, err)
 	}
-	i.logger.Info().Str("slot", s.Name).Msg("logical replication slot created")
+	sl.logger.Info().Str("slot", s.Name).Msg("logical replication slot created")
 	return nil
 }
 
@@ -88,8 +94,8 @@ func findSlot(ctx context.Context, conn *pgx.Conn, name string) (*slotState, err
 }
 
 // DropSlot drops a replication slot if it exists. The error is ErrSlotActive if the slot is in use.
-func (i *Instance) DropSlot(ctx context.Context, name string) error {
-	return i.withSession(ctx, func(conn *pgx.Conn) error {
+func (sl *Slots) DropSlot(ctx context.Context, name string) error {
+	return sl.sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		have, err := findSlot(ctx, conn, name)
 		if have == nil {
 			return err
@@ -100,15 +106,15 @@ func (i *Instance) DropSlot(ctx context.Context, name string) error {
 		if _, err := conn.Exec(ctx, "SELECT pg_drop_replication_slot($1)", name); err != nil {
 			return fmt.Errorf("drop replication slot %s: %w", name, err)
 		}
-		i.logger.Info().Str("slot", name).Msg("replication slot dropped")
+		sl.logger.Info().Str("slot", name).Msg("replication slot dropped")
 		return nil
 	})
 }
 
 // FreeSlot ends the connection that uses a slot, so that the slot can be dropped before the
 // client reconnects.
-func (i *Instance) FreeSlot(ctx context.Context, name string) error {
-	return i.withSession(ctx, func(conn *pgx.Conn) error {
+func (sl *Slots) FreeSlot(ctx context.Context, name string) error {
+	return sl.sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		_, err := conn.Exec(ctx, `SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots
 			WHERE slot_name = $1 AND active_pid IS NOT NULL`, name)
 		if err != nil {
@@ -122,8 +128,8 @@ func (i *Instance) FreeSlot(ctx context.Context, name string) error {
 // node already has. PostgreSQL never moves a slot backwards, nor beyond what this server has
 // replayed or flushed. AdvanceSlot does nothing if the slot does not exist, is in use or has
 // never reserved WAL.
-func (i *Instance) AdvanceSlot(ctx context.Context, name string, to pg.LSN) error {
-	return i.withCachedSession(ctx, func(conn *pgx.Conn) error {
+func (sl *Slots) AdvanceSlot(ctx context.Context, name string, to pg.LSN) error {
+	return sl.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
 		_, err := conn.Exec(ctx, `SELECT pg_replication_slot_advance(slot_name, $2::text::pg_lsn) FROM pg_replication_slots
 			WHERE slot_name = $1 AND slot_type = 'physical' AND NOT active AND restart_lsn < $2::text::pg_lsn`, name, to.String())
 		if err != nil {

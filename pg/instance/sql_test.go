@@ -21,7 +21,7 @@ func TestReplicationRole(t *testing.T) {
 	}
 	ensure := func(password string) {
 		t.Helper()
-		if err := n.EnsureReplicationRole(t.Context(), odd, password); err != nil {
+		if err := n.Roles.EnsureReplicationRole(t.Context(), odd, password); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -83,7 +83,7 @@ func TestSlots(t *testing.T) {
 	}
 	t.Run("creating and dropping twice is once", func(t *testing.T) {
 		for range 2 {
-			if err := a.CreateSlot(t.Context(), "ram_x"); err != nil {
+			if err := a.Slots.CreateSlot(t.Context(), "ram_x"); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -91,7 +91,7 @@ func TestSlots(t *testing.T) {
 			t.Errorf("it keeps no WAL: %+v", s)
 		}
 		for range 2 {
-			if err := a.DropSlot(t.Context(), "ram_x"); err != nil {
+			if err := a.Slots.DropSlot(t.Context(), "ram_x"); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -103,13 +103,13 @@ func TestSlots(t *testing.T) {
 	b := pgtest.New(t, "b").MustClone(t, a).MustStart(t)
 	pgtest.WaitFor(t, "streaming", func() bool { return pgtest.Probe(t, b).Receiver.Streaming() })
 	t.Run("one in use is not dropped", func(t *testing.T) {
-		pgtest.WantError(t, a.DropSlot(t.Context(), "ram_b"), instance.ErrSlotActive, "ram_b", "stop the standby")
-		if err := a.AdvanceSlot(t.Context(), "ram_b", 1<<40); err != nil {
+		pgtest.WantError(t, a.Slots.DropSlot(t.Context(), "ram_b"), instance.ErrSlotActive, "ram_b", "stop the standby")
+		if err := a.Slots.AdvanceSlot(t.Context(), "ram_b", 1<<40); err != nil {
 			t.Errorf("advancing it: %v", err)
 		}
 	})
 	t.Run("on a standby it advances as far as replay, and never back", func(t *testing.T) {
-		if err := b.CreateSlot(t.Context(), "ram_c"); err != nil {
+		if err := b.Slots.CreateSlot(t.Context(), "ram_c"); err != nil {
 			t.Fatal(err)
 		}
 		before := slot(b, "ram_c").RestartLSN
@@ -118,7 +118,7 @@ func TestSlots(t *testing.T) {
 		pgtest.WaitFor(t, "replay", func() bool { return pgtest.Probe(t, b).ReplayLSN >= end })
 		middle := before + (end-before)/2
 		for _, step := range []struct{ to, atMost pg.LSN }{{middle, middle}, {before, middle}, {end + 1<<40, pgtest.Probe(t, a).LSN}} {
-			if err := b.AdvanceSlot(t.Context(), "ram_c", step.to); err != nil {
+			if err := b.Slots.AdvanceSlot(t.Context(), "ram_c", step.to); err != nil {
 				t.Fatal(err)
 			}
 			got := slot(b, "ram_c").RestartLSN
@@ -135,11 +135,11 @@ func TestSlots(t *testing.T) {
 		}
 	})
 	t.Run("what is not there", func(t *testing.T) {
-		if err := a.AdvanceSlot(t.Context(), "ram_z", 1<<20); err != nil {
+		if err := a.Slots.AdvanceSlot(t.Context(), "ram_z", 1<<20); err != nil {
 			t.Error(err)
 		}
 	})
 	t.Run("a bad name", func(t *testing.T) {
-		pgtest.WantError(t, a.CreateSlot(t.Context(), "Not OK"), nil, "create replication slot")
+		pgtest.WantError(t, a.Slots.CreateSlot(t.Context(), "Not OK"), nil, "create replication slot")
 	})
 }

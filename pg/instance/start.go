@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -52,99 +51,89 @@ const pollEvery = 5 * time.Millisecond
 // Start starts the server under a guard and waits until it accepts connections. If the server
 // ends before, the error is a *StartError. If it takes longer than Timeout, the error is
 // ErrStillStarting and the server keeps starting.
-func (i *Instance) Start(ctx context.Context, o StartOptions) error {
+func (p *Process) Start(ctx context.Context, o StartOptions) error {
 	if o.Timeout == 0 {
 		o.Timeout = defaultStartTimeout
 	}
 	begin := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, o.Timeout)
 	defer cancel()
-	if err := i.checkStartable(ctx); err != nil {
+	if err := p.checkStartable(ctx); err != nil {
 		return err
 	}
-	if err := i.undoPromotion(ctx); err != nil {
+	if err := p.undoPromotion(ctx); err != nil {
 		return fmt.Errorf("turn the server into a standby again after an interrupted promotion: %w", err)
 	}
-	i.dir.RestoreLog()
-	logged := serverlog.Size(i.LogFile())
+	p.dir.RestoreLog()
+	logged := serverlog.Size(p.LogFile())
 	if o.Lease > 0 {
 		o.Lease = max(1, o.Lease-time.Since(begin))
 	}
-	client, err := guard.Spawn(ctx, i.cfg.GuardCommand, i.guardConfig(o))
+	client, err := guard.Spawn(ctx, p.cfg.GuardCommand, p.guardConfig(o))
 	if errors.Is(err, guard.ErrNoGuard) {
 		// The server had ended before the guard could be reached.
-		if _, exitErr := guard.ReadExit(i.exitFile()); exitErr == nil {
-			return i.startError(logged)
+		if _, exitErr := guard.ReadExit(p.exitFile()); exitErr == nil {
+			return p.startError(logged)
 		}
 	}
 	if err != nil {
 		return err
 	}
-	return i.awaitReady(ctx, i.keepGuard(client), logged, o.LeaveWaiting)
+	return p.awaitReady(ctx, p.keepGuard(client), logged, o.LeaveWaiting)
 }
 
 // checkStartable returns an error if the server must not be started: it runs already, its port
 // is in use, or its data directory is unusable.
-func (i *Instance) checkStartable(ctx context.Context) error {
-	if err := i.Attach(ctx); err != nil {
+func (p *Process) checkStartable(ctx context.Context) error {
+	if err := p.Attach(ctx); err != nil {
 		return err
 	}
-	if pid, _ := i.postmaster(); pid != 0 {
-		return fmt.Errorf("%w %s (process %d)", datadir.ErrRunning, i.cfg.DataDir, pid)
+	if pid, _ := p.postmaster(); pid != 0 {
+		return fmt.Errorf("%w %s (process %d)", datadir.ErrRunning, p.cfg.DataDir, pid)
 	}
-	switch state, err := datadir.StateOf(i.dir.User, i.cfg.DataDir); {
+	switch state, err := datadir.StateOf(p.dir.User, p.cfg.DataDir); {
 	case err != nil:
 		return err
 	case state == pg.DirAbsent:
-		return fmt.Errorf("there is no data directory at %s", i.cfg.DataDir)
+		return fmt.Errorf("there is no data directory at %s", p.cfg.DataDir)
 	case state == pg.DirForeign:
-		return fmt.Errorf("%s %w; move it away or change data_dir", i.cfg.DataDir, datadir.ErrForeign)
+		return fmt.Errorf("%s %w; move it away or change data_dir", p.cfg.DataDir, datadir.ErrForeign)
 	}
-	mark, _, err := datadir.ReadMarker(i.dir.User, i.cfg.DataDir)
+	mark, _, err := datadir.ReadMarker(p.dir.User, p.cfg.DataDir)
 	if err != nil {
 		return err
 	}
-	if _, is, err := i.dir.Rewinding(mark); is || err != nil {
-		return errors.Join(fmt.Errorf("PostgreSQL must not be started on %s: %w; the node needs a new copy", i.cfg.DataDir, datadir.ErrRewinding), err)
+	if _, is, err := p.dir.Rewinding(mark); is || err != nil {
+		return errors.Join(fmt.Errorf("PostgreSQL must not be started on %s: %w; the node needs a new copy", p.cfg.DataDir, datadir.ErrRewinding), err)
 	}
-	if err := i.dir.PrepareState(); err != nil {
+	if err := p.dir.PrepareState(); err != nil {
 		return err
 	}
-	if err := CheckPort(i.cfg.Host, i.cfg.Port); err != nil && !KeepsPort(i.cfg.StateDir) {
+	if err := CheckPort(p.cfg.Host, p.cfg.Port); err != nil && !KeepsPort(p.cfg.StateDir) {
 		return err
 	}
 	return nil
 }
 
-func (i *Instance) guardConfig(o StartOptions) guard.Config {
+func (p *Process) guardConfig(o StartOptions) guard.Config {
 	settings := maps.Clone(o.Args)
 	if settings == nil {
 		settings = make(map[string]string)
 	}
-	settings["port"] = strconv.Itoa(i.cfg.Port)
-	settings["unix_socket_directories"] = pg.JoinList(append([]string{i.SocketDir()}, o.SocketDirs...))
-	args := []string{"-D", i.cfg.DataDir}
+	settings["port"] = strconv.Itoa(p.cfg.Port)
+	settings["unix_socket_directories"] = pg.JoinList(append([]string{p.SocketDir()}, o.SocketDirs...))
+	args := []string{"-D", p.cfg.DataDir}
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
 		args = append(args, "-c", name+"="+settings[name])
 	}
 	return guard.Config{
-		Version: i.cfg.Version,
-		Binary:  i.dir.Binaries.Path("postgres"), Args: args,
-		Env:     i.dir.Environment("PGDATA=" + i.cfg.DataDir),
-		DataDir: i.cfg.DataDir, Credential: credential(i.dir.User),
-		Socket: i.guardSocket(), ExitFile: i.exitFile(), ServerLog: i.LogFile(), GuardLog: i.guardLog(),
+		Version: p.cfg.Version,
+		Binary:  p.dir.Binaries.Path("postgres"), Args: args,
+		Env:     p.dir.Environment("PGDATA=" + p.cfg.DataDir),
+		DataDir: p.cfg.DataDir, Credential: credential(p.dir.User),
+		Socket: p.guardSocket(), ExitFile: p.exitFile(), ServerLog: p.LogFile(), GuardLog: p.guardLog(),
 		Lease: o.Lease, Term: o.Term, Watchdog: o.Watchdog, Hold: o.Hold,
 	}
-}
-
-// UnusableSocketDirs returns those of the directories in which PostgreSQL cannot make a socket. Names that begin with @ are no files.
-func (i *Instance) UnusableSocketDirs(dirs []string) (unusable []string) {
-	for _, dir := range dirs {
-		if !strings.HasPrefix(dir, "@") && i.dir.User.WithoutRoot().CheckWritable(dir) != nil {
-			unusable = append(unusable, dir)
-		}
-	}
-	return unusable
 }
 
 // ErrStillStarting is returned when the server was not ready in time but keeps starting, for
@@ -152,39 +141,26 @@ func (i *Instance) UnusableSocketDirs(dirs []string) (unusable []string) {
 var ErrStillStarting = errors.New("PostgreSQL does not accept connections yet")
 
 // awaitReady waits until postmaster.pid says that the server accepts connections.
-func (i *Instance) awaitReady(ctx context.Context, client *guard.Client, logged int64, leaveWaiting bool) error {
+func (p *Process) awaitReady(ctx context.Context, client *guard.Client, logged int64, leaveWaiting bool) error {
 	wait := walWait{looked: time.Now()}
 	tick := time.NewTicker(pollEvery)
 	defer tick.Stop()
 	for {
-		file := i.readPostmasterPID()
+		file := p.readPostmasterPID()
 		if file.PID == client.Last().PID && (file.Status == "ready" || file.Status == "standby") {
 			return nil
 		}
-		if leaveWaiting && wait.lasts(i.cfg.DataDir) {
-			return fmt.Errorf("%w: it waits for WAL; see %s", ErrStillStarting, i.LogFile())
+		if leaveWaiting && wait.lasts(p.cfg.DataDir) {
+			return fmt.Errorf("%w: it waits for WAL; see %s", ErrStillStarting, p.LogFile())
 		}
 		select {
 		case <-tick.C:
 		case <-client.Done():
-			return i.startError(logged)
+			return p.startError(logged)
 		case <-ctx.Done():
-			return fmt.Errorf("%w: %w; it keeps starting; see %s", ErrStillStarting, ctx.Err(), i.LogFile())
+			return fmt.Errorf("%w: %w; it keeps starting; see %s", ErrStillStarting, ctx.Err(), p.LogFile())
 		}
 	}
-}
-
-// readPostmasterPID returns the zero value if the file does not exist or is incomplete.
-func (i *Instance) readPostmasterPID() pg.PostmasterPID {
-	text, exists, err := i.dir.User.ReadFile(filepath.Join(i.cfg.DataDir, "postmaster.pid"))
-	if err != nil || !exists {
-		return pg.PostmasterPID{}
-	}
-	file, err := pg.ParsePostmasterPID(string(text))
-	if err != nil {
-		return pg.PostmasterPID{}
-	}
-	return file
 }
 
 // credential returns nil if PostgreSQL runs as ramd's own user.
@@ -234,10 +210,10 @@ func (e *StartError) Unwrap() error { return e.Reason }
 
 // startError makes a StartError from what the server has logged since it was started. since is
 // the size of the log at that time.
-func (i *Instance) startError(since int64) error {
-	e := &StartError{Log: i.LogFile()}
-	e.Exit, _ = guard.ReadExit(i.exitFile())
-	lines := serverlog.Read(i.LogFile(), since)
+func (p *Process) startError(since int64) error {
+	e := &StartError{Log: p.LogFile()}
+	e.Exit, _ = guard.ReadExit(p.exitFile())
+	lines := serverlog.Read(p.LogFile(), since)
 	e.Lines = serverlog.Complaints(lines)
 	e.Parameter, e.Reason = serverlog.Diagnose(strings.Join(lines, "\n"))
 	return e

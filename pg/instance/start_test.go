@@ -42,7 +42,7 @@ func TestServerThatCannotStartSaysWhy(t *testing.T) {
 		"broken hba": {prepare: func(t *testing.T, n *pgtest.Node) {
 			f := pgtest.Files()
 			f.HBA = "local all nonsense\n"
-			if err := n.WriteConfig(f); err != nil {
+			if err := n.Data.WriteConfig(f); err != nil {
 				t.Fatal(err)
 			}
 		}, reason: serverlog.ErrConfiguration, says: "pg_hba.conf"},
@@ -55,7 +55,7 @@ func TestServerThatCannotStartSaysWhy(t *testing.T) {
 			f.Standby = true
 			user, path := n.Programs.User, history.Path(n.DataDir(), 2)
 			segment := filepath.Join(filepath.Dir(path), "0000000200000000000000F0") // otherwise the server is started without that history
-			if err := errors.Join(n.WriteConfig(f), user.WriteFile(path, []byte("1\t0/100\tnone\n")), user.WriteFile(segment, nil)); err != nil {
+			if err := errors.Join(n.Data.WriteConfig(f), user.WriteFile(path, []byte("1\t0/100\tnone\n")), user.WriteFile(segment, nil)); err != nil {
 				t.Fatal(err)
 			}
 		}, reason: serverlog.ErrHistory, says: "not a child"},
@@ -76,7 +76,7 @@ func TestServerThatCannotStartSaysWhy(t *testing.T) {
 			if test.prepare != nil {
 				test.prepare(t, n)
 			}
-			err := n.Start(t.Context(), instance.StartOptions{Args: test.args})
+			err := n.Process.Start(t.Context(), instance.StartOptions{Args: test.args})
 			pgtest.WantError(t, err, test.reason, test.says, n.LogFile())
 			var failure *instance.StartError
 			if !errors.As(err, &failure) || failure.Parameter != test.parameter {
@@ -98,13 +98,13 @@ func chmod(t *testing.T, path string, mode os.FileMode) {
 
 func TestErrorOfAnOldStartIsNotShownAgain(t *testing.T) {
 	n := pgtest.NewPrimary(t, "nonsense = 1")
-	if err := n.Start(t.Context(), instance.StartOptions{}); err == nil {
+	if err := n.Process.Start(t.Context(), instance.StartOptions{}); err == nil {
 		t.Fatal("it started")
 	}
-	if err := n.WriteConfig(pgtest.Files("work_mem = 'much'")); err != nil {
+	if err := n.Data.WriteConfig(pgtest.Files("work_mem = 'much'")); err != nil {
 		t.Fatal(err)
 	}
-	err := n.Start(t.Context(), instance.StartOptions{})
+	err := n.Process.Start(t.Context(), instance.StartOptions{})
 	pgtest.WantError(t, err, serverlog.ErrConfiguration, "work_mem")
 	if strings.Contains(err.Error(), "nonsense") {
 		t.Errorf("%v", err)
@@ -118,12 +118,12 @@ func TestOccupiedPortIsFoundBeforeTheStart(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	err = n.Start(t.Context(), instance.StartOptions{})
+	err = n.Process.Start(t.Context(), instance.StartOptions{})
 	pgtest.WantError(t, err, serverlog.ErrPortInUse, l.Addr().String(), "process "+strconv.Itoa(os.Getpid())+", ", "ports.postgres")
 }
 
 func TestPlaceWithoutAServerToStart(t *testing.T) {
-	pgtest.WantError(t, pgtest.New(t, "a").Start(t.Context(), instance.StartOptions{}), nil, "there is no data directory")
+	pgtest.WantError(t, pgtest.New(t, "a").Process.Start(t.Context(), instance.StartOptions{}), nil, "there is no data directory")
 }
 
 func TestServerThatTakesLongIsLeftToStart(t *testing.T) {
@@ -144,7 +144,7 @@ func TestServerThatTakesLongIsLeftToStart(t *testing.T) {
 	var err error
 	for timeout := time.Second; timeout < time.Minute; timeout *= 2 {
 		begun := time.Now()
-		err = b.Start(t.Context(), instance.StartOptions{Timeout: timeout})
+		err = b.Process.Start(t.Context(), instance.StartOptions{Timeout: timeout})
 		if errors.Is(err, instance.ErrStillStarting) || time.Since(begun) < timeout {
 			break
 		}
@@ -161,18 +161,18 @@ func TestServerThatTakesLongIsLeftToStart(t *testing.T) {
 		return awaited != 0 && awaited <= checkpoint && checkpoint-awaited < 16<<20
 	})
 	b.MustStop(t)
-	err = b.Start(t.Context(), instance.StartOptions{Timeout: 10 * time.Minute, LeaveWaiting: true})
+	err = b.Process.Start(t.Context(), instance.StartOptions{Timeout: 10 * time.Minute, LeaveWaiting: true})
 	pgtest.WantError(t, err, instance.ErrStillStarting, "it waits for WAL")
 	b.MustStop(t)
 }
 
 func TestStoppingAndWhatIsKnownAfterwards(t *testing.T) {
 	n := pgtest.NewPrimary(t).MustStart(t)
-	exited := n.Exited()
-	pgtest.WantError(t, n.Start(t.Context(), instance.StartOptions{}), datadir.ErrRunning)
+	exited := n.Process.Exited()
+	pgtest.WantError(t, n.Process.Start(t.Context(), instance.StartOptions{}), datadir.ErrRunning)
 	n.MustStop(t)
 	pgtest.WaitClosed(t, "the event", exited)
-	if exit, err := n.Exit(); err != nil || !exit.Clean() {
+	if exit, err := n.Process.Exit(); err != nil || !exit.Clean() {
 		t.Errorf("%+v, %v", exit, err)
 	}
 	if got := pgtest.Inspect(t, n).ControlState; got != "shut down" {
@@ -180,19 +180,19 @@ func TestStoppingAndWhatIsKnownAfterwards(t *testing.T) {
 	}
 	t.Run("what is stopped can be stopped", func(t *testing.T) {
 		n.MustStop(t)
-		if err := n.KillTree(t.Context()); err != nil {
+		if err := n.Process.KillTree(t.Context()); err != nil {
 			t.Error(err)
 		}
 	})
 	t.Run("another ramd reads how it ended", func(t *testing.T) {
-		if exit, err := pgtest.Open(t, n.Config).Exit(); err != nil || !exit.Clean() {
+		if exit, err := pgtest.Open(t, n.Config).Process.Exit(); err != nil || !exit.Clean() {
 			t.Errorf("%+v, %v", exit, err)
 		}
 	})
 	t.Run("killed", func(t *testing.T) {
 		n.MustStart(t)
 		pgtest.Probe(t, n)
-		if err := n.KillTree(t.Context()); err != nil {
+		if err := n.Process.KillTree(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		if left := pgtest.Processes(t, n); left != 0 {
@@ -229,8 +229,8 @@ func TestControlFileIsNotTakenForUnchangedByItsTime(t *testing.T) {
 func TestPostmasterThatDiesIsAnEvent(t *testing.T) {
 	n := pgtest.NewPrimary(t).MustStart(t)
 	pgtest.Kill(t, pgtest.Probe(t, n).PID, syscall.SIGKILL)
-	pgtest.WaitClosed(t, "the event", n.Exited())
-	if exit, err := n.Exit(); err != nil || exit.Signal != "killed" || exit.Requested != "" {
+	pgtest.WaitClosed(t, "the event", n.Process.Exited())
+	if exit, err := n.Process.Exit(); err != nil || exit.Signal != "killed" || exit.Requested != "" {
 		t.Errorf("%+v, %v", exit, err)
 	}
 	n.MustStart(t)
@@ -248,21 +248,21 @@ func TestServerOutlivesRamdAndIsFoundAgain(t *testing.T) {
 	_ = cmd.Wait()
 
 	next := &pgtest.Node{Instance: pgtest.Open(t, n.Config), Dir: n.Dir}
-	if err := next.Attach(t.Context()); err != nil {
+	if err := next.Process.Attach(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if got := pgtest.Probe(t, next); got.State != pg.ServerRunning || got.PID != pid || !got.Guarded {
 		t.Errorf("%s, process %d, guarded %v; want process %d", got.State, got.PID, got.Guarded, pid)
 	}
 	next.MustStop(t)
-	pgtest.WaitClosed(t, "the event at the first instance", n.Exited())
+	pgtest.WaitClosed(t, "the event at the first instance", n.Process.Exited())
 }
 
 func TestLostGuard(t *testing.T) {
 	n := pgtest.NewPrimary(t).MustStart(t)
 	pgtest.Kill(t, n.Guard().Last().GuardPID, syscall.SIGKILL)
-	pgtest.WaitClosed(t, "the event", n.Exited())
-	if _, err := n.Exit(); !errors.Is(err, guard.ErrLost) {
+	pgtest.WaitClosed(t, "the event", n.Process.Exited())
+	if _, err := n.Process.Exit(); !errors.Is(err, guard.ErrLost) {
 		t.Errorf("%v, want ErrLost", err)
 	}
 	pgtest.WaitFor(t, "the end of the server", func() bool { return pgtest.Probe(t, n).State == pg.ServerStopped })
@@ -285,7 +285,7 @@ func TestRemainsOfADeadPostmasterAreCleared(t *testing.T) {
 	pgtest.Kill(t, status.GuardPID, syscall.SIGSTOP) // lest it does it
 	pgtest.Kill(t, status.PID, syscall.SIGKILL)
 	pgtest.Kill(t, status.GuardPID, syscall.SIGKILL)
-	pgtest.WaitClosed(t, "the guard's end", n.Exited())
+	pgtest.WaitClosed(t, "the guard's end", n.Process.Exited())
 	if pgtest.Processes(t, n) == 0 {
 		t.Fatal("nothing is left, so this test shows nothing")
 	}
@@ -316,11 +316,11 @@ func TestServerWithoutAGuard(t *testing.T) {
 	if got := pgtest.Probe(t, n); got.Guarded || got.PID != cmd.Process.Pid {
 		t.Errorf("guarded %v, process %d; want %d", got.Guarded, got.PID, cmd.Process.Pid)
 	}
-	if n.Exited() != nil {
+	if n.Process.Exited() != nil {
 		t.Error("there is an event to wait for")
 	}
-	pgtest.WantError(t, n.Start(t.Context(), instance.StartOptions{}), datadir.ErrRunning, strconv.Itoa(cmd.Process.Pid))
-	if err := n.Reload(); err != nil {
+	pgtest.WantError(t, n.Process.Start(t.Context(), instance.StartOptions{}), datadir.ErrRunning, strconv.Itoa(cmd.Process.Pid))
+	if err := n.Process.Reload(); err != nil {
 		t.Error(err)
 	}
 	marker := filepath.Join(n.DataDir(), datadir.MarkerFile)
@@ -328,8 +328,8 @@ func TestServerWithoutAGuard(t *testing.T) {
 		t.Fatal(err)
 	}
 	// Without it, nobody knows that the server is ram's.
-	pgtest.WantError(t, n.Stop(t.Context(), guard.Fast, time.Minute), instance.ErrNotAdopted, strconv.Itoa(cmd.Process.Pid))
-	pgtest.WantError(t, n.KillTree(t.Context()), instance.ErrNotAdopted, strconv.Itoa(cmd.Process.Pid))
+	pgtest.WantError(t, n.Process.Stop(t.Context(), guard.Fast, time.Minute), instance.ErrNotAdopted, strconv.Itoa(cmd.Process.Pid))
+	pgtest.WantError(t, n.Process.KillTree(t.Context()), instance.ErrNotAdopted, strconv.Itoa(cmd.Process.Pid))
 	if err := os.Rename(marker+".away", marker); err != nil {
 		t.Fatal(err)
 	}
@@ -350,10 +350,10 @@ func TestStopEscalates(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close(context.Background())
-	if err := n.Stop(t.Context(), guard.Smart, 50*time.Millisecond); err != nil {
+	if err := n.Process.Stop(t.Context(), guard.Smart, 50*time.Millisecond); err != nil {
 		t.Fatal(err)
 	}
-	if exit, err := n.Exit(); err != nil || exit.Requested != string(guard.Immediate) {
+	if exit, err := n.Process.Exit(); err != nil || exit.Requested != string(guard.Immediate) {
 		t.Errorf("%+v, %v", exit, err)
 	}
 }
@@ -370,7 +370,7 @@ func TestServerHasSocketsWhereClientsLook(t *testing.T) {
 	if got := n.UnusableSocketDirs([]string{dir, absent, "@abstract"}); len(got) != 1 || got[0] != absent {
 		t.Errorf("unusable: %q", got)
 	}
-	if err := n.Start(t.Context(), instance.StartOptions{SocketDirs: []string{dir}}); err != nil {
+	if err := n.Process.Start(t.Context(), instance.StartOptions{SocketDirs: []string{dir}}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(filepath.Join(dir, filepath.Base(n.ServerSocket()))); err != nil {

@@ -72,8 +72,8 @@ type statistics struct {
 }
 
 // Statistics returns PostgreSQL's statistics, which are at most a second old.
-func (i *Instance) Statistics(ctx context.Context) ([]Statistic, error) {
-	s := &i.statistics
+func (mon *Monitor) Statistics(ctx context.Context) ([]Statistic, error) {
+	s := &mon.statistics
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if time.Since(s.at) < statisticsAge {
@@ -82,19 +82,19 @@ func (i *Instance) Statistics(ctx context.Context) ([]Statistic, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*statisticsTimeout)
 	defer cancel()
 	query := statisticsQuery + checkpointsQuery
-	if i.cfg.Major < 17 {
+	if mon.cfg.Major < 17 {
 		query = statisticsQuery + checkpointsQueryBefore17
 	}
 	rows, err := s.read(ctx, query)
 	if s.conn == nil || s.conn.IsClosed() { // the first time, and after a restart of the server
-		if s.conn, err = i.login().Connect(ctx); err != nil {
+		if s.conn, err = mon.sessions.login().Connect(ctx); err != nil {
 			return nil, err
 		}
 		if _, err = s.conn.Exec(ctx, "SET statement_timeout = '"+statisticsTimeout.String()+"'"); err == nil {
 			rows, err = s.read(ctx, query)
 		}
 	}
-	if err != nil || !i.entrance.IsLasting(s.conn) {
+	if err != nil || !mon.sessions.entrance.IsLasting(s.conn) {
 		s.drop()
 		return rows, err
 	}

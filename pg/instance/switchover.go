@@ -15,21 +15,21 @@ import (
 // checkpoint is on disk. No client is connected then, but WAL senders may run until all
 // standbys have received everything. A shutdown that takes longer than timeout is escalated as
 // by Stop, also after ShutDownForSwitchover has returned. If the server does not run, ShutDownForSwitchover does nothing.
-func (i *Instance) ShutDownForSwitchover(ctx context.Context, timeout time.Duration) error {
-	if err := i.checkpointFirst(ctx); err != nil {
-		i.logger.Warn().Err(err).Msg("could not do a checkpoint before the shutdown, which may take longer")
+func (repl *Replication) ShutDownForSwitchover(ctx context.Context, timeout time.Duration) error {
+	if err := repl.clients.checkpointFirst(ctx); err != nil {
+		repl.logger.Warn().Err(err).Msg("could not do a checkpoint before the shutdown, which may take longer")
 	}
-	client := i.runningGuard()
+	client := repl.process.runningGuard()
 	if client == nil || client.Stop(ctx, guard.Fast, timeout) != nil {
-		return i.Stop(ctx, guard.Fast, timeout)
+		return repl.process.Stop(ctx, guard.Fast, timeout)
 	}
 	for {
-		if control, err := i.dir.ReadControl(ctx); err == nil && control.State == "shut down" {
+		if control, err := repl.dir.ReadControl(ctx); err == nil && control.State == "shut down" {
 			return nil
 		}
 		select {
 		case <-client.Done():
-			return i.awaitEnd(ctx, client)
+			return repl.process.awaitEnd(ctx, client)
 		case <-ctx.Done():
 			return fmt.Errorf("PostgreSQL has not shut down yet: %w", ctx.Err())
 		case <-time.After(shutdownPoll):
@@ -46,8 +46,8 @@ const (
 
 // PrepareShutdown does a checkpoint while clients work, so that a shutdown soon after has little to write. If that takes
 // long, clients have changed much in the meantime, and it does another one.
-func (i *Instance) PrepareShutdown(ctx context.Context) error {
-	return i.withSession(ctx, func(conn *pgx.Conn) error {
+func (repl *Replication) PrepareShutdown(ctx context.Context) error {
+	return repl.sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		for range maxCheckpoints {
 			began := time.Now()
 			if _, err := conn.Exec(ctx, "CHECKPOINT"); err != nil {
@@ -64,26 +64,14 @@ func (i *Instance) PrepareShutdown(ctx context.Context) error {
 // shutdownPoll is how often the state of a shutdown, or of a standby that catches up, is read.
 const shutdownPoll = 2 * time.Millisecond
 
-// checkpointFirst does a checkpoint while clients can still write, so that the one of the
-// shutdown is short. It also closes ramd's cached session.
-func (i *Instance) checkpointFirst(ctx context.Context) error {
-	conn, err := i.acquireSession(ctx)
-	if err != nil {
-		return err
-	}
-	defer conn.Close(context.WithoutCancel(ctx))
-	_, err = conn.Exec(ctx, "CHECKPOINT")
-	return err
-}
-
 // catchUpTimeout is how long a standby may take to receive the last WAL. The leader waits a
 // little longer for the promises.
 const catchUpTimeout = 4 * time.Second
 
 // CatchUpTo waits until a standby has received the shutdown checkpoint of its primary, which begins
 // at last. It also returns if the standby has no walreceiver any more or takes too long.
-func (i *Instance) CatchUpTo(ctx context.Context, last pg.LSN) error {
-	err := i.withCachedSession(ctx, func(conn *pgx.Conn) error {
+func (repl *Replication) CatchUpTo(ctx context.Context, last pg.LSN) error {
+	err := repl.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
 		for deadline := time.Now().Add(catchUpTimeout); time.Now().Before(deadline); {
 			var over bool
 			err := conn.QueryRow(ctx, `SELECT coalesce(pg_last_wal_receive_lsn() > $1::pg_lsn, false)

@@ -24,7 +24,7 @@ func TestAPrimaryHasHandedOverBeforeItsLastProcessEnds(t *testing.T) {
 		t.Fatal("the walreceiver cannot be stopped")
 	}
 	t.Cleanup(func() { guard.Signal(b.DataDir(), receiver, syscall.SIGCONT) })
-	if err := a.ShutDownForSwitchover(t.Context(), time.Minute); err != nil {
+	if err := a.Replication.ShutDownForSwitchover(t.Context(), time.Minute); err != nil {
 		t.Fatal(err)
 	}
 	if s, d := pgtest.Probe(t, a), pgtest.Inspect(t, a); s.State != pg.ServerStopping || d.ControlState != "shut down" {
@@ -36,22 +36,22 @@ func TestAPrimaryHasHandedOverBeforeItsLastProcessEnds(t *testing.T) {
 	}
 	last := pgtest.Inspect(t, a).Checkpoint
 	guard.Signal(b.DataDir(), receiver, syscall.SIGCONT)
-	if err := b.CatchUpTo(t.Context(), last); err != nil {
+	if err := b.Replication.CatchUpTo(t.Context(), last); err != nil {
 		t.Fatal(err)
 	}
 	b.Write(t, pgtest.DetachedFiles())
 	if end := pgtest.Detach(t, b); end.LSN <= last {
 		t.Errorf("the standby ends at %s, the last record begins at %s", end.LSN, last)
 	}
-	pgtest.WaitClosed(t, "the end of the old primary", a.Exited())
+	pgtest.WaitClosed(t, "the end of the old primary", a.Process.Exited())
 
-	if err := b.CatchUpTo(t.Context(), last+pg.LSN(pg.GB)); err != nil {
+	if err := b.Replication.CatchUpTo(t.Context(), last+pg.LSN(pg.GB)); err != nil {
 		t.Errorf("for what nobody sends any more: %v", err)
 	}
 }
 
 func TestAServerThatDoesNotRunHasHandedOver(t *testing.T) {
-	if err := pgtest.NewPrimary(t).ShutDownForSwitchover(t.Context(), time.Minute); err != nil {
+	if err := pgtest.NewPrimary(t).Replication.ShutDownForSwitchover(t.Context(), time.Minute); err != nil {
 		t.Error(err)
 	}
 }
@@ -74,7 +74,7 @@ func TestALongCheckpointBeforeAShutdownIsFollowedByAnother(t *testing.T) {
 	pgtest.Kill(t, checkpointer, syscall.SIGSTOP)
 	t.Cleanup(func() { guard.Signal(a.DataDir(), checkpointer, syscall.SIGCONT) })
 	prepared := make(chan error, 1)
-	go func() { prepared <- a.PrepareShutdown(t.Context()) }()
+	go func() { prepared <- a.Replication.PrepareShutdown(t.Context()) }()
 	pgtest.WaitFor(t, "the first checkpoint", func() bool {
 		return a.SQL(t, "SELECT count(*) FROM pg_stat_activity WHERE query = 'CHECKPOINT' AND state = 'active'") == "1"
 	})

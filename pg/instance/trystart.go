@@ -31,22 +31,22 @@ var (
 // TryStart runs the postmaster on an empty directory, up to the point at which it has read its
 // configuration, loaded its libraries and certificates, and knows how much memory it needs.
 // Whether there is enough memory is not tried, because the running server has it.
-func (i *Instance) TryStart(ctx context.Context, files pg.ConfigFiles) error {
-	i.trying.Lock()
-	defer i.trying.Unlock()
-	dir := filepath.Join(i.SocketDir(), "trial")
-	if err := i.prepareTrial(dir, files); err != nil {
-		return fmt.Errorf("prepare a trial of the new configuration: %w", errors.Join(err, i.dir.User.RemoveAll(dir)))
+func (p *Process) TryStart(ctx context.Context, files pg.ConfigFiles) error {
+	p.trying.Lock()
+	defer p.trying.Unlock()
+	dir := filepath.Join(p.SocketDir(), "trial")
+	if err := p.prepareTrial(dir, files); err != nil {
+		return fmt.Errorf("prepare a trial of the new configuration: %w", errors.Join(err, p.dir.User.RemoveAll(dir)))
 	}
-	defer i.dir.User.RemoveAll(dir)
+	defer p.dir.User.RemoveAll(dir)
 	var output bytes.Buffer
 	var lines []string
-	err := i.dir.Run(ctx, program.Command{
-		Program: "postgres", Args: i.trialArgs(dir), Stdout: &output,
+	err := p.dir.Run(ctx, program.Command{
+		Program: "postgres", Args: p.trialArgs(dir), Stdout: &output,
 		Line: func(text string) bool { lines = append(lines, text); return true },
 	})
 	said := strings.Join(serverlog.Complaints(lines), "; ")
-	if i.cfg.Major < earlyMemorySize && strings.Contains(said, trialEnd) {
+	if p.cfg.Major < earlyMemorySize && strings.Contains(said, trialEnd) {
 		err = nil
 	}
 	switch {
@@ -60,7 +60,7 @@ func (i *Instance) TryStart(ctx context.Context, files pg.ConfigFiles) error {
 		}
 		return fmt.Errorf("%w: %s", ErrTrialFailed, said)
 	}
-	return i.checkHugePages(files, strings.TrimSpace(output.String()))
+	return p.checkHugePages(files, strings.TrimSpace(output.String()))
 }
 
 const (
@@ -72,9 +72,9 @@ const (
 	trialEnd = `could not open directory "pg_notify"`
 )
 
-func (i *Instance) trialArgs(dir string) []string {
+func (p *Process) trialArgs(dir string) []string {
 	args := []string{"-D", dir, "-c", "log_destination=stderr", "-c", "logging_collector=off", "-c", "lc_messages=C", "-c", "log_line_prefix=", "-c", "listen_addresses="}
-	if i.cfg.Major >= earlyMemorySize {
+	if p.cfg.Major >= earlyMemorySize {
 		return append(args, "-C", "shared_memory_size_in_huge_pages")
 	}
 	return append(args, "-c", "unix_socket_directories=", "-c", "shared_buffers=1MB", "-c", "huge_pages=off")
@@ -82,38 +82,38 @@ func (i *Instance) trialArgs(dir string) []string {
 
 // prepareTrial makes a directory that the postmaster takes for its data directory as long as it
 // reads only its configuration.
-func (i *Instance) prepareTrial(dir string, files pg.ConfigFiles) error {
-	if err := i.dir.PrepareState(); err != nil {
+func (p *Process) prepareTrial(dir string, files pg.ConfigFiles) error {
+	if err := p.dir.PrepareState(); err != nil {
 		return err
 	}
-	if err := i.dir.User.RemoveAll(dir); err != nil {
+	if err := p.dir.User.RemoveAll(dir); err != nil {
 		return err
 	}
 	for _, path := range []string{dir, filepath.Join(dir, "global")} {
-		if err := i.dir.User.MakeDir(path); err != nil {
+		if err := p.dir.User.MakeDir(path); err != nil {
 			return err
 		}
 	}
 	contents := map[string][]byte{"postgresql.conf": []byte(files.Managed)}
 	for _, name := range []string{"PG_VERSION", "global/pg_control"} {
-		content, exists, err := i.dir.User.ReadFile(filepath.Join(i.cfg.DataDir, name))
+		content, exists, err := p.dir.User.ReadFile(filepath.Join(p.cfg.DataDir, name))
 		if err != nil || !exists {
 			return errors.Join(err, fmt.Errorf("read %s of the data directory", name))
 		}
 		contents[name] = content
 	}
 	for name, content := range contents {
-		if err := i.dir.User.WriteFile(filepath.Join(dir, name), content); err != nil {
+		if err := p.dir.User.WriteFile(filepath.Join(dir, name), content); err != nil {
 			return err
 		}
 	}
-	return i.linkForeignFiles(dir)
+	return p.linkForeignFiles(dir)
 }
 
 // linkForeignFiles makes the files that are not PostgreSQL's own, such as certificates, appear
 // in the directory of a trial: the configuration may name them relative to the data directory.
-func (i *Instance) linkForeignFiles(dir string) error {
-	entries, err := i.dir.User.ReadDir(i.cfg.DataDir)
+func (p *Process) linkForeignFiles(dir string) error {
+	entries, err := p.dir.User.ReadDir(p.cfg.DataDir)
 	if err != nil {
 		return err
 	}
@@ -121,7 +121,7 @@ func (i *Instance) linkForeignFiles(dir string) error {
 		if isServerFile(entry.Name()) {
 			continue
 		}
-		if err := i.dir.User.Symlink(filepath.Join(i.cfg.DataDir, entry.Name()), filepath.Join(dir, entry.Name())); err != nil {
+		if err := p.dir.User.Symlink(filepath.Join(p.cfg.DataDir, entry.Name()), filepath.Join(dir, entry.Name())); err != nil {
 			return err
 		}
 	}
@@ -143,13 +143,13 @@ func isServerFile(name string) bool {
 // checkHugePages returns ErrWouldNotStart if the server must have huge pages and the kernel has
 // too few, even if no other process used any. needed is their number as PostgreSQL prints it;
 // an older version prints nothing.
-func (i *Instance) checkHugePages(files pg.ConfigFiles, needed string) error {
+func (p *Process) checkHugePages(files pg.ConfigFiles, needed string) error {
 	entries, err := pg.ParseConf(files.Managed)
 	if err != nil {
 		return err
 	}
 	settings := pg.EffectiveConf(entries)
-	hugePages, _ := pg.LookupSetting("huge_pages", i.cfg.Major)
+	hugePages, _ := pg.LookupSetting("huge_pages", p.cfg.Major)
 	if hugePages.Normalize(settings["huge_pages"]) != "on" || settings["huge_page_size"] != "" {
 		return nil
 	}

@@ -33,7 +33,7 @@ func TestTrialOfSettingsBesideARunningServer(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			err := n.TryStart(t.Context(), pgtest.Files(test.settings...))
+			err := n.Process.TryStart(t.Context(), pgtest.Files(test.settings...))
 			switch {
 			case test.says == "" && err != nil:
 				t.Errorf("it would not start: %v", err)
@@ -58,7 +58,7 @@ func TestTrialFindsFilesOfTheDataDirectory(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	err := n.TryStart(t.Context(), pgtest.Files("ssl = on"))
+	err := n.Process.TryStart(t.Context(), pgtest.Files("ssl = on"))
 	pgtest.WantError(t, err, instance.ErrWouldNotStart, "server.crt")
 	if strings.Contains(err.Error(), "No such file") {
 		t.Errorf("%v", err)

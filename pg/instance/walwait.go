@@ -81,15 +81,15 @@ func findStartupProcess(dataDir string) (found startupProcess, sleeping bool) {
 // awaitedWAL returns the beginning of the segment that a starting server needs or replays, from the first time that it
 // has waited for WAL; zero before. If the server does not name the segment, it returns a position that the server has
 // yet to reach. The caller has locked the monitor.
-func (i *Instance) awaitedWAL(ctx context.Context) pg.LSN {
-	w := &i.monitor.walWait
-	if w.lasts(i.cfg.DataDir) {
+func (mon *Monitor) awaitedWAL(ctx context.Context) pg.LSN {
+	w := &mon.sessions.cached.walWait
+	if w.lasts(mon.cfg.DataDir) {
 		w.waited = w.reads.pid
 	}
 	if w.reads.pid == 0 || w.reads.pid != w.waited {
 		return 0
 	}
-	control, err := i.dir.ReadControl(ctx)
+	control, err := mon.dir.ReadControl(ctx)
 	if err != nil {
 		return 0
 	}

@@ -54,7 +54,7 @@ func crashInRecovery(t *testing.T, n *pgtest.Node) {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		_ = n.Start(t.Context(), instance.StartOptions{}) // a standby may accept connections before it is killed
+		_ = n.Process.Start(t.Context(), instance.StartOptions{}) // a standby may accept connections before it is killed
 	}()
 	pgtest.WaitFor(t, "the server to replay WAL", func() bool {
 		return strings.Contains(strings.Join(serverlog.Read(n.LogFile(), logged), "\n"), "redo starts at")

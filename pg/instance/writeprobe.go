@@ -10,8 +10,8 @@ import (
 // WriteProbe opens a new session and, on a primary, commits a record that must reach the local
 // disk. It does not wait for standbys. If the server or its disk hangs, WriteProbe fails when
 // ctx ends. It shares no session and no lock with Probe, so neither delays the other.
-func (i *Instance) WriteProbe(ctx context.Context) error {
-	conn, err := i.login().Connect(ctx)
+func (mon *Monitor) WriteProbe(ctx context.Context) error {
+	conn, err := mon.sessions.login().Connect(ctx)
 	if err != nil {
 		return fmt.Errorf("write probe: open a session: %w", err)
 	}

@@ -17,7 +17,7 @@ func writeProbe(t *testing.T, n *pgtest.Node, within time.Duration) error {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), within)
 	defer cancel()
-	return n.WriteProbe(ctx)
+	return n.Monitor.WriteProbe(ctx)
 }
 
 func TestWriteProbe(t *testing.T) {
@@ -81,11 +81,11 @@ func TestWriteProbe(t *testing.T) {
 		}
 	})
 	t.Run("a server that is down", func(t *testing.T) {
-		if got := b.Ping(t.Context()); got != pg.ServerRunning {
+		if got := b.Monitor.Ping(t.Context()); got != pg.ServerRunning {
 			t.Errorf("before the stop it is %s", got)
 		}
 		b.MustStop(t)
-		if got := b.Ping(t.Context()); got != pg.ServerStopped {
+		if got := b.Monitor.Ping(t.Context()); got != pg.ServerStopped {
 			t.Errorf("after the stop it is %s", got)
 		}
 		pgtest.WantError(t, writeProbe(t, b, time.Second), nil, "write probe")
@@ -94,46 +94,46 @@ func TestWriteProbe(t *testing.T) {
 
 func TestLeasedServer(t *testing.T) {
 	n := pgtest.NewPrimary(t)
-	pgtest.WantError(t, n.Renew(t.Context(), 1, time.Minute), guard.ErrNotRunning)
-	if got, is := n.Lease(); is {
+	pgtest.WantError(t, n.Process.Renew(t.Context(), 1, time.Minute), guard.ErrNotRunning)
+	if got, is := n.Process.Lease(); is {
 		t.Errorf("a server that does not run has %+v", got)
 	}
-	if err := n.Start(t.Context(), instance.StartOptions{Lease: time.Minute, Term: 3}); err != nil {
+	if err := n.Process.Start(t.Context(), instance.StartOptions{Lease: time.Minute, Term: 3}); err != nil {
 		t.Fatal(err)
 	}
-	if got, is := n.Lease(); !is || got.Term != 3 || got.Left > time.Minute {
+	if got, is := n.Process.Lease(); !is || got.Term != 3 || got.Left > time.Minute {
 		t.Errorf("it was started with %+v, %t", got, is)
 	}
-	if err := n.RecordStart(3, 0); err != nil {
+	if err := n.History.RecordStart(3, 0); err != nil {
 		t.Fatal(err)
 	}
-	if _, promoted, err := n.LastStart(); promoted != n.Guard().Last().PID || err != nil {
+	if _, promoted, err := n.History.LastStart(); promoted != n.Guard().Last().PID || err != nil {
 		t.Errorf("the server that runs is not noted: %d, %v", promoted, err)
 	}
-	pgtest.WantError(t, n.Renew(t.Context(), 2, time.Minute), guard.ErrStaleTerm)
+	pgtest.WantError(t, n.Process.Renew(t.Context(), 2, time.Minute), guard.ErrStaleTerm)
 	pgtest.WaitFor(t, "a short renewal that arrives in time", func() bool {
-		err := n.Renew(t.Context(), 4, 200*time.Millisecond)
+		err := n.Process.Renew(t.Context(), 4, 200*time.Millisecond)
 		if err != nil && !errors.Is(err, guard.ErrLate) {
 			t.Fatal(err)
 		}
 		return err == nil
 	})
-	pgtest.WaitClosed(t, "its end", n.Exited())
-	if exit, err := n.Exit(); err != nil || exit.Requested != "lease" {
+	pgtest.WaitClosed(t, "its end", n.Process.Exited())
+	if exit, err := n.Process.Exit(); err != nil || exit.Requested != "lease" {
 		t.Errorf("%+v, %v", exit, err)
 	}
 }
 
 func TestLaunchNote(t *testing.T) {
 	n := pgtest.New(t, "a")
-	if got, _, err := n.LastStart(); got != 0 || err != nil {
+	if got, _, err := n.History.LastStart(); got != 0 || err != nil {
 		t.Errorf("before the first: %d, %v", got, err)
 	}
 	for _, serial := range []uint64{7, 1<<63 + 1, 3} {
-		if err := n.RecordStart(serial, 0); err != nil {
+		if err := n.History.RecordStart(serial, 0); err != nil {
 			t.Fatal(err)
 		}
-		if got, promoted, err := pgtest.Open(t, n.Config).LastStart(); got != serial || promoted != 0 || err != nil {
+		if got, promoted, err := pgtest.Open(t, n.Config).History.LastStart(); got != serial || promoted != 0 || err != nil {
 			t.Errorf("%d, promoted %d, %v; want %d", got, promoted, err, serial)
 		}
 	}

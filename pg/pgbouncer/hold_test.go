@@ -37,7 +37,7 @@ func ensureLogin(t *testing.T, server *pgtest.Node) {
 		Role:     session.Role{Name: pooling.LoginRole, Password: loginPassword, OnlyLogin: true},
 		Function: pooling.LoginFunction,
 	}
-	if _, err := server.EnsurePoolerLogin(t.Context(), login, nil); err != nil {
+	if _, err := server.Roles.EnsurePoolerLogin(t.Context(), login, nil); err != nil {
 		t.Fatal(err)
 	}
 }

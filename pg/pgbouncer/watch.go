@@ -37,7 +37,7 @@ var (
 )
 
 // stayAway is how long readers do not return to a server that has ended a session and lets poolers begin another one. It is about to
-// stop. See instance.Instance.SendReadersAway, which may wait for almost as long.
+// stop. See instance.Clients.SendReadersAway, which may wait for almost as long.
 const stayAway = 3 * time.Second
 
 // sightQuery needs no rights. The name of a WAL file begins with the timeline.

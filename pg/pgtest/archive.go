@@ -40,7 +40,7 @@ func NewArchivedPrimary(t *testing.T) *ArchivedPrimary {
 		}
 	}
 	w.MustStart(t)
-	if err := w.EnsureReplicationRole(t.Context(), Replicator, ReplicatorPassword); err != nil {
+	if err := w.Roles.EnsureReplicationRole(t.Context(), Replicator, ReplicatorPassword); err != nil {
 		t.Fatal(err)
 	}
 	return w

@@ -55,7 +55,7 @@ func NoLeftovers(t *testing.T, n *Node) {
 // Inspect looks at the data directory.
 func Inspect(t *testing.T, n *Node) pg.DataDirectory {
 	t.Helper()
-	d, err := n.Inspect(t.Context())
+	d, err := n.Data.Inspect(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -67,7 +67,7 @@ func Probe(t *testing.T, n *Node, names ...string) pg.Server {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	s, err := n.Probe(ctx, names)
+	s, err := n.Monitor.Probe(ctx, names)
 	if err != nil {
 		t.Fatal(err)
 	}

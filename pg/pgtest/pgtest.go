@@ -128,7 +128,7 @@ func Open(t *testing.T, cfg instance.Config) *instance.Instance {
 func (n *Node) End(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
-	if err := n.KillTree(ctx); err != nil {
+	if err := n.Process.KillTree(ctx); err != nil {
 		t.Error(err)
 	}
 	if t.Failed() {
@@ -201,7 +201,7 @@ func NewPrimary(t *testing.T, settings ...string) *Node {
 	})
 	n := New(t, "a")
 	copyDir(t, filepath.Join(template.dir, "data"), n.DataDir())
-	if err := n.WriteConfig(Files(settings...)); err != nil {
+	if err := n.Data.WriteConfig(Files(settings...)); err != nil {
 		t.Fatal(err)
 	}
 	return n
@@ -217,7 +217,7 @@ func copyDir(t *testing.T, from, to string) {
 // MustStart starts the server.
 func (n *Node) MustStart(t *testing.T) *Node {
 	t.Helper()
-	if err := n.Start(t.Context(), instance.StartOptions{}); err != nil {
+	if err := n.Process.Start(t.Context(), instance.StartOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	return n
@@ -226,7 +226,7 @@ func (n *Node) MustStart(t *testing.T) *Node {
 // MustStop stops the server.
 func (n *Node) MustStop(t *testing.T) {
 	t.Helper()
-	if err := n.Stop(t.Context(), guard.Fast, time.Minute); err != nil {
+	if err := n.Process.Stop(t.Context(), guard.Fast, time.Minute); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -235,10 +235,10 @@ func (n *Node) MustStop(t *testing.T) {
 func StartPrimary(t *testing.T, settings ...string) *Node {
 	t.Helper()
 	n := NewPrimary(t, settings...).MustStart(t)
-	if err := n.EnsureReplicationRole(t.Context(), Replicator, ReplicatorPassword); err != nil {
+	if err := n.Roles.EnsureReplicationRole(t.Context(), Replicator, ReplicatorPassword); err != nil {
 		t.Fatal(err)
 	}
-	if err := n.CreateSlot(t.Context(), "ram_b"); err != nil {
+	if err := n.Slots.CreateSlot(t.Context(), "ram_b"); err != nil {
 		t.Fatal(err)
 	}
 	return n

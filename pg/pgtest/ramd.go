@@ -108,14 +108,14 @@ func beRamd() int {
 		err = i.Rewind(ctx, *e.Rewind)
 	case e.Restore != nil:
 		e.Restore.Fetch = copyBackup(e.Backup)
-		_, err = i.Restore(ctx, *e.Restore)
+		_, err = i.Recovery.Restore(ctx, *e.Restore)
 	case e.Verify != nil:
 		e.Verify.Fetch = copyBackup(e.Backup)
-		_, err = i.Verify(ctx, *e.Verify)
+		_, err = i.Recovery.Verify(ctx, *e.Verify)
 	case e.Init != nil:
 		err = i.Init(ctx, *e.Init)
 	case e.Start:
-		if err = i.Start(ctx, instance.StartOptions{}); err == nil {
+		if err = i.Process.Start(ctx, instance.StartOptions{}); err == nil {
 			time.Sleep(time.Minute)
 		}
 	}

@@ -44,11 +44,11 @@ func (n *Node) SetUpstream(t *testing.T, a *Node, settings ...string) {
 // Write writes configuration files, and reloads them if the server runs.
 func (n *Node) Write(t *testing.T, f pg.ConfigFiles) {
 	t.Helper()
-	if err := n.WriteConfig(f); err != nil {
+	if err := n.Data.WriteConfig(f); err != nil {
 		t.Fatal(err)
 	}
 	if guard.Postmaster(n.DataDir()) != 0 {
-		if err := n.Reload(); err != nil {
+		if err := n.Process.Reload(); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -59,7 +59,7 @@ func Detach(t *testing.T, n *Node) instance.DetachedEnd {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	f, err := n.Detach(ctx)
+	f, err := n.Replication.Detach(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -101,7 +101,7 @@ func Promote(t *testing.T, n *Node) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	if err := n.Promote(ctx); err != nil {
+	if err := n.Replication.Promote(ctx); err != nil {
 		t.Fatal(err)
 	}
 	n.SQL(t, "CREATE TABLE public.written ()")
@@ -111,7 +111,7 @@ func Promote(t *testing.T, n *Node) {
 // Crash kills a server.
 func Crash(t *testing.T, n *Node) {
 	t.Helper()
-	if err := n.KillTree(t.Context()); err != nil {
+	if err := n.Process.KillTree(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -71,7 +71,7 @@ func newServer(t *testing.T, name string) *server {
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 		defer cancel()
-		if err := s.KillTree(ctx); err != nil {
+		if err := s.Process.KillTree(ctx); err != nil {
 			t.Error(err)
 		}
 		if t.Failed() {
@@ -95,7 +95,7 @@ func files() pg.ConfigFiles {
 
 func (s *server) start(t *testing.T) *server {
 	t.Helper()
-	if err := s.Start(t.Context(), instance.StartOptions{}); err != nil {
+	if err := s.Process.Start(t.Context(), instance.StartOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	return s
@@ -194,10 +194,10 @@ func TestBackupOfAServerIsRestoredAndVerified(t *testing.T) {
 		failing.Fetch = func(ctx context.Context, dir string, uid, gid int) error {
 			return errors.Join(o.Fetch(ctx, dir, uid, gid), broken)
 		}
-		_, err := b.Restore(t.Context(), failing)
+		_, err := b.Recovery.Restore(t.Context(), failing)
 		wantError(t, err, broken)
 	})
-	done, err := b.Restore(t.Context(), o)
+	done, err := b.Recovery.Restore(t.Context(), o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -214,7 +214,7 @@ func TestBackupOfAServerIsRestoredAndVerified(t *testing.T) {
 
 	inScratch := recovery.VerifyOptions{SystemID: e.SystemID, Fetch: fetchTo(r, e, func(dir string) string { return filepath.Join(filepath.Dir(dir), "tablespaces") })}
 	t.Run("verified beside the server", func(t *testing.T) {
-		checked, err := a.Verify(t.Context(), inScratch)
+		checked, err := a.Recovery.Verify(t.Context(), inScratch)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -231,7 +231,7 @@ func TestBackupOfAServerIsRestoredAndVerified(t *testing.T) {
 		o.Fetch = func(ctx context.Context, dir string, uid, gid int) error {
 			return Fetch(ctx, Options{Repository: r, Entry: e, Dir: dir, User: userOf(uid, gid), Logger: zerolog.Nop()})
 		}
-		_, err := a.Verify(t.Context(), o)
+		_, err := a.Recovery.Verify(t.Context(), o)
 		wantError(t, err, nil, "is not empty")
 		if got := a.sql(t, contents); got != want {
 			t.Error("the server has other contents now")
@@ -242,7 +242,7 @@ func TestBackupOfAServerIsRestoredAndVerified(t *testing.T) {
 		if err := change(filepath.Join(repository, damaged), func(b []byte) []byte { b[len(b)/2] ^= 1; return b }); err != nil {
 			t.Fatal(err)
 		}
-		_, err := a.Verify(t.Context(), inScratch)
+		_, err := a.Recovery.Verify(t.Context(), inScratch)
 		wantError(t, err, backup.ErrDamaged, damaged)
 		c := newServer(t, "c")
 		o := o
@@ -251,7 +251,7 @@ func TestBackupOfAServerIsRestoredAndVerified(t *testing.T) {
 			t.Fatal(err)
 		}
 		o.Fetch = fetchTo(r, e, func(string) string { return tablespaces })
-		_, err = c.Restore(t.Context(), o)
+		_, err = c.Recovery.Restore(t.Context(), o)
 		wantError(t, err, backup.ErrDamaged, damaged)
 		if _, err := os.Lstat(c.DataDir()); err == nil {
 			t.Error("a data directory is in place")

@@ -23,7 +23,7 @@ func TestADamagedControlFileOfAnUnknownFormatIsNotBelieved(t *testing.T) {
 	if err := os.WriteFile(path, file, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if found, err := n.Inspect(t.Context()); !errors.Is(err, pg.ErrControlDamaged) {
+	if found, err := n.Data.Inspect(t.Context()); !errors.Is(err, pg.ErrControlDamaged) {
 		t.Errorf("%+v, %v", found, err)
 	}
 }

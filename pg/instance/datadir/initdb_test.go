@@ -59,7 +59,7 @@ func TestFirstServerFromNothing(t *testing.T) {
 	if made.SystemID == 0 || made.Checkpoint == 0 {
 		t.Errorf("system identifier %s, checkpoint %s", made.SystemID, made.Checkpoint)
 	}
-	if got, err := n.ReadConfig(); err != nil || got != options.Files {
+	if got, err := n.Data.ReadConfig(); err != nil || got != options.Files {
 		t.Errorf("configuration: %v: %s", err, cmp.Diff(options.Files, got))
 	}
 	pgtest.NoLeftovers(t, n)
@@ -118,7 +118,7 @@ func TestForeignDirectoryIsNeverTouched(t *testing.T) {
 			}
 			pgtest.WantError(t, n.Init(t.Context(), datadir.InitOptions{}), datadir.ErrForeign, "move it away")
 			pgtest.WantError(t, n.Clone(t.Context(), standby.CloneOptions{}), datadir.ErrForeign, "move it away")
-			pgtest.WantError(t, n.Start(t.Context(), instance.StartOptions{}), datadir.ErrForeign)
+			pgtest.WantError(t, n.Process.Start(t.Context(), instance.StartOptions{}), datadir.ErrForeign)
 			if got := pgtest.Inspect(t, n).State; got != pg.DirForeign {
 				t.Errorf("afterwards it is %s", got)
 			}

@@ -19,7 +19,7 @@ func TestSlotsOfStandbysThatAreAway(t *testing.T) {
 		return a.SQL(t, "SELECT coalesce(string_agg(slot_name || CASE WHEN restart_lsn IS NULL THEN ' keeps nothing' ELSE '' END, ', ' ORDER BY slot_name), '') FROM pg_replication_slots")
 	}
 	for _, name := range []string{"standby_b", "standby_c"} {
-		if err := a.CreateUnusedSlot(t.Context(), name); err != nil {
+		if err := a.Slots.CreateUnusedSlot(t.Context(), name); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -36,7 +36,7 @@ func TestSlotsOfStandbysThatAreAway(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := a.CreateSlot(t.Context(), "ram_1"); err != nil {
+	if err := a.Slots.CreateSlot(t.Context(), "ram_1"); err != nil {
 		t.Fatal(err)
 	}
 	if err := outside.DropSlots(t.Context(), conn, "ram_", "ram_1"); err != nil {

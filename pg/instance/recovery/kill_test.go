@@ -47,7 +47,7 @@ func TestKilledRestoreStartsOverOrIsFinished(t *testing.T) {
 				t.Errorf("the next look finds %s, want %s", got.State, want)
 			}
 			noTempServer(t, b.BuildData())
-			done, err := b.Restore(t.Context(), o)
+			done, err := b.Recovery.Restore(t.Context(), o)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -75,7 +75,7 @@ func TestKilledRestoreStartsOverOrIsFinished(t *testing.T) {
 		if got := pgtest.Inspect(t, b).State; got != pg.DirAbsent {
 			t.Errorf("the next look finds %s", got)
 		}
-		if _, err := b.Restore(t.Context(), o); err != nil {
+		if _, err := b.Recovery.Restore(t.Context(), o); err != nil {
 			t.Fatal(err)
 		}
 		pgtest.NoLeftovers(t, b)
@@ -107,14 +107,14 @@ func TestTablespaceOfAnotherDirectoryIsNotWrittenTo(t *testing.T) {
 
 	t.Run("a verification does not replay into it", func(t *testing.T) {
 		o := recovery.VerifyOptions{Fetch: w.Fetch, RecoveryOptions: recovery.RecoveryOptions{Target: recovery.Target{Kind: recovery.TargetLatest}, RestoreCommand: w.RestoreCommand()}}
-		_, err := pgtest.New(t, "b").Verify(t.Context(), o)
+		_, err := pgtest.New(t, "b").Recovery.Verify(t.Context(), o)
 		pgtest.WantError(t, err, nil, "pg_tblspc", "take a new backup")
 	})
 	t.Run("nor a restore that keeps the old directory", func(t *testing.T) {
 		w.MustStop(t)
 		files := listFiles(t, place)
 		o := w.RestoreOptions(recovery.Target{})
-		_, err := w.Restore(t.Context(), o)
+		_, err := w.Recovery.Restore(t.Context(), o)
 		pgtest.WantError(t, err, nil, "pg_tblspc", "take a new backup")
 		if got := listFiles(t, place); got != files {
 			t.Errorf("its files were %s and are %s", files, got)
@@ -179,7 +179,7 @@ func TestKilledRestoreDoesNotLeaveItsTablespacesInTheWay(t *testing.T) {
 	if err := os.WriteFile(mine, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := b.Restore(t.Context(), o); err != nil {
+	if _, err := b.Recovery.Restore(t.Context(), o); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(half); err == nil {

@@ -67,7 +67,7 @@ func TestRestoreEndsExactlyAtItsTarget(t *testing.T) {
 					phases = append(phases, p.Phase)
 				}
 			}
-			done, err := b.Restore(t.Context(), o)
+			done, err := b.Recovery.Restore(t.Context(), o)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -88,11 +88,11 @@ func TestRestoreEndsExactlyAtItsTarget(t *testing.T) {
 			if !atMost(made.StandbyMinimum, pgtest.Inspect(t, w.Node).StandbyMinimum) {
 				t.Errorf("its standbys would need %+v, more than those of the primary that was backed up", made.StandbyMinimum)
 			}
-			if got, err := b.ReadConfig(); err != nil || got != o.Files {
+			if got, err := b.Data.ReadConfig(); err != nil || got != o.Files {
 				t.Errorf("configuration: %v: %s", err, cmp.Diff(o.Files, got))
 			}
 			pgtest.NoLeftovers(t, b)
-			again, err := b.Restore(t.Context(), recovery.RestoreOptions{Generation: 2})
+			again, err := b.Recovery.Restore(t.Context(), recovery.RestoreOptions{Generation: 2})
 			if diff := cmp.Diff(done, again); diff != "" || err != nil {
 				t.Errorf("the same again: %v %s", err, diff)
 			}
@@ -111,7 +111,7 @@ func TestRestoreEndsExactlyAtItsTarget(t *testing.T) {
 		} {
 			t.Run(name, func(t *testing.T) {
 				b := pgtest.New(t, "b")
-				_, err := b.Restore(t.Context(), w.RestoreOptions(target))
+				_, err := b.Recovery.Restore(t.Context(), w.RestoreOptions(target))
 				pgtest.WantError(t, err, recovery.ErrTarget, target.String(), "the last commit replayed is of "+before.Format("2006-01-02"), "choose an earlier target")
 				var missed *recovery.TargetError
 				if !errors.As(err, &missed) || missed.Early || missed.Reached.LSN < second || missed.Reached.Time.After(before) || missed.Reached.Time.Before(between) {
@@ -125,10 +125,10 @@ func TestRestoreEndsExactlyAtItsTarget(t *testing.T) {
 		b := pgtest.New(t, "b")
 		o := w.RestoreOptions(recovery.Target{Kind: recovery.TargetTime, Time: early})
 		o.BackupEnded = ended
-		_, err := b.Restore(t.Context(), o)
+		_, err := b.Recovery.Restore(t.Context(), o)
 		pgtest.WantError(t, err, recovery.ErrTarget, "before the end of the backup", "earlier backup")
 		absent(t, b)
-		_, err = b.Restore(t.Context(), w.RestoreOptions(recovery.Target{Kind: recovery.TargetLSN, LSN: 1 << 20}))
+		_, err = b.Recovery.Restore(t.Context(), w.RestoreOptions(recovery.Target{Kind: recovery.TargetLSN, LSN: 1 << 20}))
 		pgtest.WantError(t, err, recovery.ErrTarget, "before the end of the backup", "earlier backup")
 		absent(t, b)
 	})
@@ -136,7 +136,7 @@ func TestRestoreEndsExactlyAtItsTarget(t *testing.T) {
 		b := pgtest.New(t, "b")
 		o := w.RestoreOptions(recovery.Target{})
 		o.AtLeast = end + 1<<30
-		_, err := b.Restore(t.Context(), o)
+		_, err := b.Recovery.Restore(t.Context(), o)
 		pgtest.WantError(t, err, recovery.ErrTarget, "before "+o.AtLeast.String())
 		absent(t, b)
 	})
@@ -144,7 +144,7 @@ func TestRestoreEndsExactlyAtItsTarget(t *testing.T) {
 		b := pgtest.New(t, "b")
 		o := w.RestoreOptions(recovery.Target{})
 		o.RestoreCommand = "exit 200"
-		_, err := b.Restore(t.Context(), o)
+		_, err := b.Recovery.Restore(t.Context(), o)
 		pgtest.WantError(t, err, nil, "could not restore file", "exit code 200")
 		absent(t, b)
 	})
@@ -152,7 +152,7 @@ func TestRestoreEndsExactlyAtItsTarget(t *testing.T) {
 		b := pgtest.New(t, "b")
 		o := w.RestoreOptions(recovery.Target{Kind: recovery.TargetName, Name: "before the third"})
 		o.MinTimeline = 5
-		done, err := b.Restore(t.Context(), o)
+		done, err := b.Recovery.Restore(t.Context(), o)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -164,7 +164,7 @@ func TestRestoreEndsExactlyAtItsTarget(t *testing.T) {
 			t.Errorf("it has rows %q", got)
 		}
 		t.Run("and a standby follows it", func(t *testing.T) {
-			if err := b.CreateSlot(t.Context(), "ram_b"); err != nil {
+			if err := b.Slots.CreateSlot(t.Context(), "ram_b"); err != nil {
 				t.Fatal(err)
 			}
 			c := pgtest.New(t, "c").MustClone(t, b).MustStart(t)
@@ -176,7 +176,7 @@ func TestRestoreEndsExactlyAtItsTarget(t *testing.T) {
 		o := w.RestoreOptions(recovery.Target{})
 		o.Standby, o.Files = true, pgtest.StandbyFiles(w.Node, "")
 		o.Files.Managed += "restore_command = '" + w.RestoreCommand() + "'\n"
-		if _, err := b.Restore(t.Context(), o); err != nil {
+		if _, err := b.Recovery.Restore(t.Context(), o); err != nil {
 			t.Fatal(err)
 		}
 		if made := pgtest.Inspect(t, b); !made.Standby || !made.BackupLabel || made.Generation != 2 {
@@ -215,7 +215,7 @@ func TestRestoreRefusals(t *testing.T) {
 		b := pgtest.New(t, "b")
 		o := w.RestoreOptions(recovery.Target{})
 		o.SystemID = id + 1
-		_, err := b.Restore(t.Context(), o)
+		_, err := b.Recovery.Restore(t.Context(), o)
 		pgtest.WantError(t, err, datadir.ErrWrongSystem, "the backup", id.String())
 		absent(t, b)
 	})
@@ -227,9 +227,9 @@ func TestRestoreRefusals(t *testing.T) {
 		for _, want := range []pg.SystemID{0, id} {
 			o := w.RestoreOptions(recovery.Target{})
 			o.SystemID = want
-			_, err := b.Restore(t.Context(), o)
+			_, err := b.Recovery.Restore(t.Context(), o)
 			pgtest.WantError(t, err, datadir.ErrWrongSystem)
-			if got := pgtest.Inspect(t, b); got.Generation != 5 || b.HasReplacedData() {
+			if got := pgtest.Inspect(t, b); got.Generation != 5 || b.Data.HasReplaced() {
 				t.Errorf("generation %d is in place", got.Generation)
 			}
 		}
@@ -237,12 +237,12 @@ func TestRestoreRefusals(t *testing.T) {
 	t.Run("server that runs", func(t *testing.T) {
 		o := w.RestoreOptions(recovery.Target{})
 		o.Generation = 9
-		_, err := w.Restore(t.Context(), o)
+		_, err := w.Recovery.Restore(t.Context(), o)
 		pgtest.WantError(t, err, datadir.ErrRunning, "stop it first")
 	})
 	t.Run("target that makes no sense", func(t *testing.T) {
 		for _, target := range []recovery.Target{{Kind: "yesterday"}, {Kind: recovery.TargetTime}, {Kind: recovery.TargetLSN}, {Kind: recovery.TargetName}, {Kind: recovery.TargetName, Name: strings.Repeat("x", 64)}} {
-			_, err := pgtest.New(t, "b").Restore(t.Context(), w.RestoreOptions(target))
+			_, err := pgtest.New(t, "b").Recovery.Restore(t.Context(), w.RestoreOptions(target))
 			pgtest.WantError(t, err, nil)
 		}
 	})
@@ -255,7 +255,7 @@ func TestRestoreRefusals(t *testing.T) {
 			}
 			return os.WriteFile(filepath.Join(dir, "PG_VERSION"), []byte("99\n"), 0o600)
 		}
-		_, err := b.Restore(t.Context(), o)
+		_, err := b.Recovery.Restore(t.Context(), o)
 		pgtest.WantError(t, err, nil, "the backup is of PostgreSQL 99", "this node has")
 		absent(t, b)
 	})
@@ -268,7 +268,7 @@ func TestRestoreRefusals(t *testing.T) {
 			}
 			return os.Remove(filepath.Join(dir, "backup_label"))
 		}
-		_, err := b.Restore(t.Context(), o)
+		_, err := b.Recovery.Restore(t.Context(), o)
 		pgtest.WantError(t, err, nil, "no backup_label")
 		absent(t, b)
 	})
@@ -277,7 +277,7 @@ func TestRestoreRefusals(t *testing.T) {
 		o := w.RestoreOptions(recovery.Target{})
 		broken := errors.New("part 3 is damaged")
 		o.Fetch = func(context.Context, string, int, int) error { return broken }
-		_, err := b.Restore(t.Context(), o)
+		_, err := b.Recovery.Restore(t.Context(), o)
 		pgtest.WantError(t, err, broken)
 		absent(t, b)
 	})
@@ -296,7 +296,7 @@ func TestRestoreRefusals(t *testing.T) {
 				}
 			}
 		})
-		_, err := b.Restore(ctx, o)
+		_, err := b.Recovery.Restore(ctx, o)
 		pgtest.WantError(t, err, context.Canceled)
 		absent(t, b)
 		text, _ := os.ReadFile(waiting)
@@ -317,7 +317,7 @@ func TestRestoreKeepsWhatItReplaces(t *testing.T) {
 	w.MustStop(t)
 	o := w.RestoreOptions(recovery.Target{Kind: recovery.TargetImmediate})
 	o.SystemID = pgtest.Inspect(t, w.Node).SystemID
-	if _, err := w.Restore(t.Context(), o); err != nil {
+	if _, err := w.Recovery.Restore(t.Context(), o); err != nil {
 		t.Fatal(err)
 	}
 	if !pgtest.HasGeneration(w.DataDir()+".ram-aside-1", 1) || !pgtest.HasGeneration(w.DataDir(), 2) {
@@ -366,7 +366,7 @@ func TestPreparedTransactionsAreRestoredThatWereNotAllowedAtTheBackup(t *testing
 	b := pgtest.New(t, "b")
 	o := w.RestoreOptions(recovery.Target{})
 	o.Files = pgtest.Files("max_prepared_transactions = 3")
-	if _, err := b.Restore(t.Context(), o); err != nil {
+	if _, err := b.Recovery.Restore(t.Context(), o); err != nil {
 		t.Fatal(err)
 	}
 	b.MustStart(t)

@@ -27,7 +27,7 @@ func TestRestoreFollowsTheTimelineThatItIsTold(t *testing.T) {
 	b := &pgtest.ArchivedPrimary{Node: pgtest.New(t, "b"), Archive: w.Archive, Backup: w.Backup}
 	o := w.RestoreOptions(recovery.Target{Kind: recovery.TargetName, Name: "fork"})
 	o.Files = pgtest.Files("archive_mode = on", "archive_command = 'cp %p "+w.Archive+"/%f'")
-	if _, err := b.Restore(t.Context(), o); err != nil {
+	if _, err := b.Recovery.Restore(t.Context(), o); err != nil {
 		t.Fatal(err)
 	}
 	b.MustStart(t)
@@ -47,7 +47,7 @@ func TestRestoreFollowsTheTimelineThatItIsTold(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := pgtest.New(t, "c")
-			done, err := c.Restore(t.Context(), w.RestoreOptions(test.target))
+			done, err := c.Recovery.Restore(t.Context(), w.RestoreOptions(test.target))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -66,7 +66,7 @@ func TestRestoreFollowsTheTimelineThatItIsTold(t *testing.T) {
 		o := w.RestoreOptions(recovery.Target{Timeline: 1})
 		o.MinTimeline = 6
 		o.Files = pgtest.Files("archive_mode = on", "archive_command = 'cp %p "+w.Archive+"/%f'")
-		if done, err := c.Restore(t.Context(), o); err != nil || done.Timeline != 6 {
+		if done, err := c.Recovery.Restore(t.Context(), o); err != nil || done.Timeline != 6 {
 			t.Fatalf("recovered to %+v: %v", done, err)
 		}
 		c.MustStart(t)
@@ -79,7 +79,7 @@ func TestRestoreFollowsTheTimelineThatItIsTold(t *testing.T) {
 			}
 		}
 		d := pgtest.New(t, "d")
-		if _, err := d.Restore(t.Context(), w.RestoreOptions(recovery.Target{Timeline: 6})); err != nil {
+		if _, err := d.Recovery.Restore(t.Context(), w.RestoreOptions(recovery.Target{Timeline: 6})); err != nil {
 			t.Fatal(err)
 		}
 		d.MustStart(t)
@@ -89,7 +89,7 @@ func TestRestoreFollowsTheTimelineThatItIsTold(t *testing.T) {
 	})
 	t.Run("one that is not there", func(t *testing.T) {
 		c := pgtest.New(t, "c")
-		_, err := c.Restore(t.Context(), w.RestoreOptions(recovery.Target{Timeline: 7}))
+		_, err := c.Recovery.Restore(t.Context(), w.RestoreOptions(recovery.Target{Timeline: 7}))
 		pgtest.WantError(t, err, nil, "recovery target timeline 7 does not exist")
 		absent(t, c)
 	})

@@ -57,7 +57,7 @@ func TestVerifyLooksAtEveryPageAndIndexBesideARunningServer(t *testing.T) {
 			phases = append(phases, p.Phase)
 		}
 	}
-	got, err := w.Verify(t.Context(), o)
+	got, err := w.Recovery.Verify(t.Context(), o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -77,7 +77,7 @@ func TestVerifyLooksAtEveryPageAndIndexBesideARunningServer(t *testing.T) {
 		o := recovery.VerifyOptions{Fetch: w.Fetch, SkipIndexes: true, RecoveryOptions: recovery.RecoveryOptions{
 			Target: recovery.Target{Kind: recovery.TargetLatest}, RestoreCommand: w.RestoreCommand(),
 		}}
-		further, err := w.Verify(t.Context(), o)
+		further, err := w.Recovery.Verify(t.Context(), o)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -86,7 +86,7 @@ func TestVerifyLooksAtEveryPageAndIndexBesideARunningServer(t *testing.T) {
 		}
 	})
 	t.Run("backup of another cluster", func(t *testing.T) {
-		_, err := w.Verify(t.Context(), recovery.VerifyOptions{Fetch: w.Fetch, SystemID: id + 1})
+		_, err := w.Recovery.Verify(t.Context(), recovery.VerifyOptions{Fetch: w.Fetch, SystemID: id + 1})
 		pgtest.WantError(t, err, datadir.ErrWrongSystem)
 		noScratch(t, w.Node)
 	})
@@ -104,7 +104,7 @@ func TestVerifyLooksAtEveryPageAndIndexBesideARunningServer(t *testing.T) {
 						cancel()
 					}
 				}
-				_, err := w.Verify(ctx, o)
+				_, err := w.Recovery.Verify(ctx, o)
 				pgtest.WantError(t, err, context.Canceled)
 				noScratch(t, w.Node)
 			})
@@ -112,13 +112,13 @@ func TestVerifyLooksAtEveryPageAndIndexBesideARunningServer(t *testing.T) {
 	})
 	t.Run("only one at a time", func(t *testing.T) {
 		o := recovery.VerifyOptions{Fetch: func(ctx context.Context, _ string, _, _ int) error {
-			_, err := w.Verify(ctx, recovery.VerifyOptions{Fetch: w.Fetch})
-			if removeErr := w.RemoveScratch(ctx, ""); removeErr != nil {
+			_, err := w.Recovery.Verify(ctx, recovery.VerifyOptions{Fetch: w.Fetch})
+			if removeErr := w.Recovery.RemoveScratch(ctx, ""); removeErr != nil {
 				t.Error(removeErr)
 			}
 			return err
 		}}
-		_, err := w.Verify(t.Context(), o)
+		_, err := w.Recovery.Verify(t.Context(), o)
 		pgtest.WantError(t, err, recovery.ErrScratchBusy, "wait for it or cancel it")
 		noScratch(t, w.Node)
 	})
@@ -127,9 +127,9 @@ func TestVerifyLooksAtEveryPageAndIndexBesideARunningServer(t *testing.T) {
 		if err := os.MkdirAll(filepath.Join(dir, "photos"), 0o755); err != nil {
 			t.Fatal(err)
 		}
-		_, err := w.Verify(t.Context(), recovery.VerifyOptions{Fetch: w.Fetch, Dir: dir})
+		_, err := w.Recovery.Verify(t.Context(), recovery.VerifyOptions{Fetch: w.Fetch, Dir: dir})
 		pgtest.WantError(t, err, nil, "is in the way", "move it away")
-		pgtest.WantError(t, w.RemoveScratch(t.Context(), dir), nil, "is in the way")
+		pgtest.WantError(t, w.Recovery.RemoveScratch(t.Context(), dir), nil, "is in the way")
 		if _, err := os.Stat(filepath.Join(dir, "photos")); err != nil {
 			t.Error(err)
 		}
@@ -138,7 +138,7 @@ func TestVerifyLooksAtEveryPageAndIndexBesideARunningServer(t *testing.T) {
 		o := recovery.VerifyOptions{Fetch: func(ctx context.Context, dir string, uid, gid int) error {
 			return errors.Join(w.Fetch(ctx, dir, uid, gid), os.Symlink(w.Dir, filepath.Join(dir, "pg_tblspc", "16400")))
 		}}
-		_, err := w.Verify(t.Context(), o)
+		_, err := w.Recovery.Verify(t.Context(), o)
 		pgtest.WantError(t, err, nil, "tablespace 16400", "outside", "nothing was started")
 		noScratch(t, w.Node)
 	})
@@ -155,7 +155,7 @@ func TestVerifyNamesDamagedPages(t *testing.T) {
 	flip(t, filepath.Join(w.Backup, file), 3*8192+4000)
 	flip(t, filepath.Join(w.Backup, file), 7*8192+4000)
 	b := pgtest.New(t, "b")
-	checked, err := b.Verify(t.Context(), recovery.VerifyOptions{Fetch: w.Fetch})
+	checked, err := b.Recovery.Verify(t.Context(), recovery.VerifyOptions{Fetch: w.Fetch})
 	pgtest.WantError(t, err, recovery.ErrCorrupt, "2 pages", file+" block 3, "+file+" block 7")
 	if checked.LSN == 0 || checked.Timeline != 2 {
 		t.Errorf("it does not say how far it came: %+v", checked)
@@ -195,7 +195,7 @@ func TestVerifyNamesDamagedIndexes(t *testing.T) {
 	w.SQL(t, "CREATE OR REPLACE FUNCTION public.f(n int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT -n'")
 	w.BackUp(t)
 	b := pgtest.New(t, "b")
-	checked, err := b.Verify(t.Context(), recovery.VerifyOptions{Fetch: w.Fetch})
+	checked, err := b.Recovery.Verify(t.Context(), recovery.VerifyOptions{Fetch: w.Fetch})
 	pgtest.WantError(t, err, recovery.ErrCorrupt, "1 indexes", "database postgres, index public.outdated", "lacks matching index tuple")
 	if checked.Pages == 0 || checked.Indexes == 0 {
 		t.Errorf("checked %+v", checked)
@@ -213,7 +213,7 @@ func TestVerifyWithoutChecksumsSaysSo(t *testing.T) {
 	w.BackUp(t)
 	var said strings.Builder
 	b := pgtest.New(t, "b", func(c *instance.Config) { c.Logger = zerolog.New(&said) })
-	checked, err := b.Verify(t.Context(), recovery.VerifyOptions{Fetch: w.Fetch, SkipIndexes: true})
+	checked, err := b.Recovery.Verify(t.Context(), recovery.VerifyOptions{Fetch: w.Fetch, SkipIndexes: true})
 	if err != nil || checked.Checksums || checked.Pages != 0 {
 		t.Errorf("%+v, %v", checked, err)
 	}
@@ -233,10 +233,10 @@ func TestKilledVerificationIsClearedAway(t *testing.T) {
 			b := pgtest.New(t, "b")
 			pgtest.DieAt(t, pgtest.RamdTask{Config: b.Plain(), Verify: &recovery.VerifyOptions{}, Backup: w.Backup, DieAt: step})
 			if step == "fetched" {
-				if _, err := b.Verify(t.Context(), recovery.VerifyOptions{Fetch: w.Fetch, SkipIndexes: true}); err != nil {
+				if _, err := b.Recovery.Verify(t.Context(), recovery.VerifyOptions{Fetch: w.Fetch, SkipIndexes: true}); err != nil {
 					t.Error(err)
 				}
-			} else if err := b.RemoveScratch(t.Context(), ""); err != nil {
+			} else if err := b.Recovery.RemoveScratch(t.Context(), ""); err != nil {
 				t.Error(err)
 			}
 			noScratch(t, b)
@@ -251,7 +251,7 @@ func TestKilledVerificationIsClearedAway(t *testing.T) {
 			found, err := guard.Processes(data)
 			return err == nil && len(found) >= 2
 		})
-		if err := b.RemoveScratch(t.Context(), ""); err != nil {
+		if err := b.Recovery.RemoveScratch(t.Context(), ""); err != nil {
 			t.Error(err)
 		}
 		if found, _ := guard.Processes(data); len(found) == 0 {
@@ -259,7 +259,7 @@ func TestKilledVerificationIsClearedAway(t *testing.T) {
 		}
 		pgtest.Kill(t, cmd.Process.Pid, syscall.SIGKILL)
 		_ = cmd.Wait()
-		if err := b.RemoveScratch(t.Context(), ""); err != nil {
+		if err := b.Recovery.RemoveScratch(t.Context(), ""); err != nil {
 			t.Error(err)
 		}
 		noScratch(t, b)
@@ -289,7 +289,7 @@ func TestPrivateServerIsReachedByNobody(t *testing.T) {
 			t.Errorf("%+v %v", file, err)
 		}
 	}
-	if _, err := b.Verify(t.Context(), o); err != nil {
+	if _, err := b.Recovery.Verify(t.Context(), o); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(filepath.Join(w.Archive, "mine")); err == nil {

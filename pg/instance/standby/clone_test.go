@@ -32,7 +32,7 @@ func TestCloneStreamsFromItsSource(t *testing.T) {
 	if made.SystemID != pgtest.Inspect(t, a).SystemID || made.Generation != 2 || !made.Standby {
 		t.Errorf("made %+v", made)
 	}
-	if got, err := b.ReadConfig(); err != nil || got != pgtest.StandbyFiles(a, "ram_b") {
+	if got, err := b.Data.ReadConfig(); err != nil || got != pgtest.StandbyFiles(a, "ram_b") {
 		t.Errorf("configuration: %v: %s", err, cmp.Diff(pgtest.StandbyFiles(a, "ram_b"), got))
 	}
 	pgtest.NoLeftovers(t, b)
@@ -78,7 +78,7 @@ func TestCloneKeepsTheOldDirectoryUntilToldOtherwise(t *testing.T) {
 	if err := os.Mkdir(retired, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := b.RemoveReplacedData(t.Context(), datadir.KeepWAL{}); err != nil {
+	if err := b.Data.RemoveReplaced(t.Context(), datadir.KeepWAL{}); err != nil {
 		t.Fatal(err)
 	}
 	beside, _ := filepath.Glob(b.DataDir() + ".*")

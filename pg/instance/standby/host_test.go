@@ -64,7 +64,7 @@ func TestNodeKeepsItsCertificate(t *testing.T) {
 			giveCertificate(t, b)
 			files := pgtest.Files()
 			files.Managed += withCertificate
-			if err := a.WriteConfig(files); err != nil {
+			if err := a.Data.WriteConfig(files); err != nil {
 				t.Fatal(err)
 			}
 			replace(t, a, b)
@@ -88,7 +88,7 @@ func TestCloneKeepsWALOnItsDisk(t *testing.T) {
 		o := pgtest.CloneOptions(t, a)
 		o.Generation = generation
 		pgtest.DieAt(t, pgtest.RamdTask{Config: b.Plain(), Clone: &o, DieAt: "new directory built"})
-		if err := errors.Join(b.Clone(t.Context(), o), b.RemoveReplacedData(t.Context(), datadir.KeepWAL{})); err != nil {
+		if err := errors.Join(b.Clone(t.Context(), o), b.Data.RemoveReplaced(t.Context(), datadir.KeepWAL{})); err != nil {
 			t.Fatal(err)
 		}
 		there, _ := filepath.Glob(first + "*")
@@ -103,10 +103,10 @@ func TestCloneKeepsWALOnItsDisk(t *testing.T) {
 		b.MustStop(t)
 	}
 	clone(3, first, first+".ram-b-3") // what ram has not made stays
-	if kept, err := b.Kept(); err != nil || len(kept) != 1 || kept[0].Path != first {
+	if kept, err := b.Data.Kept(); err != nil || len(kept) != 1 || kept[0].Path != first {
 		t.Fatalf("kept: %+v, %v", kept, err)
 	}
-	if err := b.RemoveKept([]string{first}); err != nil {
+	if err := b.Data.RemoveKept([]string{first}); err != nil {
 		t.Fatal(err)
 	}
 	clone(4, first+".ram-b-4")

@@ -104,7 +104,7 @@ func TestHalfRewoundDirectoryNeedsACopy(t *testing.T) {
 	if got := pgtest.Inspect(t, a); !got.Rewinding || got.Generation != 1 || got.SystemID != was {
 		t.Errorf("without a control file: %+v", got)
 	}
-	pgtest.WantError(t, a.Start(t.Context(), instance.StartOptions{}), nil, "begun and not finished", "needs a new copy")
+	pgtest.WantError(t, a.Process.Start(t.Context(), instance.StartOptions{}), nil, "begun and not finished", "needs a new copy")
 	o.Source["port"] = strconv.Itoa(b.Config.Port)
 	pgtest.WantError(t, a.Rewind(t.Context(), o), standby.ErrRewindImpossible)
 	c := pgtest.CloneOptions(t, b)

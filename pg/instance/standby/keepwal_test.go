@@ -13,7 +13,7 @@ func TestTransactionsThatAreRewoundAreKept(t *testing.T) {
 		t.Skip("integration test")
 	}
 	a, b := pgtest.Pair(t)
-	if err := a.CreateSlot(t.Context(), "ram_c"); err != nil {
+	if err := a.Slots.CreateSlot(t.Context(), "ram_c"); err != nil {
 		t.Fatal(err)
 	}
 	c := pgtest.New(t, "c")
@@ -35,7 +35,7 @@ func TestTransactionsThatAreRewoundAreKept(t *testing.T) {
 		t.Fatal(err)
 	}
 	wantFollows(t, a, b, 1)
-	kept, err := a.Kept()
+	kept, err := a.Data.Kept()
 	if err != nil || len(kept) != 1 || kept[0].WAL == nil {
 		t.Fatalf("kept: %+v, %v", kept, err)
 	}
@@ -77,10 +77,10 @@ func TestTransactionsOfAReplacedCopyAreKept(t *testing.T) {
 		t.Fatal(err)
 	}
 	keep := datadir.KeepWAL{Why: "b was promoted without them", Timeline: pgtest.Probe(t, b).Timeline, MinGeneration: 1}
-	if err := a.RemoveReplacedData(t.Context(), keep); err != nil {
+	if err := a.Data.RemoveReplaced(t.Context(), keep); err != nil {
 		t.Fatal(err)
 	}
-	kept, err := a.Kept()
+	kept, err := a.Data.Kept()
 	if err != nil || len(kept) != 1 || kept[0].WAL == nil || kept[0].WAL.Transactions != 1 {
 		t.Errorf("kept: %+v, %v", kept, err)
 	}

@@ -30,13 +30,13 @@ func rewindOptions(t *testing.T, n, to *pgtest.Node) standby.RewindOptions {
 // a.
 func failOver(t *testing.T, a, b *pgtest.Node, diverge func()) {
 	t.Helper()
-	if err := b.WriteConfig(pgtest.DetachedFiles()); err != nil {
+	if err := b.Data.WriteConfig(pgtest.DetachedFiles()); err != nil {
 		t.Fatal(err)
 	}
 	pgtest.Detach(t, b)
 	diverge()
 	pgtest.Promote(t, b)
-	if err := b.CreateSlot(t.Context(), "ram_b"); err != nil {
+	if err := b.Slots.CreateSlot(t.Context(), "ram_b"); err != nil {
 		t.Fatal(err)
 	}
 	b.SQL(t, "INSERT INTO public.t VALUES (100)")
@@ -89,7 +89,7 @@ func TestFormerPrimaryIsRewound(t *testing.T) {
 				t.Fatal(err)
 			}
 			pgtest.Crash(t, a)
-			pgtest.WaitClosed(t, "the server's end", a.Exited())
+			pgtest.WaitClosed(t, "the server's end", a.Process.Exited())
 			// PostgreSQL asks only whether a process of its own user has the ID.
 			_, rest, _ := strings.Cut(string(lock), "\n")
 			other := pgtest.OrdinaryProcess(t, a)
@@ -110,14 +110,14 @@ func TestFormerPrimaryIsRewound(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			a, b := pgtest.Pair(t)
-			before, err := a.ReadConfig()
+			before, err := a.Data.ReadConfig()
 			if err != nil {
 				t.Fatal(err)
 			}
 			failOver(t, a, b, func() { end(t, a) })
 			rewind(t, a, b)
 			before.Standby = true
-			if got, err := a.ReadConfig(); err != nil || got != before {
+			if got, err := a.Data.ReadConfig(); err != nil || got != before {
 				t.Errorf("it has another configuration than before: %v, %+v", err, got)
 			}
 			// The work is done already, so no server is needed.
@@ -163,7 +163,7 @@ func TestStandbyAheadOfTheForkIsRewound(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			a, b := pgtest.Pair(t)
-			if err := a.CreateSlot(t.Context(), "ram_c"); err != nil {
+			if err := a.Slots.CreateSlot(t.Context(), "ram_c"); err != nil {
 				t.Fatal(err)
 			}
 			c := pgtest.New(t, "c")
@@ -200,7 +200,7 @@ func TestStandbyAheadOfTheForkIsRewound(t *testing.T) {
 // else, and pg_rewind would not notice.
 func TestStandbyThatEndsBeforeTheForkIsNotRewound(t *testing.T) {
 	a, b := pgtest.Pair(t)
-	if err := a.CreateSlot(t.Context(), "ram_c"); err != nil {
+	if err := a.Slots.CreateSlot(t.Context(), "ram_c"); err != nil {
 		t.Fatal(err)
 	}
 	c := pgtest.New(t, "c")

@@ -17,7 +17,7 @@ func TestCloneOfTablespaces(t *testing.T) {
 	a := pgtest.NewArchivedPrimary(t)
 	first := a.WithTablespace(t, "first")
 	a.SQL(t, "CREATE TABLE public.t TABLESPACE first AS SELECT 1 AS n")
-	if err := a.CreateSlot(t.Context(), "ram_b"); err != nil {
+	if err := a.Slots.CreateSlot(t.Context(), "ram_b"); err != nil {
 		t.Fatal(err)
 	}
 	b := pgtest.New(t, "b")
@@ -54,7 +54,7 @@ func TestCloneOfTablespaces(t *testing.T) {
 		if want := first + ".ram-b-3"; third != want {
 			t.Errorf("it is in %s, want %s", third, want)
 		}
-		if err := b.RemoveReplacedData(t.Context(), datadir.KeepWAL{}); err != nil {
+		if err := b.Data.RemoveReplaced(t.Context(), datadir.KeepWAL{}); err != nil {
 			t.Fatal(err)
 		}
 		left, _ := filepath.Glob(first + "*")

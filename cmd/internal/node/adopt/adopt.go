@@ -102,7 +102,7 @@ const FormerFile = "former-server.json"
 
 // ReadFormer reads FormerFile. known is false if ram has never tried to adopt the server.
 func ReadFormer(inst *instance.Instance) (former Former, known bool, err error) {
-	known, err = inst.ReadState(FormerFile, &former)
+	known, err = inst.Data.ReadState(FormerFile, &former)
 	return former, known, err
 }
 
@@ -115,7 +115,7 @@ func Observe(inst *instance.Instance, a state.Assignment, observed *nodeplan.Hos
 	observed.AdoptionFailed, observed.GivenBack = former.failureFor(*a.Adoption)
 	observed.Manager, observed.ManagerReturns = observeManager(inst)
 	if a.MakesWay() && observed.Server.State == pg.ServerStopped {
-		unarchived, err := inst.Unarchived()
+		unarchived, err := inst.Data.Unarchived()
 		observed.Unarchived = unarchived > 0
 		return err
 	}
@@ -158,7 +158,7 @@ func (s Server) adopt(ctx context.Context, a state.Assignment) error {
 	if err := s.Host.WriteSecretFiles(a); err != nil {
 		return err
 	}
-	if err := s.Instance.PrepareShutdown(ctx); err != nil {
+	if err := s.Instance.Replication.PrepareShutdown(ctx); err != nil {
 		return err
 	}
 	if a.Role == state.RolePrimary {
@@ -169,14 +169,14 @@ func (s Server) adopt(ctx context.Context, a state.Assignment) error {
 	if err := s.checkRole(ctx, a); err != nil {
 		return err
 	}
-	if err := s.Instance.WriteState(FormerFile, former); err != nil {
+	if err := s.Instance.Data.WriteState(FormerFile, former); err != nil {
 		return err
 	}
 	if err := former.StartedBy.Disable(s.Instance.SystemUser()); err != nil {
 		return fmt.Errorf("PostgreSQL was not stopped, because the host would start it at boot, outside of ram: %w", err)
 	}
 	// From here on the server is restarted, also by another ramd.
-	if err := s.Instance.AdoptData(former.Files, a.Generation); err != nil {
+	if err := s.Instance.Data.Adopt(former.Files, a.Generation); err != nil {
 		return errors.Join(err, former.StartedBy.Enable(s.Instance.SystemUser()))
 	}
 	s.Log.Info().Int("pid", former.Server.PID).Msg("taking over PostgreSQL: stopping the server that ramd did not start")
@@ -188,7 +188,7 @@ const stopTimeout = time.Minute
 
 // restart restarts a server with ramd's configuration for the first time.
 func (s Server) restart(ctx context.Context, a state.Assignment) error {
-	stop := func() error { return s.Instance.Stop(ctx, guard.Fast, stopTimeout) }
+	stop := func() error { return s.Instance.Process.Stop(ctx, guard.Fast, stopTimeout) }
 	if err := withoutManager(s.Instance, replacesPrimary(a), stop); err != nil {
 		return err
 	}
@@ -227,10 +227,10 @@ func replacesPrimary(a state.Assignment) bool {
 // minute ago.
 func (s Server) checkRole(ctx context.Context, a state.Assignment) (err error) {
 	var now nodeplan.HostState
-	if now.Data, err = s.Instance.Inspect(ctx); err != nil {
+	if now.Data, err = s.Instance.Data.Inspect(ctx); err != nil {
 		return err
 	}
-	if now.Server, err = s.Instance.Probe(ctx, nil); err != nil {
+	if now.Server, err = s.Instance.Monitor.Probe(ctx, nil); err != nil {
 		return err
 	}
 	if reason := nodeplan.OtherRole(a, now); reason != "" {
@@ -242,7 +242,7 @@ func (s Server) checkRole(ctx context.Context, a state.Assignment) (err error) {
 // inspectOutside reads from a running server what has to be known of it later. It returns an error if somebody else would start or
 // stop the server.
 func (s Server) inspectOutside(ctx context.Context, a state.Assignment) (former Former, found pg.ExistingServer, err error) {
-	server, is := s.Instance.Outside()
+	server, is := s.Instance.Sessions.Outside()
 	if !is {
 		return former, found, errors.New("PostgreSQL has ended: start it as you did before")
 	}
@@ -272,7 +272,7 @@ func (s Server) inspectOutside(ctx context.Context, a state.Assignment) (former 
 	if a.Role == state.RoleStandby {
 		former.Conninfo = outside.ConninfoWithName(found.Setting("primary_conninfo"), found.Setting("cluster_name"))
 	}
-	former.Files, err = s.Instance.ConfigNames()
+	former.Files, err = s.Instance.Data.ConfigNames()
 	return former, found, err
 }
 
@@ -287,7 +287,7 @@ func (s Server) giveBackIfStopped(ctx context.Context, a state.Assignment, failu
 		return errors.Join(failure, err)
 	}
 	former.Failed, former.Run = strings.Join(strings.Fields(failure.Error()), " "), a.Adoption.Run
-	if err := s.Instance.WriteState(FormerFile, former); err != nil {
+	if err := s.Instance.Data.WriteState(FormerFile, former); err != nil {
 		return errors.Join(failure, err)
 	}
 	return errors.Join(failure, s.giveBack(context.WithoutCancel(ctx)))
@@ -303,8 +303,8 @@ func (s Server) giveBack(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if _, runs := s.Instance.Outside(); !runs { // an interrupted call may have started it
-		if err := s.Instance.GiveBackData(former.Files); err != nil {
+	if _, runs := s.Instance.Sessions.Outside(); !runs { // an interrupted call may have started it
+		if err := s.Instance.Data.GiveBack(former.Files); err != nil {
 			return fmt.Errorf("put back the configuration files of PostgreSQL: %w", err)
 		}
 		s.Log.Warn().Str("reason", former.Failed).Msg("PostgreSQL did not start with the configuration of the spec: starting it as it was before")
@@ -316,11 +316,11 @@ func (s Server) giveBack(ctx context.Context) error {
 		s.Log.Error().Err(err).Msg("the host does not start PostgreSQL at the next boot: write auto into start.conf")
 	}
 	wakeManager(s.Instance)
-	if _, err := former.Server.AwaitReady(ctx, s.Instance.SystemUser(), s.Instance.DataDir(), s.Instance.Outside, giveBackTimeout); err != nil {
+	if _, err := former.Server.AwaitReady(ctx, s.Instance.SystemUser(), s.Instance.DataDir(), s.Instance.Sessions.Outside, giveBackTimeout); err != nil {
 		return fmt.Errorf("with its former configuration: %w", err)
 	}
 	former.GivenBack = true
-	return s.Instance.WriteState(FormerFile, former)
+	return s.Instance.Data.WriteState(FormerFile, former)
 }
 
 // Confirm notes that a server runs as assigned, so that it never gets its former configuration back. Only after that may the
@@ -334,12 +334,12 @@ func Confirm(ctx context.Context, inst *instance.Instance, a state.Assignment) e
 		return err
 	}
 	if manager, runs := outside.FindManager(inst.SystemUser(), inst.DataDir()); runs && a.Role == state.RoleStandby {
-		if err := manager.AwaitPaused(ctx, inst.ConnectTo); err != nil {
+		if err := manager.AwaitPaused(ctx, inst.Sessions.ConnectTo); err != nil {
 			return err
 		}
 	}
 	former.Adopted = true
-	return inst.WriteState(FormerFile, former)
+	return inst.Data.WriteState(FormerFile, former)
 }
 
 // ReadSettings reads the settings of a running server, and whom it lets in.
@@ -372,7 +372,7 @@ func awaitArchived(ctx context.Context, inst *instance.Instance) error {
 	ctx, cancel := context.WithTimeout(ctx, unarchivedTimeout)
 	defer cancel()
 	for {
-		waiting, err := inst.Unarchived()
+		waiting, err := inst.Data.Unarchived()
 		if err != nil || waiting == 0 {
 			return err
 		}

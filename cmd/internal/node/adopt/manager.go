@@ -68,5 +68,5 @@ func (s Server) endManager(ctx context.Context) error {
 		return err
 	}
 	former.ManagerEnded = true
-	return s.Instance.WriteState(FormerFile, former)
+	return s.Instance.Data.WriteState(FormerFile, former)
 }

@@ -49,7 +49,7 @@ func (h adoptionHost) WriteConfig(a state.Assignment) error {
 	observed := h.m.lastObserved
 	h.m.mu.Unlock()
 	observed.Server = pg.Server{State: pg.ServerStopped}
-	return h.inst.WriteConfig(pgconf.FilesFor(a, h.m.configPaths(h.inst, a, observed)))
+	return h.inst.Data.WriteConfig(pgconf.FilesFor(a, h.m.configPaths(h.inst, a, observed)))
 }
 
 func (h adoptionHost) Start(ctx context.Context, a state.Assignment, holdsClients bool) error {

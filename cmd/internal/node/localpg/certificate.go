@@ -88,7 +88,7 @@ func (m *Manager) updateCertificate(inst *instance.Instance, rec *state.Record, 
 	}
 	current, replaced, err := m.ensureCertificate(inst, a, false)
 	if err == nil && replaced {
-		err = inst.Reload()
+		err = inst.Process.Reload()
 	}
 	if err != nil {
 		if text := err.Error(); text != m.certificateFile.logged { // it may be for want of disk space
@@ -135,7 +135,7 @@ func (m *Manager) checkCertificate(inst *instance.Instance, a state.Assignment, 
 		err = transport.VerifyPostgres(ctx, a.Server.Host, a.Server.Port, want, authorities)
 	}
 	if errors.Is(err, transport.ErrOtherCertificate) {
-		err = errors.Join(err, inst.Reload())
+		err = errors.Join(err, inst.Process.Reload())
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()

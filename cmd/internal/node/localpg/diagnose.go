@@ -64,7 +64,7 @@ func (m *Manager) diagnose(ctx context.Context, inst *instance.Instance, c *spec
 }
 
 func (d *diagnostics) readLog(inst *instance.Instance, generation uint64, now time.Time) {
-	if fault := inst.NewLoggedFault(); fault != "" {
+	if fault := inst.Monitor.NewLoggedFault(); fault != "" {
 		d.loggedFault, d.loggedAt = fault, now
 	}
 	if d.generation != generation || now.Sub(d.loggedAt) > loggedFaultMemory {
@@ -75,7 +75,7 @@ func (d *diagnostics) readLog(inst *instance.Instance, generation uint64, now ti
 func (d *diagnostics) check(ctx context.Context, inst *instance.Instance, c *spec.Cluster, now time.Time) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	found, err := inst.Diagnose(ctx, instance.RoleSettingFilter{
+	found, err := inst.Monitor.Diagnose(ctx, instance.RoleSettingFilter{
 		Important: pgconf.GuardedSettings(), Other: pgconf.ParameterNames(c), Roles: pgconf.OwnRoles(),
 	})
 	d.due = now.Add(diagnoseInterval)
@@ -150,7 +150,7 @@ func (m *Manager) resetOverrides(ctx context.Context, inst *instance.Instance, c
 		m.mu.Lock()
 		m.diagnostics.due = time.Time{}
 		m.mu.Unlock()
-		if err := inst.ResetRoleSetting(ctx, o.RoleSetting); err != nil {
+		if err := inst.Monitor.ResetRoleSetting(ctx, o.RoleSetting); err != nil {
 			return err
 		}
 	}

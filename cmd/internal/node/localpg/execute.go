@@ -31,7 +31,7 @@ func (m *Manager) Execute(ctx context.Context, a state.Assignment, action nodepl
 		return err
 	}
 	if a.Role != state.RolePrimary {
-		if err := inst.AdmitClients(ctx); err != nil {
+		if err := inst.Clients.AdmitClients(ctx); err != nil {
 			m.log.Warn().Err(err).Msg("clients may wait for PostgreSQL on this node, although it is not the primary any more")
 		}
 	}
@@ -79,9 +79,9 @@ func (m *Manager) execute(
 	case nodeplan.ActReload:
 		return reload(ctx, inst, a)
 	case nodeplan.ActKill:
-		return inst.KillTree(ctx)
+		return inst.Process.KillTree(ctx)
 	case nodeplan.ActShutDown:
-		return inst.ShutDownForSwitchover(ctx, switchoverStopTimeout)
+		return inst.Replication.ShutDownForSwitchover(ctx, switchoverStopTimeout)
 	case nodeplan.ActDetach:
 		return m.detach(ctx, inst, a)
 	case nodeplan.ActReplay:
@@ -95,13 +95,13 @@ func (m *Manager) execute(
 	case nodeplan.ActFinish:
 		return m.finish(ctx, inst, a)
 	case nodeplan.ActRetireData:
-		keptAs, err := inst.RetireDataDir(ctx, time.Now().UTC(), action.Reason)
+		keptAs, err := inst.Data.Retire(ctx, time.Now().UTC(), action.Reason)
 		if err == nil && keptAs != "" {
 			m.log.Info().Str("kept", keptAs).Msg("renamed the data directory of PostgreSQL; delete it when its data are not needed any more")
 		}
 		return err
 	case nodeplan.ActDeleteReplaced:
-		return errors.Join(inst.RemoveReplacedData(ctx, m.walToKeep(ctx, a)), m.removeFormerData(inst, a))
+		return errors.Join(inst.Data.RemoveReplaced(ctx, m.walToKeep(ctx, a)), m.removeFormerData(inst, a))
 	}
 	return fmt.Errorf("this version of ramd does not know the action %q: upgrade ramd on this node", action.Kind)
 }
@@ -120,7 +120,7 @@ const finalCommitTimeout = 3 * time.Second
 func (m *Manager) commitBeforeRestore(ctx context.Context, inst *instance.Instance) {
 	ctx, cancel := context.WithTimeout(ctx, finalCommitTimeout)
 	defer cancel()
-	if err := inst.WriteProbe(ctx); err != nil {
+	if err := inst.Monitor.WriteProbe(ctx); err != nil {
 		m.log.Debug().Err(err).Msg("could not commit a last transaction before the restore; recovery to a time shortly before now may not find its target")
 	}
 }
@@ -176,13 +176,13 @@ func (m *Manager) start(ctx context.Context, inst *instance.Instance, a state.As
 			}
 			options.Term = a.Term
 		}
-		return inst.Start(ctx, options)
+		return inst.Process.Start(ctx, options)
 	}
 	if a.Role == state.RolePrimary {
 		if _, err = m.remainingLease(a.Term); err != nil {
 			return err
 		}
-		if err = inst.RecordStart(a.Serial, a.Timeline); err != nil {
+		if err = inst.History.RecordStart(a.Serial, a.Timeline); err != nil {
 			return err
 		}
 	}
@@ -215,19 +215,19 @@ func (m *Manager) writeConfig(ctx context.Context, inst *instance.Instance, a st
 	if err := m.writeSecretFiles(inst, a); err != nil {
 		return err
 	}
-	if err := inst.WriteConfig(pgconf.FilesFor(a, m.configPaths(inst, a, observed))); err != nil {
+	if err := inst.Data.WriteConfig(pgconf.FilesFor(a, m.configPaths(inst, a, observed))); err != nil {
 		return err
 	}
 	switch {
 	case observed.Server.State == pg.ServerStarting:
-		return inst.Reload()
+		return inst.Process.Reload()
 	case observed.Server.State != pg.ServerRunning:
 		return nil
 	case observed.Refusal != "":
 	case a.Detached():
 		return m.detach(ctx, inst, a)
 	case observed.Server.Recovery && !observed.Server.Receiver.Streaming():
-		if err := inst.ReconnectUpstream(ctx); err != nil {
+		if err := inst.Replication.ReconnectUpstream(ctx); err != nil {
 			m.log.Debug().Err(err).Msg("could not connect PostgreSQL to its new upstream at once; it connects after it has reloaded its configuration")
 		}
 	}
@@ -237,14 +237,14 @@ func (m *Manager) writeConfig(ctx context.Context, inst *instance.Instance, a st
 // reload makes the server read its configuration files, and waits until a session shows the new
 // configuration.
 func reload(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
-	if err := inst.Reload(); err != nil {
+	if err := inst.Process.Reload(); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, reloadTimeout)
 	defer cancel()
 	var refusal error
 	for {
-		server, err := inst.Probe(ctx, pgconf.WatchedSettings())
+		server, err := inst.Monitor.Probe(ctx, pgconf.WatchedSettings())
 		if err == nil && serialIn(server, pgconf.SerialSetting) == a.Serial {
 			return nil
 		}
@@ -267,16 +267,16 @@ func (m *Manager) detach(ctx context.Context, inst *instance.Instance, a state.A
 	paused := m.lastObserved.Server.ReplayPaused
 	m.mu.Unlock()
 	if paused && a.FinishReplay {
-		if err := inst.UnblockReplay(ctx, false); err != nil {
+		if err := inst.Replication.UnblockReplay(ctx, false); err != nil {
 			return err
 		}
 	}
 	if a.CatchUpTo != 0 {
-		if err := inst.CatchUpTo(ctx, a.CatchUpTo); err != nil {
+		if err := inst.Replication.CatchUpTo(ctx, a.CatchUpTo); err != nil {
 			return err
 		}
 	}
-	detached, err := inst.Detach(ctx)
+	detached, err := inst.Replication.Detach(ctx)
 	if err != nil {
 		return err
 	}
@@ -287,13 +287,13 @@ func (m *Manager) detach(ctx context.Context, inst *instance.Instance, a state.A
 }
 
 func promote(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
-	if err := inst.RecordStart(a.Serial, a.Timeline); err != nil {
+	if err := inst.History.RecordStart(a.Serial, a.Timeline); err != nil {
 		return err
 	}
-	if err := inst.ReserveTimelines(a.Timeline); err != nil {
+	if err := inst.History.ReserveTimelines(a.Timeline); err != nil {
 		return err
 	}
-	return inst.Promote(ctx)
+	return inst.Replication.Promote(ctx)
 }
 
 // finish does what needs a running server, and then the assignment counts as applied.
@@ -335,8 +335,8 @@ func (m *Manager) StopServer(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	_, isOutside := inst.Outside()
-	if !inst.BelongsToRam() || isOutside && known && released.Failed == "" {
+	_, isOutside := inst.Sessions.Outside()
+	if !inst.Process.BelongsToRam() || isOutside && known && released.Failed == "" {
 		m.log.Info().Msg("PostgreSQL goes on, because it does not belong to ram")
 		return nil
 	}
@@ -345,10 +345,10 @@ func (m *Manager) StopServer(ctx context.Context) error {
 
 // stopWithoutReaders stops a server when the clients that read there through poolers have gone to others.
 func (m *Manager) stopWithoutReaders(ctx context.Context, inst *instance.Instance) error {
-	if err := inst.SendReadersAway(ctx, pooling.LoginRole); err != nil {
+	if err := inst.Clients.SendReadersAway(ctx, pooling.LoginRole); err != nil {
 		m.log.Debug().Err(err).Msg("clients that read through poolers may notice that PostgreSQL stops")
 	}
-	return inst.Stop(agent.Committed(ctx), guard.Fast, stopTimeout)
+	return inst.Process.Stop(agent.Committed(ctx), guard.Fast, stopTimeout)
 }
 
 // hasFormerData reports whether the data directory is left from which this node's data has moved.
@@ -372,5 +372,5 @@ func (m *Manager) removeFormerData(inst *instance.Instance, a state.Assignment) 
 	if a.MovedFrom == nil {
 		return nil
 	}
-	return inst.RemoveFormerData(m.formerDataDir(a))
+	return inst.Data.RemoveFormer(m.formerDataDir(a))
 }

@@ -25,7 +25,7 @@ func (r *released) useFormer(inst *instance.Instance) (*adopt.Former, error) {
 	if err != nil || !was || !former.Adopted || former.ConfigFile == "" {
 		return nil, err
 	}
-	conf, replaced := inst.FormerConfig(former.ConfigFile)
+	conf, replaced := inst.Data.FormerConfig(former.ConfigFile)
 	if _, err := inst.SystemUser().Lstat(conf); errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	} else if err != nil {
@@ -44,7 +44,7 @@ func (r *released) useFormer(inst *instance.Instance) (*adopt.Former, error) {
 // addFiles adds the files that ramd writes.
 func (r *released) addFiles(inst *instance.Instance, files pgconf.ReleasedFiles, access accessFiles, former *pgconf.FormerFiles) error {
 	add := func(path, text string, replaced []byte) error {
-		had, _ := inst.FormerConfig(path)
+		had, _ := inst.Data.FormerConfig(path)
 		file := outside.ConfigFile{Path: path, Text: []byte(text), Mode: 0o600, Replaced: replaced}
 		info, err := inst.SystemUser().Lstat(had)
 		if err == nil && info.Mode().IsRegular() {
@@ -82,7 +82,7 @@ type accessFiles struct{ hba, ident string }
 // from there.
 func (f *accessFiles) readFormer(ctx context.Context, inst *instance.Instance, former adopt.Former, running []pg.RunningSetting) (*pgconf.FormerFiles, error) {
 	as, found := inst.SystemUser(), &pgconf.FormerFiles{Values: map[string]string{}}
-	conf, replaced := inst.FormerConfig(former.ConfigFile)
+	conf, replaced := inst.Data.FormerConfig(former.ConfigFile)
 	if replaced { // it may include others of the data directory
 		beside := filepath.Join(inst.DataDir(), "ram.former.conf")
 		if err := as.Copy(conf, beside); err != nil {
@@ -103,7 +103,7 @@ func (f *accessFiles) readFormer(ctx context.Context, inst *instance.Instance, f
 			}
 		}
 	}
-	auto, _ := inst.FormerConfig(filepath.Join(inst.DataDir(), "postgresql.auto.conf"))
+	auto, _ := inst.Data.FormerConfig(filepath.Join(inst.DataDir(), "postgresql.auto.conf"))
 	text, _, err := as.ReadFile(auto)
 	if err != nil {
 		return nil, err
@@ -119,7 +119,7 @@ func (f *accessFiles) readFormer(ctx context.Context, inst *instance.Instance, f
 		if err != nil {
 			return nil, fmt.Errorf("the configuration from before ram cannot be read: %w", err)
 		}
-		kept, replaced := inst.FormerConfig(path)
+		kept, replaced := inst.Data.FormerConfig(path)
 		if replaced {
 			*file.path = filepath.Join(inst.DataDir(), filepath.Base(path))
 		} else if err := as.Do(func() (err error) { kept, err = filepath.EvalSymlinks(path); return err }); err != nil {

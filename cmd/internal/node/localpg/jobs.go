@@ -156,7 +156,7 @@ func (m *Manager) awaitRestartpoint(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return inst.AwaitRestartpoint(ctx, m.primaryConninfo(a))
+	return inst.Replication.AwaitRestartpoint(ctx, m.primaryConninfo(a))
 }
 
 // backupSource returns how to connect to the local server for a backup. If other hosts need TLS, the socket is open to the

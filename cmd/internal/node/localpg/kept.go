@@ -40,7 +40,7 @@ func (k *keptFiles) list(inst *instance.Instance, closed <-chan struct{}) []pg.K
 	if now.Sub(k.lookedAt) < keptInterval {
 		return k.files
 	}
-	found, err := inst.Kept()
+	found, err := inst.Data.Kept()
 	if err != nil {
 		return k.files
 	}
@@ -82,7 +82,7 @@ func (k *keptFiles) measure(inst *instance.Instance, paths []string, closed <-ch
 	}()
 	sizes := map[string]pg.Bytes{}
 	for _, path := range paths {
-		if size, err := inst.KeptSize(ctx, path); err == nil {
+		if size, err := inst.Data.KeptSize(ctx, path); err == nil {
 			sizes[path] = size
 		}
 	}
@@ -120,7 +120,7 @@ func (m *Manager) RemoveKept(ctx context.Context, paths []string) error {
 		return err
 	}
 	defer m.keptFiles.forget()
-	return inst.RemoveKept(paths)
+	return inst.Data.RemoveKept(paths)
 }
 
 // Remains returns what this node leaves on its host after it was removed from the cluster.

@@ -43,7 +43,7 @@ func (m *Manager) RenewLease(ctx context.Context, term uint64, until time.Time) 
 	if inst == nil || !guardLease.worthReplacingBy(renewed) {
 		return nil
 	}
-	err := inst.Renew(ctx, term, time.Until(until))
+	err := inst.Process.Renew(ctx, term, time.Until(until))
 	if errors.Is(err, guard.ErrNotRunning) {
 		return nil // a server that starts later begins with confirmedLease
 	}
@@ -94,7 +94,7 @@ func (m *Manager) SuspendLease(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	err := inst.Renew(ctx, term, suspendedLease)
+	err := inst.Process.Renew(ctx, term, suspendedLease)
 	if err != nil && !errors.Is(err, guard.ErrNotRunning) {
 		m.log.Warn().Err(err).Msg("could not suspend the lease of PostgreSQL: it stops when its lease expires; start ramd again before that")
 	}
@@ -104,7 +104,7 @@ func (m *Manager) SuspendLease(ctx context.Context) {
 // expires, even before this ramd has reached another one, because it may never reach a majority.
 // The caller holds mu.
 func (m *Manager) restoreLease(ctx context.Context, inst *instance.Instance) error {
-	current, ok := inst.Lease()
+	current, ok := inst.Process.Lease()
 	if !ok {
 		return nil
 	}
@@ -112,7 +112,7 @@ func (m *Manager) restoreLease(ctx context.Context, inst *instance.Instance) err
 	if current.Left < suspendedLease/2 {
 		return nil
 	}
-	return inst.Renew(ctx, current.Term, m.leaseDuration+restartGrace)
+	return inst.Process.Renew(ctx, current.Term, m.leaseDuration+restartGrace)
 }
 
 // Probe implements agent.Host. A server that refuses the write has answered.
@@ -123,7 +123,7 @@ func (m *Manager) Probe(ctx context.Context) error {
 	if inst == nil {
 		return nil
 	}
-	err := inst.WriteProbe(ctx)
+	err := inst.Monitor.WriteProbe(ctx)
 	m.mu.Lock()
 	m.writeError = writeError(err)
 	m.mu.Unlock()
@@ -213,7 +213,7 @@ func (m *Manager) prepareCrash(ctx context.Context, inst *instance.Instance) {
 	if wanted.holds {
 		hold = &guard.Hold{Limit: holdLimit}
 	}
-	if err := inst.HoldClientsAfterCrash(ctx, hold); err != nil && !errors.Is(err, guard.ErrUnknownOp) {
+	if err := inst.Clients.HoldClientsAfterCrash(ctx, hold); err != nil && !errors.Is(err, guard.ErrUnknownOp) {
 		m.log.Debug().Err(err).Msg("new clients would be refused after a crash of PostgreSQL")
 		return
 	}
@@ -234,7 +234,7 @@ func hasOneServer(c *spec.Cluster) bool {
 
 // holdClients makes new clients wait for the restart of the primary that follows.
 func (m *Manager) holdClients(ctx context.Context, inst *instance.Instance) {
-	err := inst.HoldClients(ctx, *m.hold(ctx))
+	err := inst.Clients.HoldClients(ctx, *m.hold(ctx))
 	if err == nil {
 		return
 	}

@@ -200,14 +200,14 @@ func (m *Manager) instance(ctx context.Context, want state.Server) (*instance.In
 	}
 	secrets := m.passwords.secretsIn(m.repositories.Record())
 	if m.inst != nil {
-		m.inst.SetSuperuserPassword(secrets.Superuser)
-		m.inst.SetOutsideRole(m.outsideRole())
+		m.inst.Sessions.SetSuperuserPassword(secrets.Superuser)
+		m.inst.Sessions.SetOutsideRole(m.outsideRole())
 	}
 	if m.inst != nil && m.instServer == want {
 		return m.inst, nil
 	}
 	if m.inst != nil {
-		if server, err := m.inst.Probe(ctx, nil); err == nil && server.State != pg.ServerStopped {
+		if server, err := m.inst.Monitor.Probe(ctx, nil); err == nil && server.State != pg.ServerStopped {
 			return m.inst, nil
 		}
 	}
@@ -222,9 +222,9 @@ func (m *Manager) instance(ctx context.Context, want state.Server) (*instance.In
 	if err != nil {
 		return nil, err
 	}
-	inst.SetOutsideRole(m.outsideRole())
+	inst.Sessions.SetOutsideRole(m.outsideRole())
 	if former, _, err := adopt.ReadFormer(inst); err == nil && former.Adopted {
-		if err := inst.MoveFormerConfig(); err != nil {
+		if err := inst.Data.MoveFormerConfig(); err != nil {
 			m.log.Warn().Err(err).Msg("the configuration that PostgreSQL had before ram is still in the data directory, where a new copy of the data would replace it")
 		}
 	}
@@ -233,7 +233,7 @@ func (m *Manager) instance(ctx context.Context, want state.Server) (*instance.In
 		m.inst.Close()
 	}
 	m.inst, m.instServer = inst, want
-	if err := inst.Attach(ctx); err != nil {
+	if err := inst.Process.Attach(ctx); err != nil {
 		m.log.Warn().Err(err).Msg("could not attach to the guard of the running PostgreSQL server")
 	}
 	if err := m.restoreLease(ctx, inst); err != nil && !errors.Is(err, guard.ErrNotRunning) {
@@ -290,7 +290,7 @@ func (m *Manager) server() state.Server {
 // watchExit signals Exited when the running postmaster has ended, and again when the last
 // process of the server has. The caller holds mu.
 func (m *Manager) watchExit() {
-	postmasterExited, allExited := m.inst.PostmasterExited(), m.inst.Exited()
+	postmasterExited, allExited := m.inst.Process.PostmasterExited(), m.inst.Process.Exited()
 	if allExited == nil || allExited == m.watchedExit {
 		return
 	}
@@ -310,7 +310,7 @@ func (m *Manager) watchExit() {
 // watchCrash signals Exited when the backend of the probe's session ends, which is the first effect of a crash of any
 // process of the server. Without it the agent would notice the crash only at its next interval. The caller holds mu.
 func (m *Manager) watchCrash() {
-	pid := m.inst.SessionPID()
+	pid := m.inst.Monitor.SessionPID()
 	if pid == 0 || pid == m.watchedSession {
 		return
 	}

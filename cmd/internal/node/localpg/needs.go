@@ -34,23 +34,23 @@ func ensureNeeds(ctx context.Context, inst *instance.Instance, rec *state.Record
 		}
 	}
 	for _, role := range neededRoles(inst, rec.Secrets) {
-		if err := inst.EnsureRole(ctx, role); err != nil {
+		if err := inst.Roles.EnsureRole(ctx, role); err != nil {
 			return err
 		}
 	}
 	if rec.Spec != nil && rec.Spec.ReleaseTo != "" {
-		if err := inst.EnsureRole(ctx, session.Role{Name: state.StandbyRole, Password: rec.Secrets.Replication}); err != nil {
+		if err := inst.Roles.EnsureRole(ctx, session.Role{Name: state.StandbyRole, Password: rec.Secrets.Replication}); err != nil {
 			return err
 		}
 	}
 	if err := replaceFormerPassword(ctx, inst, rec); err != nil {
 		return err
 	}
-	return inst.EnsureDatabase(ctx)
+	return inst.Roles.EnsureDatabase(ctx)
 }
 
 func neededRoles(inst *instance.Instance, secrets state.Secrets) []session.Role {
-	return []session.Role{inst.OwnSuperuser(), {Name: state.ReplicationRole, Password: secrets.Replication}}
+	return []session.Role{inst.Roles.OwnSuperuser(), {Name: state.ReplicationRole, Password: secrets.Replication}}
 }
 
 // needsDrift reports what somebody dropped or changed on the primary of what ram needs in the databases,
@@ -81,7 +81,7 @@ func (m *Manager) needsDrift(ctx context.Context, inst *instance.Instance, secre
 func checkNeeds(ctx context.Context, inst *instance.Instance, secrets state.Secrets) (needs, error) {
 	seen := needs{checkedAt: time.Now(), peoplesRole: pg.Superuser}
 	for _, role := range neededRoles(inst, secrets) {
-		have, err := inst.RoleState(ctx, role)
+		have, err := inst.Roles.RoleState(ctx, role)
 		if err != nil {
 			return needs{}, err
 		}
@@ -89,14 +89,14 @@ func checkNeeds(ctx context.Context, inst *instance.Instance, secrets state.Secr
 			seen.drift = append(seen.drift, state.Drift{Where: "role", Name: role.Name, Have: string(have), Want: string(session.RoleValid)})
 		}
 	}
-	database, err := inst.DatabaseState(ctx)
+	database, err := inst.Roles.DatabaseState(ctx)
 	if err != nil {
 		return needs{}, err
 	}
 	if database != instance.DatabaseValid {
 		seen.drift = append(seen.drift, state.Drift{Where: "database", Name: pg.Database, Have: string(database), Want: string(instance.DatabaseValid)})
 	}
-	superuser, err := inst.RoleState(ctx, session.Role{Name: pg.Superuser, Password: secrets.Superuser, Superuser: true})
+	superuser, err := inst.Roles.RoleState(ctx, session.Role{Name: pg.Superuser, Password: secrets.Superuser, Superuser: true})
 	if err == nil && superuser != session.RoleValid {
 		seen.peoplesRole = pg.OwnSuperuser
 	}

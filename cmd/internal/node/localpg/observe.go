@@ -46,7 +46,7 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	}
 	probe, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	observed.Server, err = inst.Probe(probe, pgconf.WatchedSettings())
+	observed.Server, err = inst.Monitor.Probe(probe, pgconf.WatchedSettings())
 	switch {
 	case err == nil:
 	case observed.Server.State == pg.ServerRunning:
@@ -70,7 +70,7 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	observed.Promoting = observed.Server.Recovery && observed.Server.PID == promotedPID && observed.StartedSerial <= observed.UsedStartPermit
 	observed.PromotedByHand = m.promotedByHand(ctx, inst, a, observed)
 	m.restoreAppliedSerial(observed)
-	observed.HasReplacedCopy = inst.HasReplacedData() || m.hasFormerData(a)
+	observed.HasReplacedCopy = inst.Data.HasReplaced() || m.hasFormerData(a)
 	m.mu.Lock()
 	observed.AppliedSerial = m.appliedSerial
 	if i := slices.IndexFunc(m.disks, func(f state.FileSystem) bool { return f.ForPostgres() && f.HasNoSpace() }); i >= 0 {
@@ -98,7 +98,7 @@ func (m *Manager) Ping(ctx context.Context) pg.ServerState {
 	if inst == nil {
 		return pg.ServerUnknown
 	}
-	return inst.Ping(ctx)
+	return inst.Monitor.Ping(ctx)
 }
 
 // PrimaryOnly returns what the local server, which is the primary, has and its standbys have not. It
@@ -108,7 +108,7 @@ func (m *Manager) PrimaryOnly(ctx context.Context) pg.PrimaryOnly {
 	if err != nil {
 		return pg.PrimaryOnly{Problem: err.Error()}
 	}
-	found, err := inst.PrimaryOnly(ctx)
+	found, err := inst.Monitor.PrimaryOnly(ctx)
 	if err != nil {
 		return pg.PrimaryOnly{Problem: err.Error()}
 	}
@@ -124,7 +124,7 @@ func (m *Manager) Statistics(ctx context.Context) []instance.Statistic {
 	if inst == nil || server.State != pg.ServerRunning || server.Recovery && !server.Receiver.Streaming() {
 		return nil
 	}
-	statistics, err := inst.Statistics(ctx)
+	statistics, err := inst.Monitor.Statistics(ctx)
 	if err != nil {
 		m.log.Debug().Err(err).Msg("there are no statistics of PostgreSQL")
 	}
@@ -136,15 +136,15 @@ func (m *Manager) Statistics(ctx context.Context) []instance.Statistic {
 func (m *Manager) observeFiles(ctx context.Context, inst *instance.Instance, a state.Assignment, observed *nodeplan.HostState) (promotedPID int, err error) {
 	observed.LoadedSerial = serialIn(observed.Server, pgconf.SerialSetting)
 	observed.StartedSerial = serialIn(observed.Server, pgconf.StartedSetting)
-	if observed.UsedStartPermit, promotedPID, err = inst.LastStart(); err != nil {
+	if observed.UsedStartPermit, promotedPID, err = inst.History.LastStart(); err != nil {
 		return 0, err
 	}
-	if observed.Data, err = inst.Inspect(ctx); err != nil {
-		observed.Data = pg.DataDirectory{Generation: inst.OwnGeneration()}
+	if observed.Data, err = inst.Data.Inspect(ctx); err != nil {
+		observed.Data = pg.DataDirectory{Generation: inst.Data.OwnGeneration()}
 		return 0, err
 	}
 	if observed.Data.State == pg.DirCluster {
-		if observed.Files, err = inst.ReadConfig(); err != nil {
+		if observed.Files, err = inst.Data.ReadConfig(); err != nil {
 			return 0, err
 		}
 	}
@@ -249,7 +249,7 @@ func (m *Manager) syncEffectiveLSN(ctx context.Context, inst *instance.Instance,
 	var effective pg.LSN
 	if isPrimary {
 		firstNames := last.observed && last.value == "" && names != ""
-		shown, end, err := inst.EffectiveSyncNames(ctx, firstNames)
+		shown, end, err := inst.Replication.EffectiveSyncNames(ctx, firstNames)
 		if err != nil {
 			m.log.Debug().Err(err).Msg("could not see whether synchronous_standby_names is in force; trying again")
 		}

@@ -115,7 +115,7 @@ const upstreamTimeout = time.Second
 
 // replicatedPasswords finds out which passwords a running standby needs.
 func (m *Manager) replicatedPasswords(ctx context.Context, inst *instance.Instance, rec *state.Record, a state.Assignment, observed nodeplan.HostState) (passwords, error) {
-	have, err := inst.RoleState(ctx, session.Role{Name: state.ReplicationRole, Password: rec.Secrets.Replication})
+	have, err := inst.Roles.RoleState(ctx, session.Role{Name: state.ReplicationRole, Password: rec.Secrets.Replication})
 	if err != nil || have == session.RoleValid {
 		return passwords{version: rec.Rotation.Version}, err
 	}
@@ -145,9 +145,9 @@ func (m *Manager) replicatedPasswords(ctx context.Context, inst *instance.Instan
 func replacePasswords(ctx context.Context, inst *instance.Instance, previous, latest state.Secrets) error {
 	next := rolesOf(latest)
 	for i, role := range rolesOf(previous) {
-		have, err := inst.RoleState(ctx, role)
+		have, err := inst.Roles.RoleState(ctx, role)
 		if err == nil && have == session.RoleValid {
-			err = inst.EnsureRole(ctx, next[i])
+			err = inst.Roles.EnsureRole(ctx, next[i])
 		}
 		if err != nil {
 			return err
@@ -160,14 +160,14 @@ func replacePasswords(ctx context.Context, inst *instance.Instance, previous, la
 // from an older backup. A password that people have chosen stays.
 func replaceFormerPassword(ctx context.Context, inst *instance.Instance, rec *state.Record) error {
 	latest := rolesOf(rec.Secrets)[0]
-	have, err := inst.RoleState(ctx, latest)
+	have, err := inst.Roles.RoleState(ctx, latest)
 	for _, former := range rec.Rotation.Retired {
 		if err != nil || have != session.RoleChanged {
 			return err
 		}
 		var formerly session.RoleState
-		if formerly, err = inst.RoleState(ctx, rolesOf(former)[0]); err == nil && formerly == session.RoleValid {
-			return inst.EnsureRole(ctx, latest)
+		if formerly, err = inst.Roles.RoleState(ctx, rolesOf(former)[0]); err == nil && formerly == session.RoleValid {
+			return inst.Roles.EnsureRole(ctx, latest)
 		}
 	}
 	return err

@@ -36,14 +36,14 @@ func (m *Manager) promotedByHand(ctx context.Context, inst *instance.Instance, a
 	case a.Role != state.RoleStandby:
 		return nil
 	case isStandby && !observed.Promoting && server.Timeline != 0:
-		if err := inst.RecordStandby(server.Timeline); err != nil {
+		if err := inst.History.RecordStandby(server.Timeline); err != nil {
 			m.log.Warn().Err(err).Msg("could not record that PostgreSQL runs as a standby; if somebody promotes it by hand, its data may be rewound")
 		}
 		return nil
 	case isStandby, !observed.Data.WasPrimary():
 		return nil
 	}
-	history, byHand, err := inst.PromotedByHand(ctx)
+	history, byHand, err := inst.History.PromotedByHand(ctx)
 	if err != nil || !byHand {
 		return nil
 	}
@@ -56,7 +56,7 @@ func (m *Manager) promotedByHand(ctx context.Context, inst *instance.Instance, a
 	if w.at.IsZero() || w.pid != server.PID || server.PID != 0 && due {
 		ctx, cancel := context.WithTimeout(ctx, byHandTimeout)
 		defer cancel()
-		if err = inst.DumpWAL(ctx, pg.Switchpoint{Timeline: history.Timeline, LSN: max(w.dump.From, w.dump.To)}, &w.dump); err == nil {
+		if err = inst.History.DumpWAL(ctx, pg.Switchpoint{Timeline: history.Timeline, LSN: max(w.dump.From, w.dump.To)}, &w.dump); err == nil {
 			w.at, w.pid = time.Now(), server.PID
 		}
 	}

@@ -61,7 +61,7 @@ func (r released) runsAs() string {
 }
 
 func (m *Manager) readReleased(inst *instance.Instance) (r released, known bool, err error) {
-	known, err = inst.ReadState(releasedName, &r)
+	known, err = inst.Data.ReadState(releasedName, &r)
 	if r.Cluster != m.repositories.Record().ClusterID {
 		return released{}, false, err
 	}
@@ -76,7 +76,7 @@ func (m *Manager) observeReleased(ctx context.Context, inst *instance.Instance, 
 	}
 	if r.Done {
 		observed.ReleasedTo = r.runsAs()
-		observed.Data, err = inst.Inspect(ctx)
+		observed.Data, err = inst.Data.Inspect(ctx)
 	} else {
 		_, err = m.observeFiles(ctx, inst, a, observed)
 		m.updateWALService(a, *observed) // it archives until it is restarted without ram
@@ -104,7 +104,7 @@ func (m *Manager) release(ctx context.Context, inst *instance.Instance, a state.
 		if r, err = m.prepareRelease(ctx, inst, a); err != nil {
 			return fmt.Errorf("PostgreSQL was not stopped: %w", err)
 		}
-		if err = inst.WriteState(releasedName, r); err != nil {
+		if err = inst.Data.WriteState(releasedName, r); err != nil {
 			return err
 		}
 	}
@@ -125,7 +125,7 @@ func (m *Manager) release(ctx context.Context, inst *instance.Instance, a state.
 		return err
 	}
 	r.Done = true
-	return inst.WriteState(releasedName, r)
+	return inst.Data.WriteState(releasedName, r)
 }
 
 // releasedStartTimeout is how long ramd waits at a time until a server is ready.
@@ -133,17 +133,17 @@ const releasedStartTimeout = time.Minute
 
 // startReleased restarts the server without ram, unless that is done, and opens a session. If it does not start, it is ram's again.
 func (m *Manager) startReleased(ctx context.Context, inst *instance.Instance, a state.Assignment, r *released) (conn *pgx.Conn, err error) {
-	if _, is := inst.Outside(); !is {
+	if _, is := inst.Sessions.Outside(); !is {
 		if a.Role == state.RolePrimary {
 			if _, err := m.remainingLease(a.Term); err != nil {
 				return nil, err
 			}
-			if err := inst.RecordStart(a.Serial, a.Timeline); err != nil {
+			if err := inst.History.RecordStart(a.Serial, a.Timeline); err != nil {
 				return nil, err
 			}
 		}
 		ctx = agent.Committed(ctx)
-		if err := inst.Stop(ctx, guard.Fast, stopTimeout); err != nil && !errors.Is(err, guard.ErrNotRunning) {
+		if err := inst.Process.Stop(ctx, guard.Fast, stopTimeout); err != nil && !errors.Is(err, guard.ErrNotRunning) {
 			return nil, err
 		}
 		m.log.Info().Str("as", r.runsAs()).Msg("PostgreSQL is no longer ram's: starting it as the host does")
@@ -151,7 +151,7 @@ func (m *Manager) startReleased(ctx context.Context, inst *instance.Instance, a 
 	}
 	var server outside.Server
 	if err == nil {
-		server, err = r.Server.AwaitReady(ctx, inst.SystemUser(), inst.DataDir(), inst.Outside, releasedStartTimeout)
+		server, err = r.Server.AwaitReady(ctx, inst.SystemUser(), inst.DataDir(), inst.Sessions.Outside, releasedStartTimeout)
 	}
 	if err == nil {
 		conn, err = server.Login(inst.SystemUser(), a.Release.Superuser, a.Server.Version).Connect(ctx)
@@ -160,7 +160,7 @@ func (m *Manager) startReleased(ctx context.Context, inst *instance.Instance, a 
 		return conn, nil
 	}
 	refused := new(pgconn.PgError)
-	if _, runs := inst.Outside(); !runs {
+	if _, runs := inst.Sessions.Outside(); !runs {
 		return nil, errors.Join(err, m.keepUnreleased(ctx, inst, a, *r, err))
 	} else if errors.As(err, &refused) && strings.HasPrefix(refused.Code, "28") { // of pg_hba.conf, or of the role
 		return nil, fmt.Errorf("PostgreSQL runs without ram, and does not let role %s in on its Unix socket: %w", a.Release.Superuser, err)
@@ -199,10 +199,10 @@ func (m *Manager) keepUnreleased(ctx context.Context, inst *instance.Instance, a
 		}
 	}
 	r.Failed, r.Run = strings.Join(strings.Fields(failure.Error()), " "), a.Release.Run
-	if err := inst.WriteState(releasedName, r); err != nil {
+	if err := inst.Data.WriteState(releasedName, r); err != nil {
 		return err
 	}
-	if err := inst.WriteConfig(pgconf.FilesFor(a, m.fixedConfigPaths(inst))); err != nil {
+	if err := inst.Data.WriteConfig(pgconf.FilesFor(a, m.fixedConfigPaths(inst))); err != nil {
 		return err
 	}
 	return m.start(ctx, inst, a, false)
@@ -216,7 +216,7 @@ func (r released) removeOthers(inst *instance.Instance) error {
 			return err
 		}
 	}
-	names, err := inst.ConfigNames()
+	names, err := inst.Data.ConfigNames()
 	if err != nil {
 		return err
 	}
@@ -226,7 +226,7 @@ func (r released) removeOthers(inst *instance.Instance) error {
 		if slices.ContainsFunc(r.Files, func(f outside.ConfigFile) bool { return f.Path == path }) {
 			continue
 		}
-		former, _ := inst.FormerConfig(path) // the user may have left a file there without using it
+		former, _ := inst.Data.FormerConfig(path) // the user may have left a file there without using it
 		if restored := as.Copy(former, path); errors.Is(restored, fs.ErrNotExist) {
 			paths = append(paths, path)
 		} else {
@@ -253,14 +253,14 @@ func (m *Manager) prepareRelease(ctx context.Context, inst *instance.Instance, a
 	if !ok {
 		return r, errNoSecrets
 	}
-	if err := inst.CheckSuperuser(ctx, a.Release.Superuser); err != nil {
+	if err := inst.Roles.CheckSuperuser(ctx, a.Release.Superuser); err != nil {
 		return r, err
 	}
 	host := pgconf.ReleasedHost{
 		OwnCertificate: inst.CertificateFile(), SystemUser: inst.SystemUser().Name,
 		Certificate: filepath.Join(inst.DataDir(), "server.pem"), Passfile: filepath.Join(inst.DataDir(), "standby.pgpass"),
 	}
-	if host.Running, err = inst.RunningSettings(ctx); err != nil {
+	if host.Running, err = inst.Sessions.RunningSettings(ctx); err != nil {
 		return r, err
 	}
 	r.Server = outside.Server{PID: guard.Postmaster(inst.DataDir())}
@@ -289,7 +289,7 @@ func (m *Manager) prepareRelease(ctx context.Context, inst *instance.Instance, a
 			return r, err
 		}
 	}
-	if err := inst.TryStart(ctx, pg.ConfigFiles{Managed: files.InForce}); errors.Is(err, instance.ErrWouldNotStart) || errors.Is(err, instance.ErrTrialFailed) {
+	if err := inst.Process.TryStart(ctx, pg.ConfigFiles{Managed: files.InForce}); errors.Is(err, instance.ErrWouldNotStart) || errors.Is(err, instance.ErrTrialFailed) {
 		return r, err
 	}
 	if err := r.addFiles(inst, files, access, host.Former); err != nil {
@@ -300,7 +300,7 @@ func (m *Manager) prepareRelease(ctx context.Context, inst *instance.Instance, a
 		return r, err
 	}
 	r.Files = append(r.Files, outside.ConfigFile{Path: host.Passfile, Text: []byte(line), Mode: 0o600})
-	return r, inst.PrepareShutdown(ctx)
+	return r, inst.Replication.PrepareShutdown(ctx)
 }
 
 // copyCertificate copies ramd's certificate into the data directory. A file that is there may be the user's, so it gets another name.

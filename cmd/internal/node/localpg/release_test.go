@@ -46,7 +46,7 @@ func TestReleasedServerNeverStartsWithConfigurationOfRam(t *testing.T) {
 			}
 			defer inst.Close()
 			former := adopt.Former{Adopted: true, ConfigFile: filepath.Join(data, c.configFile)}
-			if err := inst.WriteState(adopt.FormerFile, former); err != nil {
+			if err := inst.Data.WriteState(adopt.FormerFile, former); err != nil {
 				t.Fatal(err)
 			}
 			files := []string{filepath.Join(data, "postgresql.conf"), filepath.Join(data, "custom.conf")}

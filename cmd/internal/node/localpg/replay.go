@@ -26,13 +26,13 @@ func finishReplay(ctx context.Context, inst *instance.Instance) error {
 	begin := time.Now()
 	position, advanced := pg.LSN(0), begin
 	for time.Since(begin) < replaySlice {
-		server, err := inst.Probe(ctx, pgconf.WatchedSettings())
+		server, err := inst.Monitor.Probe(ctx, pgconf.WatchedSettings())
 		if err != nil || !server.Replaying() {
 			return err
 		}
 		if server.ReplayLSN != position {
 			position, advanced = server.ReplayLSN, time.Now()
-		} else if err := inst.UnblockReplay(ctx, time.Since(advanced) >= replayGrace); err != nil {
+		} else if err := inst.Replication.UnblockReplay(ctx, time.Since(advanced) >= replayGrace); err != nil {
 			return err
 		}
 		if !clock.Sleep(ctx, min(max(time.Since(begin)/10, minReplayPoll), maxReplayPoll)) {

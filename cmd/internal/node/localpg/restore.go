@@ -61,7 +61,7 @@ func (m *Manager) restore(ctx context.Context, inst *instance.Instance, a state.
 	}
 	defer source.close()
 	retain, diverged := m.whyRetain(a)
-	recovered, err := inst.Restore(ctx, recovery.RestoreOptions{
+	recovered, err := inst.Recovery.Restore(ctx, recovery.RestoreOptions{
 		Generation: a.Generation, SystemID: a.SystemID, Standby: a.Role == state.RoleStandby, Files: m.initialConfig(inst, a), Retain: retain, Diverged: diverged,
 		Fetch: m.fetchBackup(inst, repository, entry, tablespacesFor(inst, a.Generation), progress),
 		RecoveryOptions: recovery.RecoveryOptions{
@@ -231,7 +231,7 @@ type placeTablespaces func(dataDir string) func(backup.Tablespace) string
 // directory is kept and still uses it.
 func tablespacesFor(inst *instance.Instance, generation uint64) placeTablespaces {
 	return func(string) func(backup.Tablespace) string {
-		place := inst.PlaceTablespaces(generation)
+		place := inst.Data.PlaceTablespaces(generation)
 		return func(t backup.Tablespace) string { return place(t.Location) }
 	}
 }
@@ -247,7 +247,7 @@ func scratchTablespaces(dataDir string) func(backup.Tablespace) string {
 func (m *Manager) fetchBackup(inst *instance.Instance, r *backup.Repository, e backup.Entry, tablespaces placeTablespaces, progress func(done, total pg.Bytes)) func(context.Context, string, int, int) error {
 	return func(ctx context.Context, dir string, _, _ int) error {
 		return restore.Fetch(ctx, restore.Options{
-			Repository: r, Entry: e, Dir: dir, User: inst.SystemUser(), Tablespace: tablespaces(dir), MakeTablespace: inst.MakeTablespace,
+			Repository: r, Entry: e, Dir: dir, User: inst.SystemUser(), Tablespace: tablespaces(dir), MakeTablespace: inst.Data.MakeTablespace,
 			Progress: progress, Logger: m.log,
 		})
 	}

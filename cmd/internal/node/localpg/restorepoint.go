@@ -28,7 +28,7 @@ func (r JobRunner) createRestorePoint(ctx context.Context, job state.Job) (state
 	if err != nil {
 		return state.JobResult{}, err
 	}
-	lsn, err := inst.RestorePoint(ctx, job.Name)
+	lsn, err := inst.Replication.RestorePoint(ctx, job.Name)
 	if err != nil {
 		return state.JobResult{}, err
 	}

@@ -22,10 +22,10 @@ func changeSlots(ctx context.Context, inst *instance.Instance, action nodeplan.A
 		}
 	}
 	for _, name := range action.Create {
-		create := inst.CreateSlot
+		create := inst.Slots.CreateSlot
 		ofReleased := func(n spec.Node) bool { _, slot := pgconf.ReleasedNames(rec.Spec, n.Name); return slot == name }
 		if rec.Releasing() && slices.ContainsFunc(rec.Spec.Nodes, ofReleased) {
-			create = inst.CreateUnusedSlot // the standby may take long to use it, and has its WAL kept by another slot until then
+			create = inst.Slots.CreateUnusedSlot // the standby may take long to use it, and has its WAL kept by another slot until then
 		}
 		if err := create(ctx, name); err != nil {
 			return err
@@ -67,7 +67,7 @@ func (m *Manager) createLogicalSlots(inst *instance.Instance, a state.Assignment
 		defer cancel()
 		problem := ""
 		for _, s := range missing {
-			if err := inst.CreateLogicalSlot(ctx, instance.LogicalSlot(s)); err != nil {
+			if err := inst.Slots.CreateLogicalSlot(ctx, instance.LogicalSlot(s)); err != nil {
 				m.log.Warn().Err(err).Msg("could not create a logical replication slot that the spec declares; trying again")
 				problem = slotProblem(err)
 			}
@@ -103,15 +103,15 @@ func slotProblem(err error) string {
 // dropSlot disconnects it and tries to drop the slot, up to 20 times.
 func dropSlot(ctx context.Context, inst *instance.Instance, name string) error {
 	for range 20 {
-		if err := inst.DropSlot(ctx, name); !errors.Is(err, instance.ErrSlotActive) {
+		if err := inst.Slots.DropSlot(ctx, name); !errors.Is(err, instance.ErrSlotActive) {
 			return err
 		}
-		if err := inst.FreeSlot(ctx, name); err != nil {
+		if err := inst.Slots.FreeSlot(ctx, name); err != nil {
 			return err
 		}
 		clock.Sleep(ctx, 10*time.Millisecond) // the walsender takes a moment to end
 	}
-	return inst.DropSlot(ctx, name)
+	return inst.Slots.DropSlot(ctx, name)
 }
 
 // SetPrimaryWAL stores from where on the primary keeps WAL for each slot, and the end of its WAL, or
@@ -165,7 +165,7 @@ func (m *Manager) advanceSlots(ctx context.Context, inst *instance.Instance, a s
 		if _, assigned := slices.BinarySearch(a.Slots, slot.Name); !assigned || slot.Active || slot.RestartLSN == 0 || slot.RestartLSN >= target {
 			continue
 		}
-		if err := inst.AdvanceSlot(ctx, slot.Name, target); err != nil {
+		if err := inst.Slots.AdvanceSlot(ctx, slot.Name, target); err != nil {
 			m.log.Debug().Err(err).Str("slot", slot.Name).Msg("could not advance the replication slot; it keeps more WAL than necessary until the next attempt")
 		}
 	}

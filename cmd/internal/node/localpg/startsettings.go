@@ -117,7 +117,7 @@ func (m *Manager) socketDirs(inst *instance.Instance, a state.Assignment) ([]str
 	if err := m.setStartSettings(known); err != nil {
 		return nil, err
 	}
-	return pgconf.SocketDirs(a, host), inst.WriteConfig(pgconf.FilesFor(a, host))
+	return pgconf.SocketDirs(a, host), inst.Data.WriteConfig(pgconf.FilesFor(a, host))
 }
 
 // trialTimeout is how long a trial of new settings may take. If it takes longer, the server is
@@ -133,7 +133,7 @@ func (m *Manager) stopToRestart(ctx context.Context, inst *instance.Instance, a 
 			return m.stopWithoutReaders(ctx, inst)
 		}
 		m.holdClients(ctx, inst)
-		return inst.Stop(agent.Committed(ctx), guard.Fast, stopTimeout)
+		return inst.Process.Stop(agent.Committed(ctx), guard.Fast, stopTimeout)
 	}
 	m.log.Error().Str("reason", reason).Msg("did not restart PostgreSQL, because it would not start again; it keeps the settings that it has")
 	if err := m.rejectSettings(a, reason); err != nil {
@@ -178,10 +178,10 @@ func (m *Manager) whyNotRestart(ctx context.Context, inst *instance.Instance, a 
 	paths.Rejected = nil
 	ctx, cancel := context.WithTimeout(ctx, trialTimeout)
 	defer cancel()
-	err := inst.TryStart(ctx, pgconf.FilesFor(a, paths))
+	err := inst.Process.TryStart(ctx, pgconf.FilesFor(a, paths))
 	if errors.Is(err, instance.ErrTrialFailed) {
 		paths.Rejected = pgconf.RejectSettings(a, m.startSettings().LastStarted, "")
-		if inst.TryStart(ctx, pgconf.FilesFor(a, paths)) == nil {
+		if inst.Process.TryStart(ctx, pgconf.FilesFor(a, paths)) == nil {
 			return err.Error()
 		}
 	}

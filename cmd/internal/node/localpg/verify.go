@@ -65,7 +65,7 @@ func (r JobRunner) testRestore(ctx context.Context, repository *backup.Repositor
 	if err != nil {
 		return recovery.Checked{}, err
 	}
-	return inst.Verify(ctx, recovery.VerifyOptions{
+	return inst.Recovery.Verify(ctx, recovery.VerifyOptions{
 		SystemID: entry.SystemID,
 		Fetch:    r.manager.fetchBackup(inst, repository, entry, scratchTablespaces, progress.in("restoring")),
 		RecoveryOptions: recovery.RecoveryOptions{Progress: func(p recovery.RecoveryProgress) {

@@ -34,7 +34,7 @@ func (n *Node) ensureLogin(ctx context.Context, rec *state.Record, inst *instanc
 	}
 	n.loginEnsured = time.Now()
 	var err error
-	if n.databases, err = inst.EnsurePoolerLogin(ctx, loginWith(rec.Secrets), n.databases); err != nil {
+	if n.databases, err = inst.Roles.EnsurePoolerLogin(ctx, loginWith(rec.Secrets), n.databases); err != nil {
 		n.cfg.Logger.Debug().Err(err).Msg("could not make sure that poolers can look up roles; trying again")
 	}
 }
@@ -55,7 +55,7 @@ func (n *Node) removeLogin(ctx context.Context, rec *state.Record) (again bool) 
 	login, exists := loginWith(rec.Secrets), false
 	inst, err := n.cfg.Instance(ctx)
 	if err == nil {
-		exists, err = inst.HasPoolerLogin(ctx, login)
+		exists, err = inst.Roles.HasPoolerLogin(ctx, login)
 	}
 	if err != nil {
 		n.cfg.Logger.Debug().Err(err).Msg("could not look for the role of the poolers; trying again")
@@ -65,7 +65,7 @@ func (n *Node) removeLogin(ctx context.Context, rec *state.Record) (again bool) 
 		return false
 	}
 	before := len(n.removed)
-	n.removed, err = inst.RemovePoolerLogin(ctx, login, n.removed)
+	n.removed, err = inst.Roles.RemovePoolerLogin(ctx, login, n.removed)
 	switch {
 	case err == nil || errors.Is(ctx.Err(), context.Canceled):
 		return false

@@ -311,7 +311,7 @@ func TestAHoldEnds(t *testing.T) {
 		if len(a.Open) != 1 || a.Open[0].User != "app" || a.Open[0].Database != "postgres" || a.Open[0].Client != "127.0.0.1" || a.Open[0].PID == pid {
 			t.Fatalf("the open transactions are %+v", a.Open)
 		}
-		starts, err := h.server.TransactionStarts(t.Context(), []int{a.Open[0].PID, 1})
+		starts, err := h.server.Clients.TransactionStarts(t.Context(), []int{a.Open[0].PID, 1})
 		if since := time.Since(starts[a.Open[0].PID]); err != nil || len(starts) != 1 || since < limit || since > time.Hour {
 			t.Errorf("transactions began at %v, %v", starts, err)
 		}
@@ -371,15 +371,15 @@ func TestAPoolersRoleThatOwnsSomethingStays(t *testing.T) {
 	}
 
 	login := loginWith(h.rec.Load().Secrets)
-	done, err := h.server.RemovePoolerLogin(t.Context(), login, nil)
+	done, err := h.server.Roles.RemovePoolerLogin(t.Context(), login, nil)
 	if err == nil || !slices.Equal(done, []string{"template1"}) {
 		t.Errorf("done are %q, %v", done, err)
 	}
 	h.server.SQL(t, "DROP TABLE public.kept")
-	if _, err := h.server.RemovePoolerLogin(t.Context(), login, done); err != nil {
+	if _, err := h.server.Roles.RemovePoolerLogin(t.Context(), login, done); err != nil {
 		t.Error(err)
 	}
-	if exists, err := h.server.HasPoolerLogin(t.Context(), login); exists || err != nil {
+	if exists, err := h.server.Roles.HasPoolerLogin(t.Context(), login); exists || err != nil {
 		t.Errorf("the function is still there: %t, %v", exists, err)
 	}
 }

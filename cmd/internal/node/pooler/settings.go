@@ -71,7 +71,7 @@ func inDir(dir, path string) string {
 func (n *Node) password(ctx context.Context, rec *state.Record, inst *instance.Instance) string {
 	if rec.Rotation.InProgress() {
 		for _, secrets := range rec.AcceptedSecrets() {
-			if have, err := inst.RoleState(ctx, loginWith(secrets).Role); err == nil && have == session.RoleValid {
+			if have, err := inst.Roles.RoleState(ctx, loginWith(secrets).Role); err == nil && have == session.RoleValid {
 				return secrets.Pooler()
 			}
 		}

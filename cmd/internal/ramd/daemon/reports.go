@@ -178,7 +178,7 @@ func (m *membership) checkpoint(ctx context.Context, _ struct{}) (struct{}, erro
 	if err != nil {
 		return struct{}{}, err
 	}
-	return struct{}{}, inst.PrepareShutdown(ctx)
+	return struct{}{}, inst.Replication.PrepareShutdown(ctx)
 }
 
 // Hold implements leader.Poolers.
@@ -229,7 +229,7 @@ func (m *membership) transactionStarts(ctx context.Context, pids []int) (map[int
 	if err != nil {
 		return nil, err
 	}
-	return inst.TransactionStarts(ctx, pids)
+	return inst.Clients.TransactionStarts(ctx, pids)
 }
 
 // Resume implements leader.Poolers.
