@@ -67,18 +67,6 @@ func repositoryURL(c *spec.Cluster, name string) string {
 	return ""
 }
 
-// expiredBackups returns the IDs of all backups that have expired according to the spec in force.
-func (d *planner) expiredBackups() []string {
-	var all []string
-	if d.rec.Spec == nil {
-		return nil
-	}
-	for _, b := range d.rec.Spec.Backups {
-		all = append(all, backups.Expired(b, d.rec.Catalogs[b.Repository].Backups, d.obs.Now)...)
-	}
-	return all
-}
-
 // keptBySpecInForce returns those of the expired backups that would be kept if the spec did not
 // change.
 func (d *planner) keptBySpecInForce(b spec.Backup, expired []string) []string {

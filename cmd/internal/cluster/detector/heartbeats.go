@@ -60,13 +60,6 @@ func (h *Heartbeats) Wake() <-chan time.Time { return h.alarm.C }
 // Stop ends the alarm.
 func (h *Heartbeats) Stop() { h.alarm.Stop() }
 
-// RevokedBelow returns the lowest term for which this voter still grants a lease.
-func (h *Heartbeats) RevokedBelow() uint64 {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.lowestTerm
-}
-
 // SetPrimary sets who is the primary, and in which term. The silence of a new primary counts from now.
 func (h *Heartbeats) SetPrimary(primary string, term uint64) {
 	h.mu.Lock()
