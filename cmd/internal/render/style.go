@@ -21,7 +21,6 @@ const (
 	red    ink = "\x1b[31m"
 	green  ink = "\x1b[32m"
 	yellow ink = "\x1b[33m"
-	cyan   ink = "\x1b[36m"
 	reset      = "\x1b[0m"
 )
 

@@ -35,15 +35,15 @@ func (d *Dir) ConfigNames() (names []string, err error) {
 // the marker. The server may be running.
 func (d *Dir) Adopt(names []string, generation uint64) error {
 	return d.Locked(func() error {
-		if err := d.keepFormer(names, ""); err != nil {
+		if err := d.keepFormer(names); err != nil {
 			return fmt.Errorf("keep the present configuration files: %w", err)
 		}
 		return d.WriteMarker(d.Path, Marker{Cluster: d.Cluster, Node: d.Node, Generation: generation})
 	})
 }
 
-// keepFormer copies files of the data directory to FormerConfigDir, all or none. The suffix ends their present names.
-func (d *Dir) keepFormer(names []string, suffix string) error {
+// keepFormer copies files of the data directory to FormerConfigDir, all or none.
+func (d *Dir) keepFormer(names []string) error {
 	if err := d.PrepareState(); err != nil {
 		return err
 	}
@@ -53,7 +53,7 @@ func (d *Dir) keepFormer(names []string, suffix string) error {
 		return err
 	}
 	for _, name := range names {
-		if err := d.User.Copy(filepath.Join(d.Path, name+suffix), filepath.Join(dir, name)); err != nil {
+		if err := d.User.Copy(filepath.Join(d.Path, name), filepath.Join(dir, name)); err != nil {
 			return err
 		}
 	}
@@ -64,29 +64,6 @@ func (d *Dir) keepFormer(names []string, suffix string) error {
 		return err
 	}
 	return program.User{}.SyncDir(d.StateDir)
-}
-
-// MoveFormerConfig moves the files to FormerConfigDir that an older ramd has kept in the data directory.
-func (d *Dir) MoveFormerConfig() error {
-	const suffix = ".before-ram"
-	var names []string
-	for _, file := range configTexts(&pg.ConfigFiles{}) {
-		if _, err := d.User.Lstat(filepath.Join(d.Path, file.name+suffix)); err == nil {
-			names = append(names, file.name)
-		}
-	}
-	if _, err := d.User.Lstat(d.FormerConfigDir()); err == nil || len(names) == 0 {
-		return nil
-	}
-	return d.Locked(func() error {
-		err := d.keepFormer(names, suffix)
-		for _, name := range names {
-			if err == nil {
-				err = d.User.Remove(filepath.Join(d.Path, name+suffix))
-			}
-		}
-		return err
-	})
 }
 
 // FormerConfig returns where a configuration file is that the server had before ram took it over. It was replaced if its own path is

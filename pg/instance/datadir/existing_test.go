@@ -77,24 +77,3 @@ func TestServerThatIsGivenBackHasItsFormerConfiguration(t *testing.T) {
 		t.Errorf("it is given back once more, over what somebody has corrected: %v", err)
 	}
 }
-
-func TestConfigurationKeptByAnOlderRamdIsMoved(t *testing.T) {
-	d := existingServer(t)
-	before := configOf(t, d.Path)
-	for name := range before {
-		if err := os.Rename(filepath.Join(d.Path, name), filepath.Join(d.Path, name+".before-ram")); err != nil {
-			t.Fatal(err)
-		}
-	}
-	for range 2 {
-		if err := d.MoveFormerConfig(); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if diff := cmp.Diff(before, configOf(t, d.FormerConfigDir())); diff != "" {
-		t.Errorf("kept (-before +now):\n%s", diff)
-	}
-	if left := configOf(t, d.Path); len(left) > 0 {
-		t.Errorf("left in the data directory: %q", left)
-	}
-}

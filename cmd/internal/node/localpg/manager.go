@@ -12,7 +12,6 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/cmd/internal/base/buildinfo"
-	"github.com/ramhq/ram/cmd/internal/node/adopt"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/guard"
@@ -223,11 +222,6 @@ func (m *Manager) instance(ctx context.Context, want state.Server) (*instance.In
 		return nil, err
 	}
 	inst.Sessions.SetOutsideRole(m.outsideRole())
-	if former, _, err := adopt.ReadFormer(inst); err == nil && former.Adopted {
-		if err := inst.Data.MoveFormerConfig(); err != nil {
-			m.log.Warn().Err(err).Msg("the configuration that PostgreSQL had before ram is still in the data directory, where a new copy of the data would replace it")
-		}
-	}
 	m.rememberUsed(want)
 	if m.inst != nil {
 		m.inst.Close()
