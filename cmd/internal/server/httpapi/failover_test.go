@@ -223,7 +223,7 @@ func TestEveryAnswerIsAWholeEnvelope(t *testing.T) {
 		if err := json.NewDecoder(response.Body).Decode(&got); err != nil {
 			t.Fatal(err)
 		}
-		want := []string{"data", "message", "success", "timestamp"}
+		want := []string{"code", "data", "message", "success", "timestamp"}
 		if diff := cmp.Diff(want, slices.Sorted(maps.Keys(got))); diff != "" {
 			t.Errorf("GET %s: HTTP %d (-want +got):\n%s", path, response.StatusCode, diff)
 		}
