@@ -10,6 +10,7 @@ import (
 	"github.com/ramhq/ram/reconcile/operation/release"
 	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/operation/secrets"
+	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/operation/tlsrollout"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -17,6 +18,7 @@ import (
 // OperationKinds lists every kind of operation, in the order in which they are planned. It must not be modified.
 var OperationKinds = []*operation.Kind{
 	&restore.Kind, &release.Kind, &adopt.Kind, &tlsrollout.Kind, &secrets.Kind, &minorupgrade.Kind,
+	&switchover.Kind, &switchover.ScheduledKind, &switchover.FailoverKind,
 }
 
 // CancelOperation returns the change that cancels an operation, or the reason why it cannot be cancelled.
@@ -26,7 +28,8 @@ func CancelOperation(rec *state.Record, obs state.Observed, op state.Operation, 
 	case !op.InProgress():
 		return state.StateChange{}, fmt.Errorf("%s has already ended (%s)", op.Title(), op.Outcome)
 	case i >= 0 && OperationKinds[i].Implied != nil:
-		return state.StateChange{}, fmt.Errorf("%s follows from the spec: change the spec, or use ramctrl rollback", op.Title())
+		return state.StateChange{}, fmt.Errorf("%s follows from the spec: change the spec, or use ramctrl rollback",
+			op.Title())
 	case i < 0 || !op.Phase.Cancel:
 		return state.StateChange{}, fmt.Errorf("%s cannot be cancelled while it is %s", op.Title(), op.Phase.Summary)
 	}
@@ -65,7 +68,8 @@ func (d *planner) operationInput() operation.Input {
 	return operation.Input{
 		Spec: d.desired, Record: d.rec, Observed: d.obs, Preview: d.plan.Revision > d.rec.Revision, Primary: d.primary,
 		Planner: operation.Planner{
-			TargetAssignment: d.targetAssignment, NextSerial: d.nextSerial, StreamLost: d.streamLost, StandbyLost: d.standbyLost,
+			TargetAssignment: d.targetAssignment, NextSerial: d.nextSerial, StreamLost: d.streamLost,
+			StandbyLost:  d.standbyLost,
 			SettingValue: d.settingValue, NoRoomForSlots: d.noRoomForSlots, ArchivesByOther: d.archivesByOther,
 		},
 	}

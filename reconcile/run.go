@@ -43,8 +43,9 @@ func StepsOfRun(p Plan) []state.RunStep {
 // come back: a restart, for instance, is not in the plan until the server has reported which
 // settings need it.
 func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
-	if rec.Pause != nil {
-		return state.Progress{}
+	if rec.Pause != nil { // operations do not advance, but may end: a scheduled switchover is dropped
+		advances := func(c state.StateChange) bool { return c.Operation.Outcome == "" }
+		return state.Progress{Operations: slices.DeleteFunc(slices.Clone(p.operationChanges), advances)}
 	}
 	progress := state.Progress{AwaitApply: newlyAwaitingApply(rec, obs, p), Operations: p.operationChanges}
 	trackWindow(&progress, rec, p)

@@ -76,7 +76,7 @@ var pure = map[string]bool{
 	"reconcile/backups": false, "reconcile/failover": false, "reconcile/filechange": false, "reconcile/notify": false, "reconcile/status": false, "reconcile/preview": false, "reconcile/sim": true,
 	"reconcile/gitsync": false, "reconcile/operation": false, "reconcile/operation/minorupgrade": false, "reconcile/operation/restore": false,
 	"reconcile/operation/secrets": false, "reconcile/operation/tlsrollout": false,
-	"reconcile/operation/release": false, "reconcile/operation/adopt": false,
+	"reconcile/operation/release": false, "reconcile/operation/adopt": false, "reconcile/operation/switchover": false,
 }
 
 // goPackage is what this test needs of `go list -json`.

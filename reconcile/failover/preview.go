@@ -193,6 +193,11 @@ func willNeedRewind(rec *state.Record, view state.NodeView) bool {
 	return needsRewind(rec, view) || view.Reachable && view.Report.PromotedByHand != nil
 }
 
+// WrongTarget returns why a node can never be the target of a switchover from the current primary, or an empty string.
+func WrongTarget(rec *state.Record, target string) string {
+	return (&previewer{rec: rec, target: target, Preview: Preview{Primary: rec.Primary}}).wrongTarget()
+}
+
 // wrongTarget says why the operator cannot want the target, whatever state it is in. It is empty if
 // he can, and if there is no target.
 func (p *previewer) wrongTarget() string {

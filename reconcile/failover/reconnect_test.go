@@ -3,7 +3,6 @@ package failover_test
 import (
 	"maps"
 	"testing"
-	"time"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover"
@@ -56,21 +55,5 @@ func TestASwitchoverWaitsForReplicationAfterARestart(t *testing.T) {
 				t.Errorf("waits: %t", got)
 			}
 		})
-	}
-}
-
-func TestAScheduledSwitchoverWaitsForTheTargetToReconnect(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
-	rec, at := *w.Record, reconciletest.ParseTime(t, "2026-11-22 12:00:00")
-	rec.Scheduled = &state.ScheduledSwitchover{To: "b", From: "a", At: at}
-	disconnected := reconciletest.Observe(t, w, "a without-sender b")
-	if got := failover.DecideScheduled(&rec, disconnected, at); got != (failover.ScheduledAction{}) {
-		t.Errorf("at its time: %+v", got)
-	}
-	if got := failover.DecideScheduled(&rec, w.Observed(), at.Add(time.Second)); got.Begin == nil {
-		t.Errorf("after b has reconnected: %+v", got)
-	}
-	if got := failover.DecideScheduled(&rec, disconnected, at.Add(failover.ReconnectTimeout)); got.Cancel == nil {
-		t.Errorf("after the timeout: %+v", got)
 	}
 }

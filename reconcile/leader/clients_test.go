@@ -2,6 +2,7 @@ package leader_test
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -9,7 +10,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/pooling"
+	"github.com/ramhq/ram/reconcile/sim"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -93,7 +96,8 @@ func TestClientsGoOnIfTheChangeIsNotWantedAnyMore(t *testing.T) {
 		for p.held.Load() == 0 {
 			time.Sleep(10 * time.Millisecond)
 		}
-		if err := s.Propose(t.Context(), state.Command{At: time.Now(), By: "ann", ScheduleSwitchover: s.Record().Scheduled.Cancel("")}); err != nil {
+		change, err := sim.Cancel(switchover.ScheduledName)(s.Record(), state.Observed{})
+		if err := errors.Join(err, s.Propose(t.Context(), state.Command{At: time.Now(), By: "ann", Operate: &change})); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(5 * time.Second)

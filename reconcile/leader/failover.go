@@ -55,22 +55,6 @@ func (l *leadership) beginFailover(ctx context.Context, level zerolog.Level, beg
 	return l.commitDecision(ctx, state.Command{BeginFailover: begin}, begin.Assignments)
 }
 
-// runScheduledSwitchover begins the scheduled switchover when it is due, or cancels it when it is
-// not possible. It reports whether the record has changed.
-func (l *leadership) runScheduledSwitchover(ctx context.Context, rec *state.Record, obs state.Observed) (committed bool) {
-	due := failover.DecideScheduled(rec, obs, time.Now())
-	switch {
-	case due.Begin != nil && !l.clientsHeld(ctx, rec, false):
-		return true // nothing else may begin until then
-	case due.Begin != nil:
-		return l.beginFailover(ctx, zerolog.InfoLevel, due.Begin)
-	case due.Cancel != nil:
-		l.cfg.Logger.Warn().Str("reason", due.Cancel.DropReason).Msg("the scheduled switchover is cancelled")
-		return l.commitDecision(ctx, state.Command{ScheduleSwitchover: due.Cancel}, nil)
-	}
-	return false
-}
-
 // commitDecision commits a decision about the primary, and pushes the new assignments.
 func (l *leadership) commitDecision(ctx context.Context, cmd state.Command, assignments []state.NodeAssignment) (committed bool) {
 	if err := l.propose(ctx, cmd); err != nil {

@@ -107,14 +107,8 @@ func (l *leadership) reconcile(ctx context.Context) {
 	}
 	obs := l.Observed()
 	l.endForgottenHold(ctx, rec, obs)
-	if l.runScheduledSwitchover(ctx, rec, obs) {
-		return
-	}
 	plan := reconcile.Diff(rec.Spec, rec, obs)
-	progress := state.Progress{}
-	if rec.Pause == nil {
-		progress = reconcile.UpdateRun(rec, obs, plan)
-	}
+	progress := reconcile.UpdateRun(rec, obs, plan)
 	progress.Events = append(progress.Events, status.EventsOf(rec, obs)...)
 	progress.Events = append(progress.Events, status.WaitingWrites(rec, obs, l.writesWaitFor(rec, obs))...)
 	if led := time.Since(l.began); led < leaderlessPeriod {

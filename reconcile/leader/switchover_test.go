@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -13,7 +14,7 @@ import (
 func schedule(t *testing.T, s *store, to string, in time.Duration) {
 	t.Helper()
 	rec := s.Record()
-	err := s.Propose(t.Context(), state.Command{At: time.Now(), By: "ann", ScheduleSwitchover: rec.NewSchedule(to, time.Now().Add(in))})
+	err := s.Propose(t.Context(), state.Command{At: time.Now(), By: "ann", Operate: new(switchover.Schedule(rec, to, time.Now().Add(in), "ann"))})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -24,14 +25,14 @@ func TestAScheduledSwitchoverBeginsOnTime(t *testing.T) {
 		schedule(t, s, "b", time.Hour)
 		time.Sleep(time.Hour - 10*time.Second)
 		synctest.Wait()
-		if rec := s.Record(); rec.Failover != nil || rec.Scheduled == nil {
-			t.Fatalf("before its time: failover %+v, scheduled %+v", rec.Failover, rec.Scheduled)
+		if rec := s.Record(); rec.Failover != nil || switchover.Scheduled(rec) == nil {
+			t.Fatalf("before its time: failover %+v, scheduled %+v", rec.Failover, switchover.Scheduled(rec))
 		}
 		time.Sleep(12 * time.Second)
 		synctest.Wait()
 		rec := s.Record()
-		if rec.Scheduled != nil || rec.Failover == nil || rec.Failover.Kind != state.KindSwitchover || rec.Failover.Target != "b" || rec.Failover.By != "ann" {
-			t.Errorf("failover %+v, scheduled %+v", rec.Failover, rec.Scheduled)
+		if switchover.Scheduled(rec) != nil || rec.Failover == nil || rec.Failover.Kind != state.KindSwitchover || rec.Failover.Target != "b" || rec.Failover.By != "ann" {
+			t.Errorf("failover %+v, scheduled %+v", rec.Failover, switchover.Scheduled(rec))
 		}
 	})
 }
@@ -42,8 +43,8 @@ func TestAScheduledSwitchoverThatIsNotPossibleIsCancelled(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		synctest.Wait()
 		rec := s.Record()
-		if rec.Scheduled != nil || rec.Failover != nil || rec.Primary != "a" || rec.Term != 1 {
-			t.Errorf("scheduled %+v, failover %+v, primary %s of term %d", rec.Scheduled, rec.Failover, rec.Primary, rec.Term)
+		if switchover.Scheduled(rec) != nil || rec.Failover != nil || rec.Primary != "a" || rec.Term != 1 {
+			t.Errorf("scheduled %+v, failover %+v, primary %s of term %d", switchover.Scheduled(rec), rec.Failover, rec.Primary, rec.Term)
 		}
 		events := 0
 		for _, e := range rec.Events {

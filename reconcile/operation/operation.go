@@ -73,7 +73,7 @@ type Result struct {
 	// Blocked lists problems that need an operator.
 	Blocked  []Obstacle
 	Warnings []string
-	// Change is committed without a step, typically to enter the next phase. It contains no assignments.
+	// Change is committed without a step, typically to enter the next phase. It has an Operation, and no assignments.
 	Change *state.StateChange
 }
 
@@ -180,8 +180,8 @@ func Params[P any](op state.Operation) (params P) {
 	return params
 }
 
-// LastApplied returns the last run that began because a spec was applied. Others, such as that of ramctrl reload, say nothing of a
-// take-over or a release that has failed, and must not repeat it.
+// LastApplied returns the last run that began because a spec was applied. Others, such as that of ramctrl reload, say
+// nothing of a take-over or a release that has failed, and must not repeat it.
 func LastApplied(rec *state.Record) (last uint64) {
 	for _, a := range rec.Assignments {
 		if a.Adoption != nil {

@@ -90,7 +90,8 @@ func (w *World) checkOperations(before, after *state.Record, cmd state.Command) 
 	if after.Rotation.Version != before.Rotation.Version {
 		for _, h := range w.hosts {
 			if h.isMember(after) && h.secretsVersion+1 < after.Rotation.Version && before.Rotation.InProgress() {
-				w.violation("the secrets have version %d, and %s still has %d", after.Rotation.Version, h.name, h.secretsVersion)
+				w.violation("the secrets have version %d, and %s still has %d",
+					after.Rotation.Version, h.name, h.secretsVersion)
 			}
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/operation"
@@ -13,6 +14,7 @@ import (
 	"github.com/ramhq/ram/reconcile/operation/release"
 	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/operation/secrets"
+	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/operation/tlsrollout"
 	"github.com/ramhq/ram/reconcile/sim"
 	"github.com/ramhq/ram/reconcile/state"
@@ -29,6 +31,14 @@ type operationCase struct {
 
 func operationCases() map[state.OperationKind]operationCase {
 	rotated := state.Secrets{AdminToken: "admin", PeerToken: "peer", Superuser: "super", Replication: "replication"}
+	replacing := func(kind state.FailoverKind) sim.Starter {
+		return func(rec *state.Record, _ state.Observed) (state.StateChange, error) {
+			return switchover.Start(rec, kind, "", false), nil
+		}
+	}
+	replaced := func(w *sim.World) bool {
+		return slices.ContainsFunc(w.Record.Decisions, func(d state.DecisionRecord) bool { return d.Decision.Chosen != "a" })
+	}
 	return map[state.OperationKind]operationCase{
 		minorupgrade.Name: {
 			running(func(w *sim.World) { w.InstallRelease() }, func(rec *state.Record, obs state.Observed) (state.StateChange, error) {
@@ -48,6 +58,14 @@ func operationCases() map[state.OperationKind]operationCase {
 				return secrets.Start(rec, rotated)
 			}),
 			func(w *sim.World) bool { return slices.Equal(w.Record.AcceptedSecrets(), []state.Secrets{rotated}) },
+		},
+		switchover.Name:         {running(func(*sim.World) {}, replacing(state.KindSwitchover)), replaced},
+		switchover.FailoverName: {running(func(*sim.World) {}, replacing(state.KindFailover)), replaced},
+		switchover.ScheduledName: {
+			running(func(*sim.World) {}, func(rec *state.Record, obs state.Observed) (state.StateChange, error) {
+				return switchover.Schedule(rec, "", obs.Now.Add(100*time.Millisecond), "ann"), nil
+			}),
+			replaced,
 		},
 		release.Name: {
 			respecified(func(c *spec.Cluster) { c.ReleaseTo = spec.ReleaseToService }),
@@ -163,6 +181,7 @@ func TestEveryOperationSurvivesFaults(t *testing.T) {
 				}
 				switch op := ended(t, w, kind); {
 				case op.Outcome == state.OutcomeCancelled && seed%3 == 0:
+				case op.Outcome != state.OutcomeDone && kind.NeverSuspended: // faults may defeat a change of the primary
 				case op.Outcome != state.OutcomeDone || !c.reached(w):
 					t.Errorf("%+v\n%s", op, w.Transcript(150))
 				}

@@ -22,7 +22,8 @@ func (w *World) StartExistingCluster(id pg.SystemID) {
 		h.disk.copyFrom(&p.disk)
 		h.formerConninfo = fmt.Sprintf("host=%s port=%d user=%s", p.addr, p.node.Ports.Postgres, formerRole)
 		h.disk.files = pg.ConfigFiles{
-			Standby: true, Managed: fmt.Sprintf("primary_conninfo = '%s'\nprimary_slot_name = '%s'\n", h.formerConninfo, h.formerSlot()),
+			Standby: true, Managed: fmt.Sprintf("primary_conninfo = '%s'\nprimary_slot_name = '%s'\n",
+				h.formerConninfo, h.formerSlot()),
 		}
 		p.disk.changeSlots(nil, []string{h.formerSlot()})
 	}

@@ -15,8 +15,6 @@ type Command struct {
 	At time.Time `json:"at"`
 	By string    `json:"by,omitempty"`
 
-	ScheduleSwitchover *ScheduleSwitchover `json:"schedule_switchover,omitempty"`
-
 	Bootstrap     *Bootstrap     `json:"bootstrap,omitempty"`
 	AcceptSpec    *AcceptSpec    `json:"accept_spec,omitempty"`
 	HoldSpec      *HoldSpec      `json:"hold_spec,omitempty"`

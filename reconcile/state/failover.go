@@ -45,8 +45,6 @@ type BeginFailover struct {
 	Term        uint64           `json:"term"`
 	Failover    Failover         `json:"failover"`
 	Assignments []NodeAssignment `json:"assignments,omitempty"`
-	// Scheduled is the ID of the scheduled switchover that this begins; zero for none.
-	Scheduled time.Time `json:"scheduled,omitzero"`
 }
 
 // CompleteFailover ends a failover: Node becomes the primary of Term.
@@ -107,12 +105,6 @@ func (r *Record) beginFailover(at time.Time, by string, cmd BeginFailover) error
 	}
 	if next.OldPrimary == "" || next.OldPrimary != r.Primary {
 		return fmt.Errorf("%w: node %s is not the primary", ErrStale, next.OldPrimary)
-	}
-	if !cmd.Scheduled.IsZero() {
-		var err error
-		if by, err = r.takeScheduled(cmd.Scheduled); err != nil {
-			return err
-		}
 	}
 	r.Term, r.Primary = r.Term+1, ""
 	e := Event{

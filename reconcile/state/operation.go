@@ -205,7 +205,9 @@ func (r *Record) startOperation(at time.Time, by string, u OperationUpdate) erro
 		excess--
 		return true
 	}), o)
-	started := &Event{Kind: EventOperation, Severity: Info, Message: o.Title() + " started", Reason: o.Summary + ", by " + by}
+	started := &Event{
+		Kind: EventOperation, Severity: Info, Message: o.Title() + " started", Reason: o.Summary + ", by " + by,
+	}
 	r.addEvent(at, *cmp.Or(u.Event, started))
 	return nil
 }

@@ -53,8 +53,6 @@ type Record struct {
 	// Failover is the failover or switchover that is in progress; nil for none.
 	Failover *Failover `json:"failover,omitempty"`
 	Sync     SyncState `json:"sync"`
-	// Scheduled is the switchover that begins at a given time; nil for none.
-	Scheduled *ScheduledSwitchover `json:"scheduled_switchover,omitempty"`
 	// Decisions are the latest decisions about who is the primary, oldest first.
 	Decisions []DecisionRecord `json:"decisions,omitempty"`
 

@@ -58,8 +58,6 @@ func Transition(rec *Record, cmd Command) (*Record, error) {
 		err = next.setReplication(cmd.At, cmd.By, *cmd.SetReplication)
 	case cmd.RequestAction != nil:
 		err = next.requestAction(cmd.At, cmd.By, *cmd.RequestAction)
-	case cmd.ScheduleSwitchover != nil:
-		err = next.scheduleSwitchover(cmd.At, cmd.By, *cmd.ScheduleSwitchover)
 	case cmd.BeginFailover != nil:
 		err = next.beginFailover(cmd.At, cmd.By, *cmd.BeginFailover)
 	case cmd.CompleteFailover != nil:

@@ -9,6 +9,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/gitsync"
+	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -140,7 +141,7 @@ type NodeStatus struct {
 func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftStatus) Status {
 	s := Status{
 		Cluster: rec.Cluster, Revision: rec.Revision, Paused: rec.Pause != nil, Raft: raft,
-		Primary: rec.Primary, Term: rec.Term, Nodes: []NodeStatus{}, Blocked: plan.Blocked, Scheduled: rec.Scheduled,
+		Primary: rec.Primary, Term: rec.Term, Nodes: []NodeStatus{}, Blocked: plan.Blocked, Scheduled: switchover.Scheduled(rec),
 	}
 	if rec.Run != nil {
 		s.Run = rec.Run.ID

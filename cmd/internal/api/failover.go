@@ -27,6 +27,8 @@ type FailoverRequest struct {
 
 // FailoverAnswer says what was begun.
 type FailoverAnswer struct {
+	// Operation is the ID of the operation that was started.
+	Operation uint64 `json:"operation"`
 	// Term is the term of the new primary, or the current one if the switchover begins later.
 	Term uint64 `json:"term"`
 	// OldPrimary is the old primary.

@@ -3,11 +3,13 @@ package ramd
 import (
 	"fmt"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -24,7 +26,9 @@ const (
 // removed when a spec without it is applied.
 func recoveredRecord(rec *state.Record, self state.Member, id peer.Identity, at time.Time, acceptLoss bool) (*state.Record, error) {
 	next := *rec
-	next.Scheduled = nil // the scheduled switchover was meant for the old cluster
+	if s := switchover.Scheduled(rec); s != nil { // it was meant for the old cluster
+		next.Operations = slices.DeleteFunc(slices.Clone(rec.Operations), func(op state.Operation) bool { return op.ID == s.ID })
+	}
 	next.ClusterID, next.Secrets.PeerToken = id.ClusterID, id.PeerToken
 	next.Rotation = state.Rotation{Version: rec.Rotation.Version, Replaced: rec.Rotation.Replaced, Retired: rec.Rotation.Retired} // the lost nodes cannot take part in one
 	next.Members = maps.Clone(rec.Members)

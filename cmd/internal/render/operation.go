@@ -108,6 +108,8 @@ func OperationWork(r api.OperationResponse) Work {
 // statusOperations writes one line per operation in progress.
 func statusOperations(out *strings.Builder, s status.Status) {
 	for _, o := range s.Operations {
-		fmt.Fprintf(out, "  %s: %s\n\n", o.Title(), o.Phase.Summary)
+		if s.Scheduled == nil || s.Scheduled.ID != o.ID { // statusFailover shows that one
+			fmt.Fprintf(out, "  %s: %s\n\n", o.Title(), o.Phase.Summary)
+		}
 	}
 }

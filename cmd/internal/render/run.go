@@ -32,6 +32,9 @@ func Run(answer api.RunAnswer) Work {
 				t.State, t.Text = state.StepPending, summary(s) // it has begun, and cannot go on
 			}
 			t.Waiting = subject(s) + "waits for " + oneLine(waits)
+			if s.Kind == state.StepFailover { // its text is a whole sentence
+				t.Waiting = oneLine(waits)
+			}
 		}
 		work.Tasks = append(work.Tasks, t)
 	}

@@ -47,7 +47,8 @@ type planner struct {
 
 func newPlanner(in operation.Input) *planner {
 	return &planner{
-		in: in, desired: in.Spec, rec: in.Record, obs: in.Observed, nodes: spec.NodesByID(in.Spec.Nodes), primary: in.Primary,
+		in: in, desired: in.Spec, rec: in.Record, obs: in.Observed, nodes: spec.NodesByID(in.Spec.Nodes),
+		primary: in.Primary,
 	}
 }
 
@@ -115,9 +116,10 @@ func (d *planner) isMember(node string) bool {
 	return ok
 }
 
-// OtherPrimary returns a node that has a primary of an existing cluster besides the one that is taken over on this node, or an empty
-// string. Somebody may have promoted it because this node was lost. Until they have decided, no other primary may start: there are
-// no leases between them. certain is false if the node may have one, and its ramd does not answer.
+// OtherPrimary returns a node that has a primary of an existing cluster besides the one that is taken over on this
+// node, or an empty string. Somebody may have promoted it because this node was lost. Until they have decided, no other
+// primary may start: there are no leases between them. certain is false if the node may have one, and its ramd does not
+// answer.
 func OtherPrimary(rec *state.Record, obs state.Observed, node string) (other string, certain bool) {
 	if rec.Assignments[node].Role != state.RolePrimary || !Pending(rec, rec.Spec) {
 		return "", false
@@ -139,7 +141,8 @@ func isPrimaryOf(existing *state.Adoption, data pg.DataDirectory) bool {
 	return data.State == pg.DirCluster && data.SystemID == existing.SystemID && !data.Standby
 }
 
-// slotOf returns the replication slot of a standby. One whose upstream was just restarted has no WAL receiver for some seconds.
+// slotOf returns the replication slot of a standby. One whose upstream was just restarted has no WAL receiver for some
+// seconds.
 func slotOf(s pg.Server) string {
 	if s.Receiver != nil && s.Receiver.Slot != "" {
 		return s.Receiver.Slot

@@ -52,8 +52,9 @@ func Start(rec *state.Record, plan Plan, confirmed *Plan) (state.StateChange, er
 	case len(plan.Refusals) > 0:
 		return state.StateChange{}, errors.New(plan.Refusals.String())
 	case confirmed != nil && !confirmed.Equal(plan):
-		return state.StateChange{}, errors.New("the cluster has changed since the steps were shown, so nothing was restarted: " +
-			"run ramctrl upgrade --minor again")
+		return state.StateChange{},
+			errors.New("the cluster has changed since the steps were shown, so nothing was restarted: " +
+				"run ramctrl upgrade --minor again")
 	case len(plan.Standbys) == 0:
 		phase = replacePrimary
 	}
@@ -71,7 +72,9 @@ func next(in operation.Input) (r operation.Result) {
 		r.Block("", "%s", refusal.Message)
 	}
 	ready := len(plan.Refusals) == 0 && settled(in, slices.Concat(p.Standbys, p.Primaries))
-	unchanged := slices.DeleteFunc(slices.Clone(plan.Standbys), func(n string) bool { return !slices.Contains(p.Standbys, n) })
+	unchanged := slices.DeleteFunc(slices.Clone(plan.Standbys), func(node string) bool {
+		return !slices.Contains(p.Standbys, node)
+	})
 	if slices.Contains(p.Primaries, plan.Primary) {
 		unchanged = append(unchanged, plan.Primary)
 	}
@@ -81,7 +84,8 @@ func next(in operation.Input) (r operation.Result) {
 		r.Update(in.Finish(state.OutcomeDone, "every server runs the installed release"))
 	case len(unchanged) > 0:
 		r.Update(in.Finish(state.OutcomeFailed, fmt.Sprintf(
-			"PostgreSQL on %s still uses replaced files after a restart: see ramctrl status", strings.Join(unchanged, ", "))))
+			"PostgreSQL on %s still uses replaced files after a restart: see ramctrl status",
+			strings.Join(unchanged, ", "))))
 	case len(plan.Standbys) > 0:
 		p.Standbys = append(p.Standbys, plan.Standbys...)
 		r.Change = &state.StateChange{Operation: enter(in, restartStandbys, p), RequestRestart: plan.Standbys}
@@ -132,7 +136,8 @@ func settled(in operation.Input, restarted []string) bool {
 	rec := in.Record
 	return !in.Busy && !slices.ContainsFunc(append(restarted, rec.Primary), func(node string) bool {
 		_, inSpec := rec.Spec.Node(node)
-		pending := rec.Requests[node].Restart || in.Observed.Nodes[node].Report.StartedSerial < rec.Assignments[node].Restart
+		pending := rec.Requests[node].Restart ||
+			in.Observed.Nodes[node].Report.StartedSerial < rec.Assignments[node].Restart
 		return inSpec && (pending || !in.Serves(node))
 	})
 }

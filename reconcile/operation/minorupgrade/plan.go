@@ -53,7 +53,8 @@ func PlanOf(rec *state.Record, obs state.Observed) Plan {
 		switch {
 		case !programs.Outdated():
 		case assigned.StopReceiver: // its restart would never count as complete
-			p.Refusals.Add(state.CodeReplicationStopped, "node %s has to be restarted, and %s", n.Name, state.ReplicationStopped)
+			p.Refusals.Add(state.CodeReplicationStopped, "node %s has to be restarted, and %s",
+				n.Name, state.ReplicationStopped)
 		case n.Name == rec.Primary:
 			p.Primary = n.Name
 		default:

@@ -96,7 +96,8 @@ func Start(rec *state.Record, obs state.Observed, source state.RestoreSource, no
 	goal := fmt.Sprintf("the cluster on %s from %s to %s", node, source.Backup, source.Target)
 	start := operation.Start(Name, restorePrimary, "restore "+goal, p)
 	start.Event = &state.Event{
-		Kind: state.EventRestore, Severity: state.Warning, Node: node, Message: "restoring " + goal, Reason: "requested by " + by,
+		Kind: state.EventRestore, Severity: state.Warning, Node: node, Message: "restoring " + goal,
+		Reason: "requested by " + by,
 	}
 	return state.StateChange{Operation: start, Reset: reset, Assignments: assignments}, nil
 }
@@ -153,7 +154,8 @@ func planRestore(in operation.Input) (r operation.Result) {
 	view, assigned := in.Observed.Nodes[p.Node], in.Record.Assignments[p.Node]
 	s := operation.Step{
 		ID: state.StepRestore.ID(p.Node), Kind: state.StepRestore, Node: p.Node, From: "repository " + p.Source.Repository,
-		Summary:    fmt.Sprintf("restore %s from %s to %s and make it the primary", p.Node, p.Source.Backup, p.Source.Target),
+		Summary: fmt.Sprintf("restore %s from %s to %s and make it the primary",
+			p.Node, p.Source.Backup, p.Source.Target),
 		Reason:     "requested by " + in.Operation.By,
 		Interrupts: "writes stop until the restored server accepts them",
 	}
@@ -212,8 +214,9 @@ func cancel(in operation.Input, by string) (state.StateChange, error) {
 		return state.StateChange{}, fmt.Errorf("the restored data is already in place on %s: "+
 			"use ramctrl backup restore to go to another point in time; the previous data is kept beside it", p.Node)
 	case p.Previous.Primary == "":
-		return state.StateChange{}, errors.New("the restore began during a failover, so there is no primary to return to: " +
-			"let it finish, and use ramctrl backup restore to go to another point in time")
+		return state.StateChange{},
+			errors.New("the restore began during a failover, so there is no primary to return to: " +
+				"let it finish, and use ramctrl backup restore to go to another point in time")
 	}
 	assignments := failover.DetachAll(rec)
 	for i := range assignments {
@@ -227,7 +230,8 @@ func cancel(in operation.Input, by string) (state.StateChange, error) {
 	u.Message = fmt.Sprintf("node %s is the primary again, with the data from before the restore", p.Previous.Primary)
 	u.Event = &state.Event{
 		Kind: state.EventRestore, Severity: state.Warning, Node: p.Previous.Primary,
-		Message: "the restore was aborted: the cluster continues with the data from before it", Reason: "requested by " + by,
+		Message: "the restore was aborted: the cluster continues with the data from before it",
+		Reason:  "requested by " + by,
 	}
 	reset := &state.ResetCluster{Term: rec.Term, Primary: p.Previous.Primary, MinGeneration: p.Previous.MinGeneration}
 	return state.StateChange{Operation: u, Reset: reset, Assignments: assignments}, nil

@@ -34,7 +34,8 @@ func Start(rec *state.Record, to state.Secrets) (state.StateChange, error) {
 		return state.StateChange{}, active.Conflict()
 	}
 	for _, node := range slices.Sorted(maps.Keys(rec.StoppedReplication)) {
-		return state.StateChange{}, fmt.Errorf("the tokens and passwords cannot be replaced without %s", rec.AwaitedReplication(node))
+		return state.StateChange{}, fmt.Errorf("the tokens and passwords cannot be replaced without %s",
+			rec.AwaitedReplication(node))
 	}
 	return state.StateChange{
 		Operation:   operation.Start(Name, distribute, "replace the tokens and passwords of the cluster", nil),
@@ -54,8 +55,12 @@ func next(in operation.Input) (r operation.Result) {
 	}
 	const reason = "an operator replaces them"
 	steps := []operation.Step{
-		{ID: state.StepSecrets.ID("use"), Kind: state.StepSecrets, Summary: "use the new tokens and passwords", Reason: reason},
-		{ID: state.StepSecrets.ID("forget"), Kind: state.StepSecrets, Summary: "refuse the old tokens and passwords", Reason: reason},
+		{
+			ID: state.StepSecrets.ID("use"), Kind: state.StepSecrets, Summary: "use the new tokens and passwords", Reason: reason,
+		},
+		{
+			ID: state.StepSecrets.ID("forget"), Kind: state.StepSecrets, Summary: "refuse the old tokens and passwords", Reason: reason,
+		},
 	}
 	update := in.Enter(activate)
 	if in.In(distribute) {
@@ -63,7 +68,8 @@ func next(in operation.Input) (r operation.Result) {
 	} else {
 		steps, update = steps[1:], in.Finish(state.OutcomeDone, "the cluster has new tokens and passwords")
 		update.Event = &state.Event{
-			Kind: state.EventSecrets, Severity: state.Info, Message: "the cluster has new tokens and passwords, and refuses the old ones",
+			Kind: state.EventSecrets, Severity: state.Info,
+			Message: "the cluster has new tokens and passwords, and refuses the old ones",
 		}
 	}
 	if steps[0].WaitingFor = awaited(in); steps[0].WaitingFor == "" {

@@ -36,8 +36,8 @@ func New(sys System) *App { return &App{Sys: sys, Timing: defaultTiming()} }
 
 // Timing is how often commands ask the cluster, and how long they wait.
 type Timing struct {
-	Poll     time.Duration // between two requests about a run, a job or a restore
-	Failover time.Duration // between two requests about a failover
+	Poll     time.Duration // between two requests about a run, a job or an operation
+	FastPoll time.Duration // between two requests about something that takes less than a second
 	Redraw   time.Duration // between two requests of status --watch
 	Report   time.Duration // between two lines about the same task in a log
 	// Stuck is how long the same problem lasts before a command stops following.
@@ -49,7 +49,7 @@ type Timing struct {
 
 func defaultTiming() Timing {
 	return Timing{
-		Poll: 200 * time.Millisecond, Failover: 50 * time.Millisecond, Redraw: time.Second, Report: 10 * time.Second,
+		Poll: 200 * time.Millisecond, FastPoll: 50 * time.Millisecond, Redraw: time.Second, Report: 10 * time.Second,
 		Stuck: 15 * time.Second, Election: 3 * time.Second, LongPoll: 20 * time.Second,
 	}
 }

@@ -8,10 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ramhq/ram/cmd/internal/api"
-	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/ctl/follow"
 	"github.com/ramhq/ram/cmd/internal/render"
-	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -144,13 +142,9 @@ func (a app) changePrimary(ctx context.Context, cause state.FailoverKind, f fail
 	if err := render.Preflight(a.HumanOut(), p, a.Style()); err != nil {
 		return err
 	}
-	result := failoverResult{Cause: cause, Term: p.Term, OldPrimary: p.Primary, Preflight: &p}
 	if p.Refused() {
-		result.Outcome, result.Reason = follow.Refused, p.Refusals.String()
-		if err := result.print(a); err != nil {
-			return err
-		}
-		return fmt.Errorf("the cluster refuses this %s for the reasons above; nothing was changed", cause)
+		result := follow.OperationResult{Outcome: follow.Refused, Reason: p.Refusals.String(), Plan: p}
+		return result.Print(a.App, fmt.Errorf("the cluster refuses this %s for the reasons above; nothing was changed", cause))
 	}
 	if err := a.Confirm(ctx, "\n"+render.FailoverQuestion(p, a.Style()), f.AutoApprove); err != nil {
 		return err
@@ -162,55 +156,8 @@ func (a app) changePrimary(ctx context.Context, cause state.FailoverKind, f fail
 	if err != nil {
 		return err
 	}
-	result.Term, result.OldPrimary = answer.Term, answer.OldPrimary
 	if answer.Scheduled != nil {
-		return a.tellScheduled(answer, result)
+		return a.tellScheduled(*answer.Scheduled)
 	}
-	if f.Detach {
-		a.Say("The %s has started. Follow it with: %s", cause, follow.StatusCommand)
-		result.Outcome = follow.Detached
-		return result.print(a)
-	}
-	a.Say("%s started (term %d):", render.Capital(string(cause)), answer.Term)
-	return a.followFailover(ctx, client, result, f)
-}
-
-// Outcomes of a failover or switchover, besides those of package follow.
-const (
-	otherPrimary = "other"   // another node is the primary than was asked for
-	samePrimary  = "back"    // the old primary is the primary again
-	scheduled    = "planned" // the switchover begins later
-)
-
-// failoverResult is failover -o json and switchover -o json.
-type failoverResult struct {
-	Format     int                `json:"format"`
-	Cause      state.FailoverKind `json:"cause"`
-	Outcome    string             `json:"outcome"`
-	Term       uint64             `json:"term"`
-	OldPrimary string             `json:"old_primary"`
-	// Primary is the new one; empty when it is not known.
-	Primary string `json:"primary"`
-	// Reason says why the outcome is another than Done, or why the primary was chosen.
-	Reason    string            `json:"reason,omitempty"`
-	MayLose   string            `json:"may_lose,omitempty"`
-	Event     uint64            `json:"event,omitempty"`
-	ElapsedMS int64             `json:"elapsed_ms,omitempty"`
-	Phases    []phaseResult     `json:"phases,omitempty"`
-	Preflight *failover.Preview `json:"preflight,omitempty"`
-	// Planned is the switchover that begins later, or that was cancelled.
-	Planned *state.ScheduledSwitchover `json:"scheduled_switchover,omitempty"`
-}
-
-// phaseResult is one phase. DoneMS is the time from the beginning of the failover to the end
-// of the phase, and zero unless State is done.
-type phaseResult struct {
-	Phase  string          `json:"phase"`
-	State  state.StepState `json:"state"`
-	DoneMS int64           `json:"done_ms"`
-}
-
-func (r failoverResult) print(a app) error {
-	r.Format = cli.OutputFormat
-	return a.PrintResult(r)
+	return follow.Operation{Flags: f.Flags, ID: answer.Operation, Plan: p}.Run(ctx, a.App, client)
 }

@@ -35,13 +35,14 @@ func (a app) moment(text string, now time.Time) (time.Time, error) {
 	return at, nil
 }
 
+// scheduled is the outcome of a command whose switchover begins later.
+const scheduled = "planned"
+
 // tellScheduled tells of a switchover that the cluster begins by itself.
-func (a app) tellScheduled(answer api.FailoverAnswer, result failoverResult) error {
-	p := answer.Scheduled
-	result.Outcome, result.Planned = scheduled, p
-	a.Say("Scheduled: %s, in %s. The cluster then checks everything again, and begins it or says why not in ramctrl events.", render.Planned(*p, a.Style()), render.Elapsed(time.Until(p.At)))
+func (a app) tellScheduled(p state.ScheduledSwitchover) error {
+	a.Say("Scheduled: %s, in %s. The cluster then checks everything again, and begins it or says why not in ramctrl events.", render.Planned(p, a.Style()), render.Elapsed(time.Until(p.At)))
 	a.Say("ramctrl status shows it. Cancel it with: ramctrl switchover --cancel")
-	return result.print(a)
+	return follow.OperationResult{Outcome: scheduled, Operation: &state.Operation{ID: p.ID}, Plan: p}.Print(a.App, nil)
 }
 
 func (a app) cancelSwitchover(ctx context.Context) error {
@@ -54,6 +55,5 @@ func (a app) cancelSwitchover(ctx context.Context) error {
 		return err
 	}
 	a.Say("Cancelled: %s.", render.Planned(answer.Scheduled, a.Style()))
-	result := failoverResult{Cause: state.KindSwitchover, Outcome: follow.Cancelled, Planned: &answer.Scheduled}
-	return result.print(a)
+	return follow.OperationResult{Outcome: follow.Cancelled, Plan: answer.Scheduled}.Print(a.App, nil)
 }

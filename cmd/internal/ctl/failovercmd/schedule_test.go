@@ -108,11 +108,11 @@ func TestSwitchoverAtATimeAsJSON(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			f := scheduling(t)
 			got := ctltest.Operator{Cluster: f}.Run(context.Background(), append([]string{"switchover", "-o", "json"}, rule.args...)...)
-			var result failoverResult
+			var result follow.OperationResult
 			if err := json.Unmarshal([]byte(got.Stdout), &result); err != nil {
 				t.Fatalf("%v: %s, %s", err, got.Stdout, got.Stderr)
 			}
-			if got.Code != 0 || result.Outcome != rule.outcome || result.Planned == nil || !strings.Contains(got.Stderr, rule.people) {
+			if got.Code != 0 || result.Outcome != rule.outcome || result.Plan == nil || !strings.Contains(got.Stderr, rule.people) {
 				t.Errorf("exit code %d, %+v, %s", got.Code, result, got.Stderr)
 			}
 			if f.Made(rule.call) != 1 || f.Made(rule.not) != 0 {

@@ -52,7 +52,8 @@ func (o Operation) Run(ctx context.Context, a *cli.App, client *api.Client) erro
 		return OperationResult{Outcome: Detached, Operation: &state.Operation{ID: o.ID}, Plan: o.Plan}.Print(a, nil)
 	}
 	a.Say("Operation %d:", o.ID)
-	w := operationWatcher{timing: a.Timing, view: NewProgress(a), last: api.OperationResponse{Operation: state.Operation{ID: o.ID}}}
+	w := operationWatcher{timing: a.Timing, view: NewProgress(a)}
+	w.last.Operation.ID = o.ID
 	poller := Poller[api.OperationResponse]{
 		View: w.view, Every: a.Timing.Poll, Timeout: o.Timeout, UnknownFor: a.Timing.Election,
 		Ask:      func(ctx context.Context) (api.OperationResponse, error) { return client.Operation(ctx, o.ID) },
@@ -133,15 +134,24 @@ type operationWatcher struct {
 func (w *operationWatcher) read(now time.Time, r api.OperationResponse) End {
 	w.last = r
 	w.view.Update(now, render.OperationWork(r))
-	switch op := r.Operation; {
-	case !op.InProgress():
+	op, progress := r.Operation, r.Progress
+	if !op.InProgress() {
 		return End{Outcome: string(op.Outcome), Reason: op.Message}
-	case r.Progress.Run.Window != nil && len(r.Progress.Blocked) == 0:
-		return End{Outcome: Waiting, Reason: fmt.Sprintf("%s waits for %s", op.Title(), r.Progress.Run.Window)}
-	case !isStuck(r.Progress):
+	}
+	if progress.Run.Window != nil && len(progress.Blocked) == 0 {
+		return End{Outcome: Waiting, Reason: fmt.Sprintf("%s waits for %s", op.Title(), progress.Run.Window)}
+	}
+	stuck, limit := isStuck(progress), w.timing.Stuck
+	if op.Phase.Outcome != "" { // it has taken effect, so wait only for nodes that are making progress
+		stuck = len(progress.Activities) == 0
+		if len(progress.Blocked) > 0 && len(progress.Problems) == 0 { // a host is down
+			limit = w.timing.Election
+		}
+	}
+	if !stuck {
 		w.stuck = Obstacle{}
-	case w.stuck.Lasts(now, op.Phase.Name, w.timing.Stuck):
-		return endWithProblems(Blocked, r.Progress)
+	} else if w.stuck.Lasts(now, fmt.Sprint(op.Phase.Name, limit), limit) {
+		return End{Outcome: Blocked, Reason: cmp.Or(endWithProblems(Blocked, progress).Reason, "still "+op.Phase.Summary)}
 	}
 	return End{}
 }

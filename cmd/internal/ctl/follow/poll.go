@@ -1,5 +1,5 @@
-// Package follow shows something that the cluster does until it ends: a run, a failover, a
-// job, a restore. All of them continue when ramctrl stops following.
+// Package follow shows something that the cluster does until it ends: a run, a job or an
+// operation. All of them continue when ramctrl stops following.
 package follow
 
 import (

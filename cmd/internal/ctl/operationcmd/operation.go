@@ -97,7 +97,8 @@ cancelled or is stuck. Ctrl-C only stops showing the progress.`,
 		Example: `  ramctrl operation follow
   ramctrl operation follow 12 --timeout 10m`,
 	}
-	cmd.Flags().DurationVar(&o.Timeout, "timeout", 0, "stop following after `TIME`, such as 10m, with exit code 1 (0: never)")
+	cmd.Flags().DurationVar(&o.Timeout, "timeout",
+		0, "stop following after `TIME`, such as 10m, with exit code 1 (0: never)")
 	return a.withID(cmd, func(ctx context.Context, client *api.Client, id uint64) error {
 		o.ID = id
 		return o.Run(ctx, a.App, client)

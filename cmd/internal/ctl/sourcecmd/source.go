@@ -87,7 +87,7 @@ func (a app) showAfterFetch(ctx context.Context, client *api.Client) error {
 			return err
 		}
 		if response.Source.Fetching {
-			if !clock.Sleep(ctx, a.Timing.Failover) {
+			if !clock.Sleep(ctx, a.Timing.FastPoll) {
 				return errors.New("interrupted; the fetch continues: see ramctrl source status")
 			}
 			continue

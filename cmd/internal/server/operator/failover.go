@@ -9,6 +9,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/raftstore"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -41,7 +42,7 @@ func (b *Backend) preview(rec *state.Record, kind state.FailoverKind, r api.Fail
 		return failover.Preview{}, err
 	}
 	if !r.At.IsZero() {
-		return failover.PreviewScheduled(rec, b.Leader.Observed(), r.To, r.At, time.Now()), nil
+		return switchover.PreviewScheduled(rec, b.Leader.Observed(), r.To, r.At, time.Now()), nil
 	}
 	return failover.PreviewOf(rec, b.Leader.Observed(), kind, r.To, failover.Consent{Loss: r.AcceptLoss, OldPrimaryStopped: r.OldPrimaryStopped}), nil
 }
@@ -65,7 +66,7 @@ func (b *Backend) Failover(ctx context.Context, kind state.FailoverKind, r api.F
 			return api.FailoverAnswer{}, err
 		}
 	}
-	begin := failover.BeginRequested(rec, kind, r.To, r.AcceptLoss)
+	change := switchover.Start(rec, kind, r.To, r.AcceptLoss)
 	if planned {
 		if whyNot := b.Leader.HoldClients(ctx); whyNot != "" {
 			return api.FailoverAnswer{}, api.Conflictf(state.CodeSwitchoverAborted, "the switchover was given up, nothing has changed, and clients go on: %s", whyNot)
@@ -75,17 +76,16 @@ func (b *Backend) Failover(ctx context.Context, kind state.FailoverKind, r api.F
 			return api.FailoverAnswer{}, ctx.Err()
 		}
 	}
-	after, err := b.Store.ProposeRecord(ctx, state.Command{At: time.Now().UTC(), By: r.By, BeginFailover: begin})
+	after, err := b.operate(ctx, r.By, change)
 	if err != nil {
 		if planned && !errors.Is(err, raftstore.ErrOutcomeUnknown) { // otherwise the next leader knows
 			b.Leader.ResumeClients(context.WithoutCancel(ctx))
 		}
 		return api.FailoverAnswer{}, err
 	}
-	for _, a := range begin.Assignments {
-		b.Push(a.Node, a.Assignment)
-	}
-	return api.FailoverAnswer{Term: after.Term, OldPrimary: begin.Failover.OldPrimary, Target: p.To, Event: after.LastEvent, Preview: p}, nil
+	return api.FailoverAnswer{
+		Operation: after.LastOperation, Term: after.Term, OldPrimary: p.Primary, Target: p.To, Event: after.LastEvent, Preview: p,
+	}, nil
 }
 
 // permit returns the record, and what a failover or switchover would do now, or an error if it is refused.
@@ -102,20 +102,23 @@ func (b *Backend) permit(kind state.FailoverKind, r api.FailoverRequest) (*state
 }
 
 func (b *Backend) scheduleSwitchover(ctx context.Context, rec *state.Record, r api.FailoverRequest, p failover.Preview) (api.FailoverAnswer, error) {
-	after, err := b.Store.ProposeRecord(ctx, state.Command{At: time.Now().UTC(), By: r.By, ScheduleSwitchover: rec.NewSchedule(r.To, r.At)})
+	after, err := b.operate(ctx, r.By, switchover.Schedule(rec, r.To, r.At, requestedBy(ctx, r.By)))
 	if err != nil {
 		return api.FailoverAnswer{}, err
 	}
-	return api.FailoverAnswer{Term: after.Term, OldPrimary: after.Primary, Target: p.To, Event: after.LastEvent, Preview: p, Scheduled: after.Scheduled}, nil
+	return api.FailoverAnswer{
+		Operation: after.LastOperation, Term: after.Term, OldPrimary: after.Primary, Target: p.To, Event: after.LastEvent, Preview: p,
+		Scheduled: switchover.Scheduled(after),
+	}, nil
 }
 
 // CancelSwitchover implements api.Backend.
 func (b *Backend) CancelSwitchover(ctx context.Context, r api.CancelSwitchoverRequest) (api.CancelSwitchoverAnswer, error) {
-	scheduled := b.Store.Record().Scheduled
+	scheduled := switchover.Scheduled(b.Store.Record())
 	if scheduled == nil {
 		return api.CancelSwitchoverAnswer{}, api.Errorf(http.StatusConflict, "no switchover is planned, nothing was changed: see ramctrl events")
 	}
-	if _, err := b.Store.ProposeRecord(ctx, state.Command{At: time.Now().UTC(), By: r.By, ScheduleSwitchover: scheduled.Cancel("")}); err != nil {
+	if _, err := b.CancelOperation(ctx, api.CancelOperationRequest{ID: scheduled.ID, By: r.By}); err != nil {
 		return api.CancelSwitchoverAnswer{}, err
 	}
 	return api.CancelSwitchoverAnswer{Scheduled: *scheduled}, nil

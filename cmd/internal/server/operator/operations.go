@@ -16,7 +16,10 @@ import (
 
 // operate commits the change that starts or cancels an operation, and pushes its assignments. It returns the new record.
 func (b *Backend) operate(ctx context.Context, by string, change state.StateChange) (*state.Record, error) {
-	after, err := b.Store.ProposeRecord(ctx, state.Command{At: time.Now().UTC(), By: requestedBy(ctx, by), Operate: &change})
+	after, err := b.Store.ProposeRecord(ctx, state.Command{
+		At: time.Now().UTC(), By: requestedBy(ctx, by),
+		Operate: &change,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -31,7 +34,8 @@ func conflict(err error) error { return api.Errorf(http.StatusConflict, "%s", er
 func findOperation(rec *state.Record, id uint64) (state.Operation, error) {
 	i := slices.IndexFunc(rec.Operations, func(op state.Operation) bool { return op.ID == id })
 	if i < 0 {
-		return state.Operation{}, api.Errorf(http.StatusNotFound, "there is no operation %d: see ramctrl operation list", id)
+		return state.Operation{}, api.Errorf(http.StatusNotFound,
+			"there is no operation %d: see ramctrl operation list", id)
 	}
 	return rec.Operations[i], nil
 }

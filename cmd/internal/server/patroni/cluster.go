@@ -7,6 +7,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -67,7 +68,7 @@ func (f Facts) DescribeCluster(nodes []status.NodeStatus, reports map[string]sta
 		}
 	}
 	slices.SortFunc(c.Members, func(a, b Member) int { return cmp.Compare(a.Name, b.Name) })
-	if s := rec.Scheduled; s != nil {
+	if s := switchover.Scheduled(rec); s != nil {
 		c.ScheduledSwitchover = &Switchover{At: s.At.Format(time.RFC3339), From: s.From, To: s.To}
 	}
 	return c

@@ -12,6 +12,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/server/patroni"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
@@ -79,7 +80,8 @@ func TestClusterSaysWhatOperatorsHavePlanned(t *testing.T) {
 	at := time.Date(2026, 1, 31, 3, 0, 0, 0, time.UTC)
 	c := clusterOf(t, "a b", "", func(rec *state.Record) {
 		reconciletest.PauseRecord(rec)
-		rec.Scheduled = &state.ScheduledSwitchover{From: "a", To: "b", At: at}
+		u := switchover.Schedule(rec, "b", at, "ann").Operation
+		rec.Operations = []state.Operation{{ID: 1, Kind: u.Kind, Phase: u.Phase, Params: u.Params}}
 	})
 	if want := (patroni.Switchover{At: "2026-01-31T03:00:00Z", From: "a", To: "b"}); !c.Pause || c.ScheduledSwitchover == nil || *c.ScheduledSwitchover != want {
 		t.Errorf("%+v", c)

@@ -1,0 +1,136 @@
+package switchover
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/operation"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+const (
+	// maxAhead is how far ahead a switchover may be scheduled.
+	maxAhead = 7 * 24 * time.Hour
+	// Grace is how late a scheduled switchover may begin, if the cluster had no leader or clients could not be held.
+	Grace = 5 * time.Minute
+)
+
+// Scheduled returns the switchover that waits for its time, or nil.
+func Scheduled(rec *state.Record) *state.ScheduledSwitchover {
+	op := rec.ActiveOperation(ScheduledName)
+	if op == nil || op.Phase.Name != wait.Name {
+		return nil
+	}
+	p := operation.Params[params](*op)
+	return &state.ScheduledSwitchover{To: p.To, From: p.From, At: p.At, By: op.By, ID: op.ID}
+}
+
+// Schedule returns the change that schedules a switchover, in place of one that is scheduled already. The caller has
+// checked PreviewScheduled.
+func Schedule(rec *state.Record, to string, at time.Time, by string) state.StateChange {
+	p, when := params{From: rec.Primary, To: to, At: at.UTC()}, at.UTC().Format(time.RFC3339)
+	u := operation.Start(ScheduledName, wait, p.summary()+" at "+when, p)
+	u.Event = &state.Event{
+		Kind: state.EventScheduled, Severity: state.Info, Node: to, Message: "a switchover is scheduled for " + when,
+		Reason: "by " + by,
+	}
+	if previous := Scheduled(rec); previous != nil {
+		u.Event.Reason += "; it replaces " + previous.Describe()
+	}
+	return state.StateChange{Operation: u}
+}
+
+// planScheduled begins the switchover when it is due, or drops it for good: the operator who would supervise a later
+// attempt is absent. It reads the leader's wall clock, on which no safety rule depends.
+func planScheduled(in operation.Input, p params) (r operation.Result) {
+	rec, s := in.Record, Scheduled(in.Record)
+	late, postponed := in.Observed.Now.Sub(p.At), in.Observed.Postponed
+	attempted := postponed != nil && !postponed.At.Before(p.At)
+	drop := func(reason string) operation.Result {
+		u := in.Finish(state.OutcomeFailed, reason)
+		u.Event = &state.Event{
+			Kind: state.EventScheduled, Severity: state.Warning, Node: p.To, Message: s.Describe() + " is dropped",
+			Reason: reason,
+		}
+		r.Update(u)
+		return r
+	}
+	switch {
+	case late < 0, attempted && late <= Grace && postponed.Waits(in.Observed.Now):
+		return r
+	case attempted && late > Grace:
+		return drop(postponed.Reason)
+	case late > Grace:
+		return drop(fmt.Sprintf("the cluster had no leader at that time, nor in the %s after it", Grace))
+	case p.To == "" && rec.Failover == nil && rec.Primary != p.From:
+		return drop(fmt.Sprintf("the primary has changed from %s to %s since", p.From, rec.Primary))
+	case late < failover.ReconnectTimeout && failover.AwaitsReconnect(rec, in.Observed):
+		return r
+	}
+	preview := failover.PreviewOf(rec, in.Observed, state.KindSwitchover, p.To, failover.Consent{})
+	if preview.Refused() {
+		return drop(preview.Refusals.String())
+	}
+	reason := "it was scheduled for " + s.TimeText()
+	begin := failover.BeginRequested(rec, state.KindSwitchover, p.To, false)
+	begin.Failover.Reason, begin.Failover.By = strings.Join(append([]string{reason}, preview.Warnings...), "; "), s.By
+	p.From, p.Term = rec.Primary, rec.Term+1
+	u := in.Enter(replace)
+	u.Params = operation.Encode(p)
+	r.Add(operation.Step{
+		ID: state.StepSwitchover.ID("scheduled"), Kind: state.StepSwitchover, Node: rec.Primary,
+		Summary: "begin a switchover from " + rec.Primary, Reason: reason,
+		Interrupts: "writes stop until there is a new primary",
+		Change:     &state.StateChange{Operation: u, BeginFailover: begin},
+	})
+	return r
+}
+
+func cancel(in operation.Input, by string) (state.StateChange, error) {
+	s, u := Scheduled(in.Record), in.Finish(state.OutcomeCancelled, "cancelled by "+by)
+	u.Event = &state.Event{
+		Kind: state.EventScheduled, Severity: state.Info, Node: s.To, Message: s.Describe() + " is cancelled",
+		Reason: "by " + by,
+	}
+	return state.StateChange{Operation: u}, nil
+}
+
+// CheckScheduled returns an error if a switchover cannot be scheduled for a reason that waiting
+// cannot remove.
+func CheckScheduled(rec *state.Record, to string, at, now time.Time) error {
+	switch refusal := failover.WrongTarget(rec, to); {
+	case !at.After(now):
+		return fmt.Errorf("%s is past: name a time in the future", at.UTC().Format(time.RFC3339))
+	case at.Sub(now) > maxAhead:
+		return fmt.Errorf("%s is more than %d days ahead: name an earlier time",
+			at.UTC().Format(time.RFC3339), maxAhead/(24*time.Hour))
+	case rec.Spec == nil || rec.Primary == "":
+		return errors.New("the cluster has no primary now: schedule the switchover when it has one (ramctrl status)")
+	case refusal != "":
+		return errors.New(refusal)
+	}
+	return nil
+}
+
+// PreviewScheduled is failover.PreviewOf for a switchover at a later time. What would prevent it now may be
+// resolved by then, and is only a warning.
+func PreviewScheduled(rec *state.Record, obs state.Observed, to string, at, now time.Time) failover.Preview {
+	p := failover.PreviewOf(rec, obs, state.KindSwitchover, to, failover.Consent{})
+	p.At = at
+	var warnings []string
+	for _, refusal := range p.Refusals {
+		warnings = append(warnings, "it would be refused if it began now: "+refusal.Message)
+	}
+	p.Refusals, p.Warnings = state.Reasons{}, slices.Insert(p.Warnings, 0, warnings...)
+	if before := Scheduled(rec); before != nil {
+		p.Warnings = append(p.Warnings, before.Describe()+" is replaced")
+	}
+	if err := CheckScheduled(rec, to, at, now); err != nil {
+		p.Refusals, p.Warnings = state.Reasons{{Code: state.CodeInvalidRequest, Message: err.Error()}}, []string{}
+	}
+	return p
+}

@@ -1,0 +1,257 @@
+package switchover_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/operation/switchover"
+	"github.com/ramhq/ram/reconcile/reconciletest"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/status"
+)
+
+// At nine an operator schedules a switchover for ten.
+var (
+	nine = time.Date(2026, 1, 31, 9, 0, 0, 0, time.UTC)
+	ten  = nine.Add(time.Hour)
+)
+
+func schedule(t *testing.T, rec *state.Record, to string, at time.Time) *state.Record {
+	t.Helper()
+	return reconciletest.Apply(t, rec, state.Command{At: nine, By: "ann", Operate: new(switchover.Schedule(rec, to, at, "ann"))})
+}
+
+// scheduled returns the record of "a b c" with a switchover at ten.
+func scheduled(t *testing.T, to string) (*state.Record, state.Observed) {
+	t.Helper()
+	w := reconciletest.SettledWorld(t, "a b c")
+	obs := w.Observed()
+	obs.Now = nine
+	return schedule(t, w.Record, to, ten), obs
+}
+
+// decide plans at a given time. It returns the command that begins a switchover, if any, and the record with the
+// progress of the plan.
+func decide(t *testing.T, rec *state.Record, obs state.Observed, now time.Time) (begin *state.Command, next *state.Record) {
+	t.Helper()
+	obs.Now = now
+	plan := reconcile.Diff(rec.Spec, rec, obs)
+	for _, s := range reconcile.ReadySteps(plan) {
+		if s.Kind == state.StepSwitchover {
+			begin = &state.Command{At: now, By: "b", BeginStep: &state.BeginStep{Step: s.ID, Change: *s.Change()}}
+		}
+	}
+	return begin, reconciletest.Apply(t, rec, state.Command{At: now, Progress: new(reconcile.UpdateRun(rec, obs, plan))})
+}
+
+func cancel(t *testing.T, rec *state.Record) *state.Record {
+	t.Helper()
+	change, err := reconcile.CancelOperation(rec, state.Observed{}, *rec.ActiveOperation(switchover.ScheduledName), "bob")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return reconciletest.Apply(t, rec, state.Command{Operate: &change})
+}
+
+func lastEvent(rec *state.Record) string {
+	e := rec.Events[len(rec.Events)-1]
+	return strings.TrimSuffix(string(e.Kind)+" "+string(e.Severity)+": "+e.Message+"; "+e.Reason, "; ")
+}
+
+func TestASwitchoverIsScheduled(t *testing.T) {
+	rec, obs := scheduled(t, "b")
+	if p := switchover.Scheduled(rec); p == nil || p.To != "b" || p.From != "a" || p.By != "ann" || !p.At.Equal(ten) || p.ID != 1 {
+		t.Errorf("%+v", p)
+	}
+	if got, want := lastEvent(rec), "planned info: a switchover is scheduled for 2026-01-31T10:00:00Z; by ann"; got != want {
+		t.Errorf("%s, want %s", got, want)
+	}
+	s := status.Of(rec, obs, reconcile.Diff(rec.Spec, rec, obs), status.RaftStatus{})
+	if s.Scheduled == nil || s.Scheduled.To != "b" || !s.Converged {
+		t.Errorf("status: scheduled %+v, converged %v", s.Scheduled, s.Converged)
+	}
+}
+
+func TestWhatCannotBeScheduled(t *testing.T) {
+	w := reconciletest.SettledWorld(t, "a b c(priority=0) w(witness)")
+	lost := *w.Record
+	reconciletest.BeginFailover(&lost)
+	for _, rule := range []struct {
+		name    string
+		rec     *state.Record
+		to      string
+		at      time.Time
+		because string
+	}{
+		{"the past", w.Record, "b", nine, "is past: name a time in the future"},
+		{"the far future", w.Record, "b", nine.Add(7*24*time.Hour + time.Second), "more than 7 days ahead"},
+		{"a node that does not exist", w.Record, "x", ten, "there is no node"},
+		{"the primary itself", w.Record, "a", ten, "is the primary already"},
+		{"a node of priority 0", w.Record, "c", ten, "priority of node c is 0"},
+		{"a witness", w.Record, "w", ten, "is a witness"},
+		{"anything while there is no primary", &lost, "b", ten, "has no primary now"},
+	} {
+		t.Run(rule.name, func(t *testing.T) {
+			err := switchover.CheckScheduled(rule.rec, rule.to, rule.at, nine)
+			if err == nil || !strings.Contains(err.Error(), rule.because) {
+				t.Errorf("%v; want an error that says %q", err, rule.because)
+			}
+		})
+	}
+}
+
+func TestAScheduledSwitchoverBeginsOrIsDropped(t *testing.T) {
+	for _, rule := range []struct {
+		name, to, seen string
+		late           time.Duration
+		prepare        func(*state.Record)
+		// dropped is why the switchover does not begin; empty if it does.
+		dropped string
+	}{
+		{name: "it begins"},
+		{name: "it begins if a leader is elected shortly after", late: switchover.Grace},
+		{
+			name: "it is dropped if a leader is elected long after", late: switchover.Grace + 1,
+			dropped: "the cluster had no leader at that time, nor in the 5m0s after it",
+		},
+		{name: "its target does not answer", to: "b", seen: "b silent", dropped: "node b cannot become the primary: its ramd does not answer"},
+		{name: "a primary that does not answer", seen: "a silent", dropped: "the primary a does not answer, but a switchover needs it"},
+		{name: "the cluster is paused", prepare: reconciletest.PauseRecord, dropped: "the cluster is paused by ann"},
+		{name: "a failover is in progress", prepare: reconciletest.BeginFailover, dropped: "a failover is already in progress"},
+		{name: "another node is the primary", prepare: primaryIsB, dropped: "the primary has changed from a to b since"},
+		{name: "the target is the primary already", to: "b", seen: "a stopped", prepare: primaryIsB, dropped: "node b is the primary already"},
+		{name: "it begins from another primary", to: "c", seen: "a stopped", prepare: primaryIsB},
+	} {
+		t.Run(rule.name, func(t *testing.T) {
+			w := reconciletest.SettledWorld(t, "a b c")
+			rec := *schedule(t, w.Record, rule.to, ten)
+			if rule.prepare != nil {
+				rule.prepare(&rec)
+			}
+			obs := reconciletest.Observe(t, w, rule.seen)
+			if rec.Primary == "b" {
+				b := obs.Nodes["b"]
+				b.Report.Server.Senders = []pg.WALSender{
+					{Application: pg.ApplicationName("a"), State: "streaming"}, {Application: pg.ApplicationName("c"), State: "streaming"},
+				}
+				obs.Nodes["b"] = b
+			}
+			begin, next := decide(t, &rec, obs, ten.Add(rule.late))
+			if rule.dropped == "" {
+				if begin == nil {
+					t.Fatalf("it does not begin: %+v", next.Operations)
+				}
+				return
+			}
+			reported := slices.ContainsFunc(next.Events, func(e state.Event) bool {
+				return e.Kind == state.EventScheduled && e.Severity == state.Warning &&
+					strings.HasSuffix(e.Message, "is dropped") && strings.Contains(e.Reason, rule.dropped)
+			})
+			if begin != nil || switchover.Scheduled(next) != nil || !reported {
+				t.Errorf("%+v after %s", next.Operations, lastEvent(next))
+			}
+		})
+	}
+}
+
+// primaryIsB makes b the primary.
+func primaryIsB(rec *state.Record) {
+	rec.Primary, rec.Term = "b", rec.Term+2
+	rec.Sync = state.SyncState{Current: state.SyncSet{K: 1, Members: []string{"c"}}}
+}
+
+func TestThePreviewOfAScheduledSwitchoverWarnsOfPresentProblems(t *testing.T) {
+	w := reconciletest.SettledWorld(t, "a b c")
+	p := switchover.PreviewScheduled(w.Record, reconciletest.Observe(t, w, "b silent"), "b", ten, nine)
+	if p.Refused() || len(p.Warnings) != 1 || !strings.HasPrefix(p.Warnings[0], "it would be refused if it began now: node b cannot become the primary") {
+		t.Errorf("%+v", p)
+	}
+	p = switchover.PreviewScheduled(w.Record, reconciletest.Observe(t, w, ""), "x", ten, nine)
+	if !p.Refused() || len(p.Warnings) != 0 || !strings.HasPrefix(p.Refusals[0].Message, "there is no node") {
+		t.Errorf("%+v", p)
+	}
+	rec, obs := scheduled(t, "b")
+	p = switchover.PreviewScheduled(rec, obs, "c", ten, nine)
+	if p.Refused() || p.To != "c" || !p.At.Equal(ten) || len(p.Warnings) != 1 || p.Warnings[0] != "the switchover to b scheduled for 2026-01-31T10:00:00Z is replaced" {
+		t.Errorf("%+v", p)
+	}
+}
+
+func TestAScheduledSwitchoverThatWasGivenUpIsTriedAgainForAWhile(t *testing.T) {
+	rec, obs := scheduled(t, "c")
+	for _, c := range []struct {
+		rule            string
+		givenUp, at     time.Duration // after its time
+		begins, dropped bool
+	}{
+		{"not at once", 0, 20 * time.Second, false, false},
+		{"after a pause", 0, 30 * time.Second, true, false},
+		{"at its time, whatever was given up before", -time.Second, 0, true, false},
+		{"not for ever", 4 * time.Minute, switchover.Grace + 1, false, true},
+	} {
+		obs.Postponed = &state.Postponed{At: ten.Add(c.givenUp), Until: ten.Add(c.givenUp + 30*time.Second), Reason: "a transaction runs"}
+		begin, next := decide(t, rec, obs, ten.Add(c.at))
+		op := next.Operations[0]
+		if (begin != nil) != c.begins || op.InProgress() == c.dropped || c.dropped && op.Message != "a transaction runs" {
+			t.Errorf("%s: %+v", c.rule, op)
+		}
+	}
+}
+
+func TestAScheduledSwitchoverIsReplacedOrCancelled(t *testing.T) {
+	rec, obs := scheduled(t, "b")
+	begin, _ := decide(t, rec, obs, ten)
+	later := schedule(t, rec, "c", ten.Add(time.Hour))
+	if switchover.Scheduled(later).To != "c" ||
+		!strings.Contains(lastEvent(later), "replaces the switchover to b scheduled for 2026-01-31T10:00:00Z") {
+		t.Errorf("%+v: %s", later.Operations, lastEvent(later))
+	}
+	none := cancel(t, later)
+	want := "planned info: the switchover to c scheduled for 2026-01-31T11:00:00Z is cancelled; by bob"
+	if switchover.Scheduled(none) != nil || lastEvent(none) != want {
+		t.Errorf("%+v: %s", none.Operations, lastEvent(none))
+	}
+	reconciletest.WantRefused(t, later, *begin, "has changed")
+	reconciletest.WantRefused(t, cancel(t, rec), *begin, "has changed")
+}
+
+func TestAScheduledSwitchoverBeginsOnce(t *testing.T) {
+	rec, obs := scheduled(t, "c")
+	if begin, _ := decide(t, rec, obs, ten.Add(-time.Nanosecond)); begin != nil {
+		t.Fatal("it begins before its time")
+	}
+	begin, _ := decide(t, rec, obs, ten)
+	begun := reconciletest.Apply(t, rec, *begin)
+	f := begun.Failover
+	if switchover.Scheduled(begun) != nil || f.Kind != state.KindSwitchover || f.Target != "c" || !f.StoppingOldPrimary || f.By != "ann" {
+		t.Errorf("operations %+v, failover %+v", begun.Operations, f)
+	}
+	want := "failover info: switchover in progress (term 2): node a shuts down, then a standby takes over; " +
+		"it was scheduled for 2026-01-31T10:00:00Z"
+	if got := lastEvent(begun); got != want {
+		t.Errorf("%s, want %s", got, want)
+	}
+	reconciletest.WantRefused(t, begun, *begin, "has changed")
+	if again, _ := decide(t, begun, obs, ten); again != nil {
+		t.Error("it begins again")
+	}
+}
+
+func TestAScheduledSwitchoverWaitsForTheTargetToReconnect(t *testing.T) {
+	w := reconciletest.SettledWorld(t, "a b c")
+	rec, disconnected := schedule(t, w.Record, "b", ten), reconciletest.Observe(t, w, "a without-sender b")
+	if begin, next := decide(t, rec, disconnected, ten); begin != nil || switchover.Scheduled(next) == nil {
+		t.Errorf("at its time: %+v", next.Operations)
+	}
+	if begin, next := decide(t, rec, w.Observed(), ten.Add(time.Second)); begin == nil {
+		t.Errorf("after b has reconnected: %+v", next.Operations)
+	}
+	if _, next := decide(t, rec, disconnected, ten.Add(failover.ReconnectTimeout)); switchover.Scheduled(next) != nil {
+		t.Errorf("after the timeout: %+v", next.Operations)
+	}
+}

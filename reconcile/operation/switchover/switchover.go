@@ -1,0 +1,135 @@
+// Package switchover changes the primary on request: a switchover now or at a given time, or a manual failover.
+//
+// The operation only begins the change and reports its outcome. Package failover decides everything in between, from
+// state.Failover, exactly as in an automatic failover, so that one safety argument covers all of them.
+package switchover
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/operation"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// The kinds of this package. They share their phases.
+const (
+	Name          state.OperationKind = "switchover"
+	ScheduledName state.OperationKind = "scheduled-switchover"
+	FailoverName  state.OperationKind = "failover"
+)
+
+var (
+	wait = state.Phase{
+		Name: "wait", Summary: "waiting for the scheduled time", Failover: true, Planning: true, Cancel: true,
+	}
+	// replace lasts until the new primary accepts writes. It is one phase, so that clients wait for no other Raft entry.
+	replace = state.Phase{
+		Name: "replace-primary", Summary: "replacing the primary",
+		Failover: true, Planning: true, Disruption: state.DisruptsWrites,
+	}
+	rejoin = state.Phase{
+		Name: "rejoin", Summary: "returning the old primary as a standby",
+		Failover: true, Planning: true, Outcome: state.OutcomeDone,
+	}
+)
+
+// Kind defines the immediate switchover, ScheduledKind the one at a given time, and FailoverKind the manual failover.
+var (
+	Kind          = operation.Kind{Name: Name, Phases: []state.Phase{replace, rejoin}, Next: next, NeverSuspended: true}
+	FailoverKind  = operation.Kind{Name: FailoverName, Phases: Kind.Phases, Next: next, NeverSuspended: true}
+	ScheduledKind = operation.Kind{
+		Name: ScheduledName, Phases: []state.Phase{wait, replace, rejoin}, Next: next, Cancel: cancel, NeverSuspended: true,
+	}
+)
+
+type params struct {
+	// From is the old primary. To is the requested new one, or empty for the best candidate.
+	From string `json:"from"`
+	To   string `json:"to,omitempty"`
+	// At is the scheduled time. Term is the term of the new primary, once the change has begun.
+	At   time.Time `json:"at,omitzero"`
+	Term uint64    `json:"term,omitempty"`
+}
+
+// Start returns the change that begins a switchover or a failover, or amends the failover in progress. The caller has
+// checked failover.PreviewOf.
+func Start(rec *state.Record, kind state.FailoverKind, to string, acceptLoss bool) state.StateChange {
+	begin := failover.BeginRequested(rec, kind, to, acceptLoss)
+	p := params{From: begin.Failover.OldPrimary, To: to, Term: rec.Term + 1}
+	if rec.Failover != nil {
+		p.Term = rec.Term
+	}
+	name := FailoverName
+	if kind == state.KindSwitchover {
+		name = Name
+	}
+	return state.StateChange{Operation: operation.Start(name, replace, p.summary(), p), BeginFailover: begin}
+}
+
+func (p params) summary() string {
+	return fmt.Sprintf("replace the primary %s by %s", p.From, cmp.Or(p.To, "the best standby"))
+}
+
+// stalledAfter is how long the choice of a primary may wait before that is reported as a problem.
+const stalledAfter = 3 * time.Second
+
+func next(in operation.Input) (r operation.Result) {
+	rec, p := in.Record, operation.Params[params](in.Operation)
+	switch {
+	case in.In(wait):
+		return planScheduled(in, p)
+	case in.In(rejoin):
+		if rec.Term != p.Term || hasRejoined(in, p) {
+			r.Update(in.Finish(state.OutcomeDone, ""))
+		}
+	case rec.Term != p.Term:
+		r.Update(in.Finish(state.OutcomeSuperseded, fmt.Sprintf("the cluster is in term %d now: see ramctrl events",
+			rec.Term)))
+	case rec.Failover != nil:
+		stalled := in.Observed.Primary.PromisesRequestedFor > stalledAfter
+		if waits := failover.Decide(rec, in.Observed).WaitingFor; stalled && waits != "" {
+			r.Block("", "there is no primary, and the %s is waiting: %s", rec.Failover.Kind, waits)
+		}
+	case in.Serves(rec.Primary):
+		r.Update(conclude(in, p))
+	}
+	return r
+}
+
+func hasRejoined(in operation.Input, p params) bool {
+	_, inSpec := in.Record.Spec.Node(p.From)
+	return !inSpec || in.Serves(p.From)
+}
+
+// conclude returns the update for a primary that accepts writes.
+func conclude(in operation.Input, p params) *state.OperationUpdate {
+	var made state.DecisionRecord
+	for _, d := range in.Record.Decisions {
+		if d.Decision.Term == p.Term {
+			made = d
+		}
+	}
+	primary, explain := in.Record.Primary, fmt.Sprintf("ramctrl explain %d", made.Event)
+	u := in.Enter(rejoin)
+	switch {
+	case primary == p.From:
+		u = in.Finish(state.OutcomeFailed, fmt.Sprintf("node %s is the primary again: %s; see %s",
+			primary, made.Decision.Reason, explain))
+	case p.To != "" && primary != p.To:
+		u = in.Finish(state.OutcomeFailed, fmt.Sprintf("node %s became the primary instead of %s: %s; see %s",
+			primary, p.To, made.Decision.Reason, explain))
+	default:
+		u.Message = fmt.Sprintf("node %s accepts writes as the primary of term %d; %s shows why it was chosen",
+			primary, p.Term, explain)
+		if hasRejoined(in, p) {
+			u.Outcome = state.OutcomeDone
+		}
+	}
+	if loss := made.Decision.PossibleLoss; loss != "" {
+		u.Warning = "acknowledged writes may have been lost: " + loss
+	}
+	return u
+}
