@@ -48,10 +48,10 @@ func Plan(before, after *spec.Cluster) (reconcile.Plan, error) {
 }
 
 // running returns a spec from which the model initializes the servers that before has once it runs. It omits how the
-// cluster began and ended, and prefers a primary that can remain one in after.
+// cluster began and ended and when it may restart, and prefers a primary that can remain one in after.
 func running(before, after *spec.Cluster) *spec.Cluster {
 	c := *before
-	c.Bootstrap, c.ReleaseTo, c.Nodes = nil, "", slices.Clone(before.Nodes)
+	c.Bootstrap, c.ReleaseTo, c.MaintenanceWindows, c.Nodes = nil, "", nil, slices.Clone(before.Nodes)
 	for i, n := range c.Nodes {
 		if next, stays := after.Node(n.Name); n.Promotable() && stays && next.Promotable() {
 			c.Nodes[i].Priority++
