@@ -1,6 +1,7 @@
 package hclspec
 
 import (
+	"bytes"
 	"fmt"
 
 	"github.com/hashicorp/hcl/v2"
@@ -54,6 +55,10 @@ func (f *file) checkBounds() hcl.Diagnostics {
 	if len(f.Text) > maxSourceBytes {
 		return refuse(hcl.Range{Filename: f.Name, Start: hcl.InitialPos, End: hcl.InitialPos},
 			fmt.Sprintf("the file has %d bytes, which is too large for a spec", len(f.Text)), "split it into several files in a directory")
+	}
+	brackets := bytes.Count(f.Text, []byte("{")) + bytes.Count(f.Text, []byte("[")) + bytes.Count(f.Text, []byte("("))
+	if brackets <= maxNesting && len(f.Text) <= maxOperators {
+		return nil // lexing takes most of the time of parsing
 	}
 	tokens, _ := hclsyntax.LexConfig(f.Text, f.Name, hcl.InitialPos)
 	depth, operators := 0, 0
