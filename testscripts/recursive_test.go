@@ -32,7 +32,7 @@ func ctlIn(t testing.TB, dir string, args ...string) (code int, output string) {
 // checkRecursive runs status and plan on a directory with a changed spec of a converged cluster, and then also with a
 // spec whose cluster does not run.
 func checkRecursive(t *testing.T, c *cluster.Cluster, changed string) {
-	c.AwaitConverged()
+	c.CheckHealthy()
 	dir := t.TempDir()
 	writeFile(t, filepath.Join(dir, "tokens"), fmt.Sprintf("test %s\ndown %s\n", c.TokenFile("a"), c.Token()))
 	writeFile(t, filepath.Join(dir, "clusters/test/cluster.hcl"), c.Text(changed))
@@ -43,11 +43,11 @@ func checkRecursive(t *testing.T, c *cluster.Cluster, changed string) {
 			t.Errorf("%v: exit code %d, want %d and %q:\n%s", args, code, wantCode, want, out)
 		}
 	}
-	check(0, "1 cluster: 1 converged, 0 with problems.", "status")
+	check(0, "1 cluster: 1 healthy, 0 with problems.", "status")
 	check(2, "1 cluster: 1 changed.", "plan", "--detailed-exitcode")
 	writeFile(t, filepath.Join(dir, "clusters/down/cluster.hcl"),
 		c.Text("cluster \"down\" {\n  postgres { version = 15 }\n  node \"a\" { host = \"@d\" }\n}\n"))
-	check(1, "2 clusters: 1 converged, 1 with problems.", "status")
+	check(1, "2 clusters: 1 healthy, 1 with problems.", "status")
 	check(1, "**2 clusters: 1 failed, 1 changed.**", "plan", "-o", "markdown")
 }
 

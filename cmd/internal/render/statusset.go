@@ -39,7 +39,10 @@ func Statuses(w io.Writer, clusters []ClusterStatus, style Style) error {
 			if c.Problem != "" {
 				return cell{text: c.Problem, ink: red}
 			}
-			return cell{text: "converged", ink: green}
+			if c.Status.Paused {
+				return plain("healthy, paused")
+			}
+			return cell{text: "healthy", ink: green}
 		}},
 	}}
 	var out strings.Builder
@@ -52,7 +55,7 @@ func Statuses(w io.Writer, clusters []ClusterStatus, style Style) error {
 			problems++
 		}
 	}
-	_, err := fmt.Fprintf(w, "%s\n%s: %d converged, %d with problems.\n",
+	_, err := fmt.Fprintf(w, "%s\n%s: %d healthy, %d with problems.\n",
 		out.String(), count(len(clusters), "cluster"), len(clusters)-problems, problems)
 	return err
 }

@@ -28,7 +28,7 @@ for the standby (quorum) or not (async). Scripts can rely on the output of -o js
 
 With --recursive, ramctrl shows one line for every cluster whose spec is below a
 directory. It contacts the hosts of each spec, with a token from --tokens-file. The exit
-code is then 1 unless all clusters have converged.`,
+code is then 1 unless all clusters are healthy, as ramctrl health defines it.`,
 		Example: `  ramctrl status
   ramctrl status --watch
   ramctrl status -o json | jq -r .primary

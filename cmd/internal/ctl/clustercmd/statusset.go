@@ -17,9 +17,9 @@ import (
 // statusSet is status --recursive -o json.
 type statusSet struct {
 	Format int `json:"format"`
-	// Converged is set if no cluster has a problem.
-	Converged bool                   `json:"converged"`
-	Clusters  []render.ClusterStatus `json:"clusters"`
+	// Healthy is set if no cluster has a problem.
+	Healthy  bool                   `json:"healthy"`
+	Clusters []render.ClusterStatus `json:"clusters"`
 }
 
 // statusRecursive shows the status of every cluster below a directory. It fails if one has a problem.
@@ -47,35 +47,29 @@ func (a app) statusRecursive(ctx context.Context, f fleet.Flags, opts specfile.O
 	if err != nil {
 		return err
 	}
-	converged := !slices.ContainsFunc(clusters, func(c render.ClusterStatus) bool { return c.Problem != "" })
+	healthy := !slices.ContainsFunc(clusters, func(c render.ClusterStatus) bool { return c.Problem != "" })
 	if a.JSON() {
-		err = a.PrintJSON(statusSet{Format: cli.OutputFormat, Converged: converged, Clusters: clusters})
+		err = a.PrintJSON(statusSet{Format: cli.OutputFormat, Healthy: healthy, Clusters: clusters})
 	} else {
 		err = render.Statuses(a.Sys.Stdout, clusters, a.Style())
 	}
-	if err == nil && !converged {
+	if err == nil && !healthy {
 		return cli.ExitError
 	}
 	return err
 }
 
-// problemOf returns the most important reason why a cluster needs attention, or "" if there is none.
+// problemOf returns the first reason for which ramctrl health would fail, or "" if there is none.
 func problemOf(name string, s status.Status) string {
-	switch {
-	case s.Cluster != name:
+	if s.Cluster != name {
 		return fmt.Sprintf("the hosts belong to cluster %s", s.Cluster)
-	case !s.Raft.HasQuorum:
-		return "no quorum"
-	case s.Primary == "":
-		return "no primary"
-	case s.Paused:
-		return "paused"
-	case !s.Converged && len(s.Blocked) > 0:
-		return "blocked: " + s.Blocked[0].Reason
-	case !s.Converged:
-		return "not converged"
-	case len(s.Watch) > 0:
-		return s.Watch[0]
 	}
-	return ""
+	switch problems := s.Problems(); len(problems) {
+	case 0:
+		return ""
+	case 1:
+		return problems[0]
+	default:
+		return fmt.Sprintf("%s (and %d more)", problems[0], len(problems)-1)
+	}
 }
