@@ -26,6 +26,9 @@ type Result struct {
 	// Variables are the values of the spec's variables by name, as HCL expressions. A value that may be a secret is
 	// [spec.Mask]. It is nil if Cluster is.
 	Variables map[string]string `json:"variables,omitempty"`
+	// SourceVarFiles are the var_files of the source block. They are set despite errors, such as variables that have no
+	// value without these files.
+	SourceVarFiles []string `json:"source_var_files,omitempty"`
 }
 
 // Evaluate is like [Parse], and also returns the values of the variables.
@@ -46,12 +49,16 @@ func Evaluate(sources []Source, opts Options) Result {
 		c = r.markSensitive(c)
 		r.addProblems(c.Validate())
 	}
-	findings := r.findings()
-	if findings.HasErrors() {
-		return Result{Diagnostics: findings}
+	result := Result{Diagnostics: r.findings()}
+	if c != nil && c.Source != nil && !r.places.failed["source.git.var_files"] {
+		result.SourceVarFiles = c.Source.VarFiles
+	}
+	if result.Diagnostics.HasErrors() {
+		return result
 	}
 	c.NormalizeParameterNames()
-	return Result{Cluster: c, Diagnostics: findings, Variables: r.publicVariables()}
+	result.Cluster, result.Variables = c, r.publicVariables()
+	return result
 }
 
 func (r *reader) parseSyntax(sources []Source) bool {

@@ -38,6 +38,7 @@ type Options struct {
 	Overlay map[string][]byte
 	// SourceVarFiles replaces the var_files of the spec's source block if those are not literal strings, and so cannot be
 	// known before the evaluation. Either list is relative to Root, is read before VarFiles, and is ignored without Root.
+	// If it is nil and the load is not Confined, a first evaluation computes the list.
 	SourceVarFiles []string
 	// Stdin is read for the path "-". Nil has no standard input.
 	Stdin io.Reader
@@ -160,7 +161,8 @@ func load(ctx context.Context, paths []string, opts Options) (Loaded, hclspec.Di
 	if parse.Vars, err = splitVars(opts.Vars); err != nil {
 		return disk.loaded(nil, sources), nil, err
 	}
-	for _, path := range append(sourceVarFiles(sources, opts), opts.VarFiles...) {
+	fromSource := sourceVarFiles(sources, opts)
+	for _, path := range slices.Concat(fromSource, opts.VarFiles) {
 		text, err := disk.read(path)
 		if err != nil {
 			return disk.loaded(nil, sources), nil, fmt.Errorf("variable file: %w", err)
@@ -170,6 +172,14 @@ func load(ctx context.Context, paths []string, opts Options) (Loaded, hclspec.Di
 	result, err := opts.Evaluator.Evaluate(ctx, sources, parse)
 	if err != nil {
 		return disk.loaded(nil, sources), nil, err
+	}
+	unread := len(result.SourceVarFiles) > 0 && len(fromSource) == 0 && opts.SourceVarFiles == nil && !opts.Confined
+	switch {
+	case unread && opts.Root != "" && !slices.Contains(paths, Stdin): // the list is computed, or comes from a module
+		opts.SourceVarFiles = result.SourceVarFiles
+		return load(ctx, paths, opts)
+	case unread && len(opts.VarFiles) == 0:
+		result.Diagnostics = append(result.Diagnostics, varFilesNotRead)
 	}
 	loaded := disk.loaded(result.Cluster, sources)
 	if loaded.Spec != nil {
@@ -197,6 +207,12 @@ func sourceVarFiles(sources []hclspec.Source, opts Options) (paths []string) {
 		}
 	}
 	return paths
+}
+
+var varFilesNotRead = hclspec.Diagnostic{
+	Severity: spec.SeverityWarning,
+	Summary:  "the var_files of the source block were not read, because the spec is not a file in a Git work tree",
+	Detail:   "use a clone of the repository, or name them with --var-file",
 }
 
 func splitVars(vars []string) (map[string]string, error) {

@@ -1,6 +1,7 @@
 package specfile_test
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -194,5 +195,27 @@ func TestTheSameFileIsReadOnce(t *testing.T) {
 	loaded, diagnostics, err := specfile.Load(t.Context(), []string{spec, dir, spec}, specfile.Options{})
 	if err != nil || loaded.Spec == nil || len(loaded.Sources) != 1 {
 		t.Errorf("got %d sources, %v, %s", len(loaded.Sources), err, diagnostics.Error())
+	}
+}
+
+func TestComputedVarFilesOfTheSourceBlockAreRead(t *testing.T) {
+	source := "\n  source \"git\" {\n    url       = \"file:///srv/db.git\"\n    var_files = [lower(\"env/PROD.vars\")]\n  }\n}\n"
+	root := inDir(t, "-- env/prod.vars --\nz = \"prod\"\n-- env/test.vars --\nz = \"test\"\n-- db/c.hcl --\nvariable \"z\" {}\n"+
+		strings.TrimSuffix(clusterIn("var.z"), "}\n")+source)
+	for want, opts := range map[string]specfile.Options{
+		"prod":          {Root: root},
+		"flag":          {Root: root, Vars: []string{"z=flag"}},
+		"test":          {Root: root, VarFiles: []string{filepath.Join(root, "env/test.vars")}},
+		"were not read": {},
+		"no such file":  {Root: filepath.Join(root, "db")},
+	} {
+		loaded, diagnostics, err := specfile.Load(t.Context(), []string{filepath.Join(root, "db")}, opts)
+		got := fmt.Sprint(err, diagnostics)
+		if loaded.Spec != nil {
+			got = loaded.Spec.Nodes[0].Zone
+		}
+		if !strings.Contains(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
 	}
 }
