@@ -1,0 +1,44 @@
+# What all clusters have in common. A change here reaches staging when it is merged, and production when it is promoted.
+
+cluster {
+  source "git" {
+    url          = "ssh://git@git.example.org/ops/databases.git"
+    branch       = var.branch
+    path         = var.path
+    ssh_key_file = "/etc/ram/deploy.key"
+  }
+
+  postgres {
+    version = 17
+    hba     = ["hostssl all all 10.0.0.0/8 scram-sha-256"]
+
+    parameters = merge({
+      max_connections            = 200
+      shared_buffers             = "1GB"
+      log_min_duration_statement = "500ms"
+    }, var.parameters)
+  }
+
+  node {
+    for_each = var.nodes
+    host     = each.value.host
+    zone     = each.value.zone
+  }
+
+  repository "main" {
+    url = var.backup_url
+
+    encryption {
+      key_file = "/etc/ram/backup.key"
+    }
+  }
+
+  archive {
+    repository = "main"
+  }
+
+  backup "nightly" {
+    repository = "main"
+    schedule   = "30 0 * * *"
+  }
+}
