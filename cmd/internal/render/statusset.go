@@ -35,6 +35,12 @@ func Statuses(w io.Writer, clusters []ClusterStatus, style Style) error {
 		{title: "REVISION", right: true, cell: known(func(s status.Status) any { return s.Revision })},
 		{title: "PRIMARY", cell: known(func(s status.Status) any { return s.Primary })},
 		{title: "NODES", right: true, cell: known(func(s status.Status) any { return len(s.Nodes) })},
+		{title: "SOURCE", cell: known(func(s status.Status) any {
+			if s.Source == nil {
+				return "-"
+			}
+			return s.Source.State
+		})},
 		{title: "STATE", cell: func(c ClusterStatus) cell {
 			if c.Problem != "" {
 				return cell{text: c.Problem, ink: red}
