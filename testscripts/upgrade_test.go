@@ -54,12 +54,9 @@ func TestRollingUpgrade(t *testing.T) {
 		t.Helper()
 		slices.Sort(want)
 		c.Until(fmt.Sprintf("exactly the nodes %v report the previous version", want), cluster.Patience, func() bool {
-			lines := strings.Split(c.CtlOK("version"), "\n")
+			versions := c.CtlOK("version")
 			got := slices.DeleteFunc(slices.Clone(threeNodes.Nodes), func(node string) bool {
-				return !slices.ContainsFunc(lines, func(line string) bool {
-					fields := strings.Fields(line)
-					return slices.Contains(fields, node) && slices.Contains(fields, previousVersion)
-				})
+				return !strings.Contains(versions, "ramd on "+node+": "+previousVersion)
 			})
 			return slices.Equal(got, want)
 		})
