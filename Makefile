@@ -13,7 +13,7 @@ PKG          = ./...
 RUN          = .
 BENCH        = .
 BENCHTIME    = 1s
-AREA         = clusters race sim versions faults
+AREA         = clusters race stores sim versions faults
 TEST_TIMEOUT = 45m
 SEEDS        = 2000
 HOURS        = 0.1
@@ -84,19 +84,22 @@ test: prerequisites ## unit tests, and the main paths on real PostgreSQL; run it
 	@$(RUNTESTS) -- -short $(TESTFLAGS) -run '$(RUN)' $(if $(filter ./...,$(PKG)),./testscripts) $(PKG)
 
 .PHONY: test-integration
-test-integration: ## all other tests (root); AREA selects among clusters, race, faults, versions and sim
+test-integration: ## all other tests (root); AREA selects among clusters, race, stores, faults, versions and sim
 	@$(MAKE) --keep-going --jobs 2 $(addprefix integration-,$(AREA))
 
 # Packages without goroutines have no use for the race detector.
 PURE = $(addprefix ./reconcile,/. /backups /failover /sim /state /status)
 
-.PHONY: integration-clusters integration-race integration-faults integration-versions integration-sim
+.PHONY: integration-clusters integration-race integration-stores integration-faults integration-versions integration-sim
 integration-clusters: integration-prerequisites
 	@$(RUNTESTS) -strict -tests -- $(TESTFLAGS) -parallel 8 -run '$(RUN)' -skip '^TestMainPath' ./testscripts
 
 integration-race: integration-prerequisites
 	@CGO_ENABLED=1 $(RUNTESTS) -strict -- -race $(TESTFLAGS) -run '$(RUN)' \
-	  $(filter-out $(shell go list $(PURE) ./testscripts ./testscripts/faults),$(shell go list $(PKG)))
+	  $(filter-out $(shell go list $(PURE) ./testscripts ./testscripts/faults ./testscripts/stores),$(shell go list $(PKG)))
+
+integration-stores:
+	@path=$$(.ci/stores.sh); PATH=$$path $(RUNTESTS) -strict -tests -- $(TESTFLAGS) -parallel 6 -run '$(RUN)' ./testscripts/stores
 
 # It runs alone, because its random faults use the default timeouts, which a busy machine does not meet.
 integration-faults: integration-prerequisites | $(addprefix integration-,$(filter-out faults,$(AREA)))

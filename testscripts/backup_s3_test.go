@@ -15,7 +15,7 @@ func TestBackupInAnObjectStore(t *testing.T) {
 	server := s3server.Start(t)
 	spec := backedUp(alone, repositoryAt(server.URL("clusters/test")))
 	c := cluster.New(t, spec.String())
-	for name, value := range server.Env {
+	for name, value := range s3server.Env() {
 		c.Setenv(name, value)
 	}
 	c.Start("a")
@@ -34,7 +34,7 @@ func TestBackupInAnObjectStore(t *testing.T) {
 	if r := detail.Reach; r == nil || r.Gap != "" || r.Timeline <= detail.Timeline {
 		t.Errorf("reach %+v of a backup of timeline %d", r, detail.Timeline)
 	}
-	keepsSecret(t, c, server.Env["AWS_SECRET_ACCESS_KEY"])
+	keepsSecret(t, c, s3server.SecretKey)
 }
 
 // keepsSecret looks for a secret where it must not be.

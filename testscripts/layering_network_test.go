@@ -32,10 +32,10 @@ var ownConnections = map[string]string{
 	"pg/backup/wal":               "passes WAL from and to PostgreSQL's commands over a Unix socket",
 	"pg/backup/take":              "speaks PostgreSQL's replication protocol, which has an encryption of its own (sslmode)",
 
-	"pg/backup/internal/rest":  "object stores",
-	"pg/backup/internal/s3":    "object stores: addresses of credential services and XML namespaces",
-	"pg/backup/internal/gcs":   "object stores: addresses of emulators",
-	"pg/backup/internal/azure": "object stores: addresses of credential services",
+	"pg/backup/objstore":       "object stores",
+	"pg/backup/objstore/s3":    "object stores: validates endpoints",
+	"pg/backup/objstore/gcs":   "object stores: addresses of emulators",
+	"pg/backup/objstore/azure": "object stores: validates endpoints",
 }
 
 // connecting lists the functions and types that open a connection or wait for one.

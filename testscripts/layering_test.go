@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"path"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -23,8 +24,8 @@ const modulePath = "github.com/ramhq/ram"
 // levels lists the packages from the bottom up: a package imports only packages of levels before its own.
 // A name that ends in "/..." stands for everything below it.
 var levels = [][]string{
-	0:  {"pg", "pg/backoff", "pg/flock", "pg/sysuser", "pg/secretfile", "pg/backup/internal/rest"},
-	1:  {"spec", "reconcile/access", "pg/clock", "pg/internal/...", "pg/backup/ident", "pg/backup/internal/manifest", "pg/backup/internal/s3", "pg/backup/internal/gcs", "pg/backup/internal/azure"},
+	0:  {"pg", "pg/backoff", "pg/flock", "pg/sysuser", "pg/secretfile", "pg/backup/objstore"},
+	1:  {"spec", "reconcile/access", "pg/clock", "pg/internal/...", "pg/backup/ident", "pg/backup/internal/manifest", "pg/backup/objstore/..."},
 	2:  {"reconcile/state", "reconcile/pooling"},
 	3:  {"reconcile/pgconf"},
 	4:  {"reconcile/backups", "reconcile/failover", "reconcile/filechange", "reconcile/nodeplan", "reconcile/notify"},
@@ -123,6 +124,24 @@ func TestLayeringPurePackagesReadNothingAmbient(t *testing.T) {
 			for _, violation := range violations {
 				t.Error(violation)
 			}
+		}
+	}
+}
+
+// The vendors' SDKs take minutes to compile and seconds to link.
+func TestLayeringOnlyRamdAndStorageTestsLinkTheCloudSDKs(t *testing.T) {
+	list := exec.Command("go", "list", "-e", "-test", "-f", `{{.ImportPath}}: {{join .Deps " "}}`, "./...")
+	list.Dir = ".."
+	out, err := list.Output()
+	if err != nil {
+		t.Fatalf("go list: %v", err)
+	}
+	sdk := regexp.MustCompile(` (github\.com/aws|github\.com/Azure|google\.golang\.org/api|cloud\.google\.com)/\S*`)
+	allowed := regexp.MustCompile(`^(cmd/ramd|testscripts/stores|pg/backup/objstore/\w+)(\.test| |$)`)
+	for line := range strings.Lines(string(out)) {
+		name, dependencies, _ := strings.Cut(strings.TrimPrefix(line, modulePath+"/"), ":")
+		if found := sdk.FindString(dependencies); found != "" && !allowed.MatchString(name) {
+			t.Errorf("%s depends on%s: use pg/backup/objstore, and leave the import of its drivers to cmd/ramd", name, found)
 		}
 	}
 }

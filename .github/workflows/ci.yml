@@ -26,6 +26,7 @@ jobs:
           - test
           - test-integration AREA=clusters
           - test-integration AREA=race
+          - test-integration AREA=stores
           - test-integration AREA=faults
           - test-integration AREA=versions
           - test-integration AREA=sim

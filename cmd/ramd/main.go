@@ -6,6 +6,9 @@ import (
 	"os"
 
 	"github.com/ramhq/ram/cmd/internal/ramd"
+	_ "github.com/ramhq/ram/pg/backup/objstore/azure"
+	_ "github.com/ramhq/ram/pg/backup/objstore/gcs"
+	_ "github.com/ramhq/ram/pg/backup/objstore/s3"
 )
 
 func main() {

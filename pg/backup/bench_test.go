@@ -10,7 +10,6 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/pg/backup/ident"
-	"github.com/ramhq/ram/testscripts/s3server"
 )
 
 // pgbenchPages are pages as pgbench_accounts has them: 61 rows of 97 bytes, most of
@@ -113,49 +112,5 @@ func BenchmarkRead(b *testing.B) {
 				}
 			})
 		}
-	}
-}
-
-// BenchmarkBucket writes and reads stored bytes as they are, with an S3 server on the
-// same machine.
-func BenchmarkBucket(b *testing.B) {
-	server := s3server.Start(b)
-	for name, value := range server.Env {
-		b.Setenv(name, value)
-	}
-	r, err := Open(b.Context(), Config{URL: server.URL("bench")})
-	if err != nil {
-		b.Fatal(err)
-	}
-	defer r.Close()
-	for size, content := range map[string][]byte{"1MB": sample(1 << 20), "100MB": sample(100 << 20)} {
-		b.Run("write/"+size, func(b *testing.B) {
-			b.SetBytes(int64(len(content)))
-			for b.Loop() {
-				u, err := r.store.create(b.Context(), "x", false)
-				if err != nil {
-					b.Fatal(err)
-				}
-				if _, err := u.Write(content); err != nil {
-					b.Fatal(err)
-				}
-				if err := u.commit(); err != nil {
-					b.Fatal(err)
-				}
-			}
-		})
-		b.Run("read/"+size, func(b *testing.B) {
-			b.SetBytes(int64(len(content)))
-			for b.Loop() {
-				f, err := r.ReadStored(b.Context(), "x")
-				if err != nil {
-					b.Fatal(err)
-				}
-				if n, err := io.Copy(io.Discard, f); err != nil || n != int64(len(content)) {
-					b.Fatal(n, err)
-				}
-				f.Close()
-			}
-		})
 	}
 }

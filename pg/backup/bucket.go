@@ -5,36 +5,18 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/url"
 	"slices"
 	"strings"
 	"sync/atomic"
 
-	"github.com/ramhq/ram/pg/backup/internal/azure"
-	"github.com/ramhq/ram/pg/backup/internal/gcs"
-	"github.com/ramhq/ram/pg/backup/internal/rest"
-	"github.com/ramhq/ram/pg/backup/internal/s3"
+	"github.com/ramhq/ram/pg/backup/objstore"
 )
-
-// bucketClient speaks with one bucket. Its errors wrap those of package rest that say
-// what happened. A call that has failed can be repeated with the same arguments.
-type bucketClient interface {
-	// Put creates an object with one request. With ifAbsent it replaces none.
-	Put(ctx context.Context, key string, content []byte, ifAbsent bool) error
-	// Begin begins an object that is sent in parts.
-	Begin(ctx context.Context, key string, ifAbsent bool) (rest.Upload, error)
-	Get(ctx context.Context, key string) (io.ReadCloser, error)
-	// List returns a page of a list and the name of the next one; both names can be empty.
-	List(ctx context.Context, prefix, page string) ([]rest.Object, string, error)
-	Delete(ctx context.Context, key string) error
-	Close()
-}
 
 // bucket is a store in an object store.
 type bucket struct {
 	place    string
 	prefix   string // ends in a slash, or is empty
-	client   bucketClient
+	client   objstore.Bucket
 	patience patience
 	// atOnce is how many parts of one object are sent at the same time.
 	atOnce int
@@ -44,7 +26,7 @@ type bucket struct {
 }
 
 func openBucket(l location, retry Retry) (*bucket, error) {
-	client, err := openClient(l.scheme, l.bucket, l.query)
+	client, err := objstore.Open(l.scheme, l.bucket, l.query)
 	if err != nil {
 		return nil, fmt.Errorf("repository %s: %w", l, err)
 	}
@@ -57,18 +39,6 @@ func openBucket(l location, retry Retry) (*bucket, error) {
 	}
 	b.retryOutages(retry)
 	return b, nil
-}
-
-// openClient prepares a client. It sends nothing.
-func openClient(scheme, name string, query url.Values) (bucketClient, error) {
-	switch scheme {
-	case "gs":
-		return gcs.Open(name, query)
-	case "azblob":
-		return azure.Open(name, query)
-	default:
-		return s3.Open(name, query)
-	}
 }
 
 func (b *bucket) close() error {
@@ -84,17 +54,17 @@ func (b *bucket) failure(ctx context.Context, name string, err error) error {
 		return fmt.Errorf("object %s in %s: %w: %w", name, b.place, ErrUnavailable, cause)
 	}
 	switch {
-	case errors.Is(err, rest.ErrNoBucket):
+	case errors.Is(err, objstore.ErrNoBucket):
 		return b.noBucket()
-	case errors.Is(err, rest.ErrConflict):
+	case errors.Is(err, objstore.ErrConflict):
 		return fmt.Errorf("object %s in %s: %w", name, b.place, errConflict)
-	case errors.Is(err, rest.ErrNoConditions):
+	case errors.Is(err, objstore.ErrNoConditions):
 		return fmt.Errorf("object %s in %s: %w: %w", name, b.place, errNoConditions, err)
-	case errors.Is(err, rest.ErrNotFound):
+	case errors.Is(err, objstore.ErrNotFound):
 		return fmt.Errorf("object %s: %w in %s", name, ErrNotFound, b.place)
-	case errors.Is(err, rest.ErrExists):
+	case errors.Is(err, objstore.ErrExists):
 		return fmt.Errorf("object %s: %w in %s", name, ErrExists, b.place)
-	case errors.Is(err, rest.ErrDenied):
+	case errors.Is(err, objstore.ErrDenied):
 		return fmt.Errorf("object %s in %s: %w: the credentials that ramd finds do not allow it: %w", name, b.place, ErrUnavailable, err)
 	}
 	return fmt.Errorf("object %s in %s: %w: %w", name, b.place, ErrUnavailable, err)

@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/ramhq/ram/pg/backup/internal/rest"
+	"github.com/ramhq/ram/pg/backup/objstore"
 )
 
 const (
@@ -24,21 +24,21 @@ const (
 
 // parts sends what is written to it. What fits in one part goes with one request.
 type parts struct {
-	ctx      context.Context // of the upload
-	client   bucketClient
-	key      string
-	ifAbsent bool
-	part     []byte // what has not been sent
-	number   int    // of the parts that were sent, or are being sent
+	ctx     context.Context // of the upload
+	client  objstore.Bucket
+	key     string
+	options objstore.WriteOptions
+	part    []byte // what has not been sent
+	number  int    // of the parts that were sent, or are being sent
 
-	upload  rest.Upload     // nil before the first part is full
+	upload  objstore.Upload // nil before the first part is full
 	sending *errgroup.Group // of the parts
 	ended   context.Context // ends when a part has failed
 	free    chan []byte     // buffers of parts that were sent
 }
 
-func (b *bucket) parts(ctx context.Context, key string, ifAbsent bool) *parts {
-	p := &parts{ctx: ctx, client: b.client, key: key, ifAbsent: ifAbsent, free: make(chan []byte, b.atOnce)}
+func (b *bucket) parts(ctx context.Context, key string, o objstore.WriteOptions) *parts {
+	p := &parts{ctx: ctx, client: b.client, key: key, options: o, free: make(chan []byte, b.atOnce)}
 	p.sending, p.ended = errgroup.WithContext(ctx)
 	p.sending.SetLimit(b.atOnce)
 	return p
@@ -66,7 +66,7 @@ func (p *parts) Write(content []byte) (int, error) {
 // send begins to send the part that is full. It waits while too many are on their way.
 func (p *parts) send() error {
 	if p.upload == nil {
-		upload, err := p.client.Begin(p.ctx, p.key, p.ifAbsent)
+		upload, err := p.client.Begin(p.ctx, p.key, p.options)
 		if err != nil {
 			return err
 		}
@@ -102,7 +102,7 @@ func (p *parts) finish() error {
 		return err
 	}
 	if p.upload == nil {
-		return p.client.Put(p.ctx, p.key, p.part, p.ifAbsent)
+		return p.client.Put(p.ctx, p.key, p.part, p.options)
 	}
 	if err := p.sending.Wait(); err != nil {
 		return err

@@ -53,16 +53,15 @@ func TestIDs(t *testing.T) {
 
 func TestConfigRefusals(t *testing.T) {
 	for url, want := range map[string]string{
-		"":                                "not a URL",
-		"/srv/backups":                    "not a URL",
-		"file://srv/backups":              "three slashes",
-		"file:///":                        "three slashes",
-		"file:///srv/..":                  "three slashes",
-		"s3:///prefix":                    "no bucket",
-		"ftp://host/x":                    `reached by "ftp"`,
-		"s3://user:hunter2@bucket/x":      "credentials",
-		"s3://bucket?region=x&nonsense=1": "nonsense",
-		"s3://bucket?region=x&use_path_style=maybe": "use_path_style",
+		"":                           "not a URL",
+		"/srv/backups":               "not a URL",
+		"file://srv/backups":         "three slashes",
+		"file:///":                   "three slashes",
+		"file:///srv/..":             "three slashes",
+		"s3:///prefix":               "no bucket",
+		"ftp://host/x":               `reached by "ftp"`,
+		"s3://user:hunter2@bucket/x": "credentials",
+		"gs://bucket":                "no driver for gs",
 	} {
 		r, err := Open(t.Context(), Config{URL: url})
 		if err == nil {

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg/backoff"
-	"github.com/ramhq/ram/pg/backup/internal/rest"
+	"github.com/ramhq/ram/pg/backup/objstore"
 	"github.com/ramhq/ram/pg/clock"
 )
 
@@ -38,10 +38,10 @@ const (
 	maxRetryPause = 15 * time.Second
 )
 
-// retryingClient repeats the calls of a bucketClient according to a Retry. It needs two things from the client: that
-// errors which may pass wrap rest.ErrTemporary, and that every call can be repeated.
+// retryingClient repeats the calls of an objstore.Bucket according to a Retry. It needs two things from the client: that
+// errors which may pass wrap objstore.ErrTemporary, and that every call can be repeated.
 type retryingClient struct {
-	bucketClient
+	objstore.Bucket
 	retry    Retry
 	timeouts patience // of one attempt
 }
@@ -51,7 +51,7 @@ func (b *bucket) retryOutages(retry Retry) {
 	if retry.For <= 0 {
 		return
 	}
-	b.client = retryingClient{bucketClient: b.client, retry: retry, timeouts: b.patience}
+	b.client = retryingClient{Bucket: b.client, retry: retry, timeouts: b.patience}
 	b.patience.request += retry.For
 	b.patience.upload += retry.For
 }
@@ -59,7 +59,7 @@ func (b *bucket) retryOutages(retry Retry) {
 // isTemporary reports whether a request may succeed when it is repeated. A conflict is what a repeated conditional
 // request gets while the server is still working on the previous attempt.
 func isTemporary(err error) bool {
-	return errors.Is(err, rest.ErrTemporary) || errors.Is(err, rest.ErrConflict) || errors.Is(err, errNoAnswer)
+	return errors.Is(err, objstore.ErrTemporary) || errors.Is(err, objstore.ErrConflict) || errors.Is(err, errNoAnswer)
 }
 
 // repeat calls attempt until it succeeds or fails permanently, or the time for retries is over.
@@ -97,32 +97,32 @@ func orTimeout(ctx context.Context, err error) error {
 	return err
 }
 
-// Put implements bucketClient.
-func (c retryingClient) Put(ctx context.Context, key string, content []byte, ifAbsent bool) error {
+// Put implements objstore.Bucket.
+func (c retryingClient) Put(ctx context.Context, key string, content []byte, o objstore.WriteOptions) error {
 	return c.call(ctx, c.timeouts.upload, func(ctx context.Context) error {
-		return c.bucketClient.Put(ctx, key, content, ifAbsent)
+		return c.Bucket.Put(ctx, key, content, o)
 	})
 }
 
-// List implements bucketClient.
-func (c retryingClient) List(ctx context.Context, prefix, page string) (found []rest.Object, next string, err error) {
+// List implements objstore.Bucket.
+func (c retryingClient) List(ctx context.Context, prefix, page string) (found []objstore.Object, next string, err error) {
 	err = c.call(ctx, c.timeouts.request, func(ctx context.Context) (err error) {
-		found, next, err = c.bucketClient.List(ctx, prefix, page)
+		found, next, err = c.Bucket.List(ctx, prefix, page)
 		return err
 	})
 	return found, next, err
 }
 
-// Delete implements bucketClient.
+// Delete implements objstore.Bucket.
 func (c retryingClient) Delete(ctx context.Context, key string) error {
-	return c.call(ctx, c.timeouts.request, func(ctx context.Context) error { return c.bucketClient.Delete(ctx, key) })
+	return c.call(ctx, c.timeouts.request, func(ctx context.Context) error { return c.Bucket.Delete(ctx, key) })
 }
 
-// Begin implements bucketClient.
-func (c retryingClient) Begin(ctx context.Context, key string, ifAbsent bool) (rest.Upload, error) {
+// Begin implements objstore.Bucket.
+func (c retryingClient) Begin(ctx context.Context, key string, o objstore.WriteOptions) (objstore.Upload, error) {
 	u := retryingUpload{client: c}
 	err := c.call(ctx, c.timeouts.request, func(ctx context.Context) (err error) {
-		u.Upload, err = c.bucketClient.Begin(ctx, key, ifAbsent)
+		u.Upload, err = c.Bucket.Begin(ctx, key, o)
 		return err
 	})
 	if err != nil {
@@ -133,25 +133,25 @@ func (c retryingClient) Begin(ctx context.Context, key string, ifAbsent bool) (r
 
 // retryingUpload repeats Send and Finish. Cancel is not worth waiting for.
 type retryingUpload struct {
-	rest.Upload
+	objstore.Upload
 	client retryingClient
 }
 
-// Send implements rest.Upload.
+// Send implements objstore.Upload.
 func (u retryingUpload) Send(ctx context.Context, number int, part []byte) error {
 	return u.client.call(ctx, u.client.timeouts.upload, func(ctx context.Context) error {
 		return u.Upload.Send(ctx, number, part)
 	})
 }
 
-// Finish implements rest.Upload.
+// Finish implements objstore.Upload.
 func (u retryingUpload) Finish(ctx context.Context, number int, last []byte) error {
 	return u.client.call(ctx, u.client.timeouts.upload, func(ctx context.Context) error {
 		return u.Upload.Finish(ctx, number, last)
 	})
 }
 
-// Get implements bucketClient.
+// Get implements objstore.Bucket.
 func (c retryingClient) Get(ctx context.Context, key string) (io.ReadCloser, error) {
 	d := &retryingDownload{ctx: ctx, client: c, key: key}
 	if err := c.repeat(ctx, d.open); err != nil {
@@ -179,7 +179,7 @@ type retryingDownload struct {
 func (d *retryingDownload) open() error {
 	ctx, watch := watched(d.ctx, d.client.timeouts.request)
 	watch.begin()
-	r, err := d.client.bucketClient.Get(ctx, d.key)
+	r, err := d.client.Bucket.Get(ctx, d.key)
 	watch.end()
 	if err != nil {
 		defer watch.cancel(nil)

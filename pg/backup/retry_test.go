@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ramhq/ram/pg/backup/internal/rest"
+	"github.com/ramhq/ram/pg/backup/objstore"
 )
 
 // outage describes how a fakeStore fails.
@@ -26,9 +26,11 @@ type outage struct {
 	err error
 }
 
-// fakeStore is a bucketClient in memory that has one outage. It answers repeated requests as MinIO does.
+// fakeStore is an objstore.Bucket in memory that has one outage. It answers repeated requests as MinIO does.
 type fakeStore struct {
 	outage outage
+	// noConditions makes it reject conditional writes, as old S3 servers do.
+	noConditions bool
 
 	mu      sync.Mutex
 	objects map[string][]byte
@@ -57,8 +59,11 @@ func (s *fakeStore) do(ctx context.Context, operation string, effect func() erro
 }
 
 func (s *fakeStore) create(key string, content []byte, ifAbsent bool) error {
+	if ifAbsent && s.noConditions {
+		return objstore.ErrNoConditions
+	}
 	if _, exists := s.objects[key]; exists && ifAbsent {
-		return rest.ErrExists
+		return objstore.ErrExists
 	}
 	s.objects[key] = bytes.Clone(content)
 	return nil
@@ -66,19 +71,19 @@ func (s *fakeStore) create(key string, content []byte, ifAbsent bool) error {
 
 func (s *fakeStore) Close() {}
 
-func (s *fakeStore) Put(ctx context.Context, key string, content []byte, ifAbsent bool) error {
-	return s.do(ctx, "put", func() error { return s.create(key, content, ifAbsent) })
+func (s *fakeStore) Put(ctx context.Context, key string, content []byte, o objstore.WriteOptions) error {
+	return s.do(ctx, "put", func() error { return s.create(key, content, o.IfAbsent) })
 }
 
 func (s *fakeStore) Delete(ctx context.Context, key string) error {
 	return s.do(ctx, "delete", func() error { delete(s.objects, key); return nil })
 }
 
-func (s *fakeStore) List(ctx context.Context, prefix, _ string) (found []rest.Object, _ string, err error) {
+func (s *fakeStore) List(ctx context.Context, prefix, _ string) (found []objstore.Object, _ string, err error) {
 	err = s.do(ctx, "list", func() error {
 		for key, content := range s.objects {
 			if strings.HasPrefix(key, prefix) {
-				found = append(found, rest.Object{Key: key, Size: int64(len(content))})
+				found = append(found, objstore.Object{Key: key, Size: int64(len(content)), At: time.Now()})
 			}
 		}
 		return nil
@@ -91,7 +96,7 @@ func (s *fakeStore) Get(ctx context.Context, key string) (io.ReadCloser, error) 
 	return io.NopCloser(d), s.do(ctx, "get", func() error {
 		content, exists := s.objects[key]
 		if !exists {
-			return rest.ErrNotFound
+			return objstore.ErrNotFound
 		}
 		d.content = bytes.NewReader(content)
 		return nil
@@ -113,8 +118,8 @@ func (d *fakeDownload) Read(p []byte) (n int, err error) {
 	return n, err
 }
 
-func (s *fakeStore) Begin(ctx context.Context, key string, ifAbsent bool) (rest.Upload, error) {
-	u := &fakeUpload{store: s, key: key, ifAbsent: ifAbsent, parts: map[int][]byte{}}
+func (s *fakeStore) Begin(ctx context.Context, key string, o objstore.WriteOptions) (objstore.Upload, error) {
+	u := &fakeUpload{store: s, key: key, ifAbsent: o.IfAbsent, parts: map[int][]byte{}}
 	return u, s.do(ctx, "begin", func() error { return nil })
 }
 
@@ -134,10 +139,10 @@ func (u *fakeUpload) Send(ctx context.Context, number int, part []byte) error {
 func (u *fakeUpload) Finish(ctx context.Context, number int, last []byte) error {
 	return u.store.do(ctx, "finish", func() error {
 		if u.parts == nil && u.ifAbsent {
-			return rest.ErrExists
+			return objstore.ErrExists
 		}
 		if u.parts == nil {
-			return rest.ErrNoUpload
+			return objstore.ErrNoUpload
 		}
 		u.parts[number] = last
 		var content []byte
@@ -194,7 +199,7 @@ func TestEveryOperationSurvivesTenMinutesWithoutTheStore(t *testing.T) {
 		{at: "second half of a download", content: large},
 		{at: "delete", content: small, applied: true},
 	} {
-		for how, failure := range map[string]error{"fails": rest.ErrTemporary, "hangs": nil} {
+		for how, failure := range map[string]error{"fails": objstore.ErrTemporary, "hangs": nil} {
 			t.Run(fmt.Sprintf("%s %s, applied %t, IfAbsent %t", c.at, how, c.applied, c.ifAbsent), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					began := time.Now()
@@ -225,9 +230,9 @@ func TestRetriesEnd(t *testing.T) {
 		want     error
 		min, max time.Duration
 	}{
-		{"when their time is over", rest.ErrTemporary, time.Hour, ErrUnavailable, testRetryFor, testRetryFor + maxRetryPause},
-		{"at once if the store refuses the request", rest.ErrDenied, time.Hour, ErrUnavailable, 0, 0},
-		{"with the context", rest.ErrTemporary, time.Minute, context.DeadlineExceeded, time.Minute, time.Minute},
+		{"when their time is over", objstore.ErrTemporary, time.Hour, ErrUnavailable, testRetryFor, testRetryFor + maxRetryPause},
+		{"at once if the store refuses the request", objstore.ErrDenied, time.Hour, ErrUnavailable, 0, 0},
+		{"with the context", objstore.ErrTemporary, time.Minute, context.DeadlineExceeded, time.Minute, time.Minute},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -246,7 +251,7 @@ func TestRetriesEnd(t *testing.T) {
 
 func TestWithoutRetryDoesNotWaitForTheStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, _ := withOutage(t, outage{at: "list", length: time.Minute, err: rest.ErrTemporary})
+		r, _ := withOutage(t, outage{at: "list", length: time.Minute, err: objstore.ErrTemporary})
 		began := time.Now()
 		wantError(t, "DeleteBackup", r.DeleteBackup(WithoutRetry(t.Context()), "20260101T020000Z-nightly"), ErrUnavailable)
 		if took := time.Since(began); took != 0 {
@@ -257,7 +262,7 @@ func TestWithoutRetryDoesNotWaitForTheStore(t *testing.T) {
 
 func TestObjectOfAnotherWriterIsNotMistakenForTheOwn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, store := withOutage(t, outage{at: "put", length: 10 * time.Minute, err: rest.ErrTemporary})
+		r, store := withOutage(t, outage{at: "put", length: 10 * time.Minute, err: objstore.ErrTemporary})
 		time.AfterFunc(time.Minute, func() {
 			store.mu.Lock()
 			defer store.mu.Unlock()
@@ -269,7 +274,7 @@ func TestObjectOfAnotherWriterIsNotMistakenForTheOwn(t *testing.T) {
 
 func TestDownloadDoesNotContinueInAReplacedObject(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, store := withOutage(t, outage{at: "second half of a download", length: 10 * time.Minute, err: rest.ErrTemporary})
+		r, store := withOutage(t, outage{at: "second half of a download", length: 10 * time.Minute, err: objstore.ErrTemporary})
 		store.objects["x"] = bytes.Repeat([]byte("a"), 1<<20)
 		time.AfterFunc(time.Minute, func() {
 			store.mu.Lock()

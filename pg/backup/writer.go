@@ -12,7 +12,7 @@ import (
 
 	"filippo.io/age"
 
-	"github.com/ramhq/ram/pg/backup/internal/rest"
+	"github.com/ramhq/ram/pg/backup/objstore"
 )
 
 // CreateOptions are the options of Create.
@@ -238,7 +238,7 @@ func (w *Writer) Commit() (Stored, error) {
 // object exists (if the request is conditional), or that there is no such upload. Only the stored bytes tell whether
 // the first request has succeeded.
 func (w *Writer) resolveCommit(commitErr error) error {
-	if !errors.Is(commitErr, ErrExists) && !errors.Is(commitErr, rest.ErrNoUpload) {
+	if !errors.Is(commitErr, ErrExists) && !errors.Is(commitErr, objstore.ErrNoUpload) {
 		return commitErr
 	}
 	hash := sha256.New()

@@ -2,8 +2,6 @@ package s3server
 
 import (
 	"bytes"
-	"context"
-	"crypto/rand"
 	"fmt"
 	"net"
 	"net/http"
@@ -23,18 +21,27 @@ import (
 // Bucket is the bucket that a new server has.
 const Bucket = "ram"
 
+// The credentials of every server. Their format is the one that Garage requires.
 const (
-	access       = "ram-test"
-	startTimeout = 30 * time.Second
+	AccessKey = "GK0123456789abcdef01234567"
+	SecretKey = "5ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2"
 )
+
+const startTimeout = 2 * time.Minute
+
+// Env returns the environment of a client: the credentials of the servers, and none of the machine's own.
+func Env() map[string]string {
+	return map[string]string{
+		"AWS_ACCESS_KEY_ID": AccessKey, "AWS_SECRET_ACCESS_KEY": SecretKey, "AWS_SESSION_TOKEN": "", "AWS_PROFILE": "",
+		"AWS_REGION": "us-east-1", "AWS_EC2_METADATA_DISABLED": "true",
+		"AWS_CONFIG_FILE": os.DevNull, "AWS_SHARED_CREDENTIALS_FILE": os.DevNull,
+	}
+}
 
 // Server is a running S3 server with one empty bucket.
 type Server struct {
 	// Endpoint is where it listens, such as http://127.0.0.1:40123.
 	Endpoint string
-	// Env is what a client needs in its environment: credentials for this server
-	// only, and nothing of the machine's own.
-	Env map[string]string
 	// Dir is where it keeps its objects, as files: Dir/Bucket/key.
 	Dir string
 }
@@ -44,11 +51,10 @@ func (s Server) URL(prefix string) string {
 	return fmt.Sprintf("s3://%s/%s?region=us-east-1&endpoint=%s&use_path_style=true", Bucket, prefix, s.Endpoint)
 }
 
-// Setenv gives the test's own process the server's credentials. As t.Setenv it
-// cannot be called by tests that run in parallel with others.
-func (s Server) Setenv(t testing.TB) {
+// Setenv adds Env to the environment of the test's own process. Like t.Setenv, it cannot be used in parallel tests.
+func Setenv(t testing.TB) {
 	t.Helper()
-	for name, value := range s.Env {
+	for name, value := range Env() {
 		t.Setenv(name, value)
 	}
 }
@@ -64,11 +70,7 @@ func Start(t testing.TB) Server {
 	if err != nil {
 		t.Fatalf("S3 server: %v", err)
 	}
-	secret := rand.Text()
-	s := Server{Dir: t.TempDir(), Env: map[string]string{
-		"AWS_ACCESS_KEY_ID": access, "AWS_SECRET_ACCESS_KEY": secret, "AWS_SESSION_TOKEN": "", "AWS_PROFILE": "",
-		"AWS_EC2_METADATA_DISABLED": "true", "AWS_CONFIG_FILE": os.DevNull, "AWS_SHARED_CREDENTIALS_FILE": os.DevNull,
-	}}
+	s := Server{Dir: t.TempDir()}
 	if err := os.Mkdir(filepath.Join(s.Dir, Bucket), 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -76,15 +78,21 @@ func Start(t testing.TB) Server {
 	s.Endpoint = "http://" + address
 	// Metadata in files beside the objects: not every file system has attributes.
 	gateway := exec.Command(path, "--port", address, "--quiet", "posix", "--sidecar", t.TempDir(), s.Dir)
-	gateway.Env = append(os.Environ(), "ROOT_ACCESS_KEY="+access, "ROOT_SECRET_KEY="+secret)
-	run(t, gateway)
-	awaitAnswer(t, s.Endpoint)
+	gateway.Env = append(os.Environ(), "ROOT_ACCESS_KEY="+AccessKey, "ROOT_SECRET_KEY="+SecretKey)
+	Run(t, gateway)
+	Await(t, func() error {
+		response, err := http.Get(s.Endpoint)
+		if err != nil {
+			return err
+		}
+		return response.Body.Close()
+	})
 	return s
 }
 
-// run starts a process that ends with the test, or, should the test be killed, with
+// Run starts a process that ends with the test, or, should the test be killed, with
 // the thread that started it; so that thread is kept.
-func run(t testing.TB, command *exec.Cmd) {
+func Run(t testing.TB, command *exec.Cmd) {
 	t.Helper()
 	output := &lockedBuffer{}
 	command.Stdout, command.Stderr = output, output
@@ -107,28 +115,21 @@ func run(t testing.TB, command *exec.Cmd) {
 		command.Process.Kill()
 		<-ended
 		if t.Failed() {
-			t.Logf("S3 server:\n%s", output.String())
+			t.Logf("%s:\n%s", filepath.Base(command.Path), output.String())
 		}
 	})
 }
 
-func awaitAnswer(t testing.TB, endpoint string) {
+// Await calls a step of a server's setup until it succeeds.
+func Await(t testing.TB, step func() error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), startTimeout)
-	defer cancel()
-	for {
-		request, err := http.NewRequestWithContext(ctx, http.MethodGet, endpoint, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if answer, err := http.DefaultClient.Do(request); err == nil {
-			answer.Body.Close()
+	for deadline := time.Now().Add(startTimeout); ; time.Sleep(100 * time.Millisecond) {
+		err := step()
+		if err == nil {
 			return
 		}
-		select {
-		case <-ctx.Done():
-			t.Fatalf("S3 server: no answer at %s after %v", endpoint, startTimeout)
-		case <-time.After(20 * time.Millisecond):
+		if time.Now().After(deadline) {
+			t.Fatalf("the server is not ready after %v: %v", startTimeout, err)
 		}
 	}
 }

@@ -1,0 +1,78 @@
+#!/bin/bash
+# Installs the object stores of `make test-integration AREA=stores` in the user's cache directory, unless they are
+# there already, and prints the PATH that finds them.
+#
+#   MinIO, SeaweedFS, Garage   conda-forge, with micromamba, mamba or conda
+#   Azurite                    npm; Node.js from conda-forge or Debian if it is missing
+#   fake-gcs-server            built with Go, which takes a few minutes once
+#
+# Debian 12 packages neither the three S3 servers nor a conda client. Without such a client their tests are skipped,
+# and S3 is tested against versitygw alone, which the tests build themselves.
+set -euo pipefail
+
+readonly s3_servers=(minio-server=2025.01.20.14.49.07 seaweedfs=4.18 garage=2.2.0)
+readonly nodejs=nodejs=22
+readonly azurite=3.35.0
+readonly npm_before=2026-12-26 # pins the dependencies of Azurite
+readonly fake_gcs_server=v1.56.1
+readonly cache=${XDG_CACHE_HOME:-$HOME/.cache}/ram-test/stores
+
+say() { echo "stores: $*" >&2; }
+
+find_conda() {
+  PATH=$PATH:/usr/local/bin:$HOME/.local/bin:$HOME/bin:/opt/conda/bin type -P "${MAMBA_EXE:-micromamba}" mamba conda | head -n1
+}
+
+# provide NAME COMMAND...: adds the directory NAME of the cache to the PATH. Unless it is complete, it first runs
+# the command with that directory as its first argument.
+provide() {
+  local dir=$cache/$1 installer=$2
+  shift 2
+  if [[ ! -e $dir/.complete ]]; then
+    say "installing ${dir##*/}"
+    rm -rf "$dir"
+    "$installer" "$dir" "$@" >"$cache/install.log" 2>&1 </dev/null || {
+      cat "$cache/install.log" >&2
+      say "cannot install ${dir##*/}; see the output above"
+      exit 1
+    }
+    touch "$dir/.complete"
+  fi
+  PATH=$dir/bin:$PATH
+}
+
+from_conda() { "$conda" create --yes --override-channels --channel conda-forge --prefix "$@"; }
+
+from_npm() { npm install --global --ignore-scripts --no-audit --no-fund --before "$npm_before" --prefix "$@"; }
+
+# Optimization would double the time that the build takes.
+from_go() {
+  GOBIN=$1/bin CGO_ENABLED=0 GOFLAGS='' \
+    go install -trimpath -tags disable_grpc_modules -gcflags='all=-N -l -dwarf=false' -ldflags='-s -w' "$2"
+}
+
+provide_npm() {
+  if type -P npm >/dev/null; then return 0; fi
+  if [[ $conda ]]; then
+    provide "${nodejs/=/-}" from_conda "$nodejs"
+    return 0
+  fi
+  say "installing Debian's nodejs and npm"
+  apt-get -q -o DPkg::Lock::Timeout=300 update >/dev/null </dev/null
+  DEBIAN_FRONTEND=noninteractive apt-get -q -y -o DPkg::Lock::Timeout=300 \
+    install --no-install-recommends nodejs npm >/dev/null </dev/null
+}
+
+mkdir -p "$cache"
+exec 9>"$cache/lock"
+flock 9
+conda=$(find_conda || true)
+if [[ $conda ]]; then
+  provide "$(IFS=_ && echo "${s3_servers[*]//=/-}")" from_conda "${s3_servers[@]}"
+else
+  say "micromamba is missing, so MinIO, SeaweedFS and Garage are skipped; install it to test them"
+fi
+provide_npm
+provide "azurite-$azurite" from_npm "azurite@$azurite"
+provide "fake-gcs-server-$fake_gcs_server" from_go "github.com/fsouza/fake-gcs-server@$fake_gcs_server"
+echo "$PATH"

@@ -1,0 +1,164 @@
+package azure
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/url"
+	"os"
+	"strconv"
+	"strings"
+
+	"github.com/Azure/azure-sdk-for-go/sdk/azcore"
+	"github.com/Azure/azure-sdk-for-go/sdk/azcore/policy"
+	"github.com/Azure/azure-sdk-for-go/sdk/azidentity"
+	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/container"
+
+	"github.com/ramhq/ram/pg/backup/objstore"
+)
+
+// account is the address of a storage account and its credentials. With neither a connection string nor a key nor a
+// signature, requests carry a token of Microsoft Entra ID.
+type account struct {
+	connection string   // if set, the other fields are not
+	service    *url.URL // its query is the shared access signature, if any
+	name, key  string
+}
+
+// place is what the address of the service is made of.
+type place struct {
+	account, domain, protocol string
+	cdn, emulator             bool
+}
+
+// findAccount reads the URL's parameters and the environment. The first of these is used:
+// the account's key, a shared access signature, a connection string, a token.
+func findAccount(p *objstore.Parameters) (account, error) {
+	connection := cmp.Or(os.Getenv("AZURE_STORAGE_CONNECTION_STRING"), os.Getenv("AZURE_STORAGEBLOB_CONNECTIONSTRING"))
+	environment := place{
+		account:  cmp.Or(os.Getenv("AZURE_STORAGE_ACCOUNT"), setting(connection, "AccountName")),
+		domain:   os.Getenv("AZURE_STORAGE_DOMAIN"),
+		protocol: cmp.Or(os.Getenv("AZURE_STORAGE_PROTOCOL"), setting(connection, "DefaultEndpointsProtocol")),
+		cdn:      isSet("AZURE_STORAGE_IS_CDN"), emulator: isSet("AZURE_STORAGE_IS_LOCAL_EMULATOR"),
+	}
+	chosen := place{
+		account: cmp.Or(p.Text("storage_account"), environment.account), domain: cmp.Or(p.Text("domain"), environment.domain),
+		protocol: cmp.Or(p.Choice("protocol", "http", "https"), environment.protocol),
+		cdn:      environment.cdn, emulator: environment.emulator,
+	}
+	if p.Has("cdn") {
+		chosen.cdn = p.Flag("cdn")
+	}
+	if p.Has("localemu") {
+		chosen.emulator = p.Flag("localemu")
+	}
+	if err := p.Err(); err != nil {
+		return account{}, err
+	}
+	name, key, signature := os.Getenv("AZURE_STORAGE_ACCOUNT"), os.Getenv("AZURE_STORAGE_KEY"), os.Getenv("AZURE_STORAGE_SAS_TOKEN")
+	if (name == "" || key == "") && signature == "" && connection != "" {
+		return account{connection: connection}, nil
+	}
+	service, err := chosen.address()
+	if err != nil {
+		return account{}, err
+	}
+	switch {
+	case name != "" && key != "":
+		return account{service: service, name: name, key: key}, nil
+	case signature != "":
+		// The signature is for one service, and must not be sent to another that a URL names.
+		if own, err := environment.address(); err != nil || own.Scheme != service.Scheme || !strings.EqualFold(own.Host, service.Host) {
+			return account{}, errors.New("the URL cannot name another service when AZURE_STORAGE_SAS_TOKEN is set; use AZURE_STORAGE_ACCOUNT")
+		}
+		service.RawQuery = strings.TrimPrefix(signature, "?")
+		if _, err := url.ParseQuery(service.RawQuery); err != nil {
+			return account{}, errors.New("AZURE_STORAGE_SAS_TOKEN is not a valid shared access signature")
+		}
+	}
+	return account{service: service}, nil
+}
+
+func isSet(variable string) bool {
+	set, err := strconv.ParseBool(os.Getenv(variable))
+	return err == nil && set
+}
+
+func (p place) address() (*url.URL, error) {
+	if p.account == "" {
+		return nil, errors.New("no storage account: set AZURE_STORAGE_ACCOUNT, or add it to the URL (?storage_account=name)")
+	}
+	domain := cmp.Or(p.domain, "blob.core.windows.net")
+	host := p.account + "." + domain
+	switch {
+	case p.emulator || strings.HasPrefix(domain, "127.0.0.1") || strings.HasPrefix(domain, "localhost"):
+		host = domain + "/" + p.account
+	case p.cdn:
+		host = domain
+	}
+	u, err := url.Parse(cmp.Or(p.protocol, "https") + "://" + host)
+	if err != nil || u.Scheme != "http" && u.Scheme != "https" {
+		return nil, errors.New("the storage account, its domain and its protocol make no URL")
+	}
+	return u, nil
+}
+
+// setting returns a value of a connection string, or an empty string.
+func setting(connection, name string) string {
+	for pair := range strings.SplitSeq(connection, ";") {
+		if value, found := strings.CutPrefix(strings.TrimSpace(pair), name+"="); found {
+			return value
+		}
+	}
+	return ""
+}
+
+// client returns the client of a container. It sends no request.
+func (a account) client(name string, o azcore.ClientOptions) (*container.Client, error) {
+	options := &container.ClientOptions{ClientOptions: o}
+	if a.connection != "" {
+		client, err := container.NewClientFromConnectionString(a.connection, name, options)
+		if err != nil {
+			return nil, errors.New("AZURE_STORAGE_CONNECTION_STRING needs AccountName or BlobEndpoint, " +
+				"and a base64 AccountKey or a SharedAccessSignature")
+		}
+		return client, nil
+	}
+	address := a.service.JoinPath(name).String()
+	switch {
+	case a.key != "":
+		key, err := container.NewSharedKeyCredential(a.name, a.key)
+		if err != nil {
+			return nil, errors.New("AZURE_STORAGE_KEY is not base64")
+		}
+		return container.NewClientWithSharedKeyCredential(address, key, options)
+	case a.service.RawQuery != "":
+		return container.NewClientWithNoCredential(address, options)
+	}
+	// The identity services have retry rules of their own.
+	identity, err := azidentity.NewDefaultAzureCredential(&azidentity.DefaultAzureCredentialOptions{
+		ClientOptions: azcore.ClientOptions{Transport: o.Transport},
+	})
+	if err != nil {
+		return nil, objstore.CredentialsError(err, 0)
+	}
+	return container.NewClient(address, tokenCredential{identity}, options)
+}
+
+// tokenCredential distinguishes the errors of the token service from those of the store.
+type tokenCredential struct{ azcore.TokenCredential }
+
+// GetToken implements azcore.TokenCredential.
+func (c tokenCredential) GetToken(ctx context.Context, o policy.TokenRequestOptions) (azcore.AccessToken, error) {
+	token, err := c.TokenCredential.GetToken(ctx, o)
+	if err == nil {
+		return token, nil
+	}
+	failure, ok := errors.AsType[*azidentity.AuthenticationFailedError](err)
+	if ok && failure.RawResponse != nil {
+		return token, objstore.CredentialsError(err, failure.RawResponse.StatusCode)
+	}
+	e := objstore.CredentialsError(err, 0)
+	e.Temporary = e.Temporary || ok // the service did not respond; azidentity does not wrap the cause
+	return token, e
+}

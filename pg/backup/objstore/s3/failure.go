@@ -1,0 +1,59 @@
+package s3
+
+import (
+	"errors"
+	"net/http"
+	"slices"
+
+	"github.com/aws/smithy-go"
+	smithyhttp "github.com/aws/smithy-go/transport/http"
+
+	"github.com/ramhq/ram/pg/backup/objstore"
+)
+
+// The meaning of error codes. For a response without a body, the SDK derives the code from the status.
+// See https://docs.aws.amazon.com/AmazonS3/latest/API/ErrorResponses.html.
+var (
+	kinds = map[string]error{
+		"NoSuchBucket":               objstore.ErrNoBucket,
+		"NoSuchKey":                  objstore.ErrNotFound,
+		"NotFound":                   objstore.ErrNotFound,
+		"NoSuchUpload":               objstore.ErrNoUpload,
+		"PreconditionFailed":         objstore.ErrExists,
+		"ConditionalRequestConflict": objstore.ErrConflict,
+		"NotImplemented":             objstore.ErrNoConditions,
+		"AccessDenied":               objstore.ErrDenied,
+	}
+	temporaryCodes = []string{"InternalError", "ServiceUnavailable", "SlowDown", "RequestTimeout", "Throttling"}
+	expiredCodes   = []string{"ExpiredToken", "ExpiredTokenException", "TokenRefreshRequired", "InvalidAccessKeyId"}
+)
+
+func classify(err error) *objstore.Error {
+	response, ok := errors.AsType[*smithyhttp.ResponseError](err)
+	if !ok || response.HTTPStatusCode() < http.StatusMultipleChoices {
+		return objstore.RequestError(err)
+	}
+	var code, message string
+	if failure, ok := errors.AsType[smithy.APIError](err); ok {
+		code, message = failure.ErrorCode(), failure.ErrorMessage()
+	}
+	status := response.HTTPStatusCode()
+	if region := response.Response.Header.Get("X-Amz-Bucket-Region"); region != "" && status < http.StatusUnauthorized {
+		message += "; the bucket is in region " + region
+	}
+	e := objstore.ResponseError(status, code, message)
+	if kind := kinds[code]; kind != nil {
+		e.Kind = kind
+	}
+	e.Temporary = e.Temporary || slices.Contains(temporaryCodes, code)
+	e.Expired = slices.Contains(expiredCodes, code)
+	return e
+}
+
+// statusOf returns the HTTP status of the response that caused an error, or zero.
+func statusOf(err error) int {
+	if response, ok := errors.AsType[*smithyhttp.ResponseError](err); ok {
+		return response.HTTPStatusCode()
+	}
+	return 0
+}
