@@ -1,45 +1,35 @@
-// Package browser steers a headless Chromium for tests, over the pipe of its DevTools protocol.
+// Package browser drives a headless Chromium for tests, with chromedp.
 package browser
 
 import (
-	"bufio"
-	"encoding/base64"
-	"encoding/json"
-	"errors"
-	"fmt"
-	"io"
+	"context"
 	"os"
 	"os/exec"
+	"slices"
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/chromedp/cdproto/cdp"
+	"github.com/chromedp/cdproto/emulation"
+	"github.com/chromedp/cdproto/input"
+	"github.com/chromedp/cdproto/log"
+	"github.com/chromedp/cdproto/runtime"
+	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
 )
 
-// Page is one tab. Its methods end the test when the browser does not do what they ask.
+// Page is one tab. Its methods fail the test if the browser returns an error.
 type Page struct {
-	t       testing.TB
-	to      io.Writer
-	session string
+	t   testing.TB
+	ctx context.Context // of the tab
 
-	mu      sync.Mutex // guards what follows
-	last    int        // number of the latest command
-	answers map[int]chan answer
-	// Complaints are uncaught errors of the page, and what it was kept from by its security policy.
+	mu         sync.Mutex // guards complaints
 	complaints []string
 }
 
-type answer struct {
-	ID     int             `json:"id"`
-	Method string          `json:"method"`
-	Params json.RawMessage `json:"params"`
-	Result json.RawMessage `json:"result"`
-	Error  *struct{ Message string }
-}
-
-type object = map[string]any
-
-// patience is how long the browser may take for one command, and a page until something holds.
-const patience = time.Minute
+// timeout limits one command, and the wait for a condition.
+const timeout = time.Minute
 
 // Find returns the path of the browser; false if there is none.
 func Find() (string, bool) {
@@ -54,158 +44,78 @@ func Find() (string, bool) {
 // Open starts a browser with an empty page. It ends with the test.
 func Open(t testing.TB, program string) *Page {
 	t.Helper()
-	commands, to, err := os.Pipe()
-	if err != nil {
+	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(program), chromedp.StartTimeout(timeout),
+		chromedp.NoSandbox, chromedp.DisableGPU, chromedp.IgnoreCertErrors, chromedp.Flag("disable-component-update", true))
+	allocator, stop := chromedp.NewExecAllocator(context.Background(), options...)
+	t.Cleanup(stop)
+	p := &Page{t: t}
+	p.ctx, stop = chromedp.NewContext(allocator, chromedp.WithListener(p.record))
+	t.Cleanup(stop)
+	if err := chromedp.Do(p.ctx); err != nil { // the browser lives as long as the context of its first action
 		t.Fatal(err)
-	}
-	from, messages, err := os.Pipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	cmd := exec.Command(program, "--headless=new", "--remote-debugging-pipe", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage",
-		"--no-first-run", "--disable-background-networking", "--disable-component-update", "--ignore-certificate-errors", "--user-data-dir="+t.TempDir(), "about:blank")
-	cmd.ExtraFiles = []*os.File{commands, messages}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	commands.Close()
-	messages.Close()
-	p := &Page{t: t, to: to, answers: map[int]chan answer{}}
-	read := make(chan struct{})
-	go func() {
-		defer close(read)
-		p.read(from)
-	}()
-	t.Cleanup(func() {
-		_, _ = p.send("Browser.close", nil)
-		to.Close()
-		_ = cmd.Wait()
-		<-read
-		from.Close()
-	})
-	var target struct{ TargetID string }
-	p.call("Target.createTarget", object{"url": "about:blank"}, &target)
-	var attached struct{ SessionID string }
-	p.call("Target.attachToTarget", object{"targetId": target.TargetID, "flatten": true}, &attached)
-	p.session = attached.SessionID
-	for _, domain := range []string{"Page", "Runtime", "Log"} {
-		p.call(domain+".enable", nil, nil)
 	}
 	return p
 }
 
-// read passes answers on to those who wait for them, until the browser ends.
-func (p *Page) read(from io.Reader) {
-	for in := bufio.NewReaderSize(from, 1<<20); ; {
-		text, err := in.ReadBytes(0)
-		if err != nil {
-			return
-		}
-		var a answer
-		if json.Unmarshal(text[:len(text)-1], &a) != nil {
-			continue
-		}
-		p.mu.Lock()
-		if waiting, ok := p.answers[a.ID]; ok {
-			waiting <- a
-			delete(p.answers, a.ID)
-		}
-		p.note(a)
-		p.mu.Unlock()
-	}
-}
-
-func (p *Page) note(a answer) {
-	switch a.Method {
-	case "Runtime.exceptionThrown":
-		p.complaints = append(p.complaints, string(a.Params))
-	case "Log.entryAdded":
-		var log struct {
-			Entry struct{ Source, Level, Text string }
-		}
-		if json.Unmarshal(a.Params, &log) == nil && log.Entry.Source == "security" {
-			p.complaints = append(p.complaints, log.Entry.Text)
+func (p *Page) record(event any) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	switch event := event.(type) {
+	case *runtime.EventExceptionThrown:
+		p.complaints = append(p.complaints, (&chromedp.ExceptionError{ExceptionDetails: event.ExceptionDetails}).Error())
+	case *log.EventEntryAdded:
+		if event.Entry.Source == log.EntrySourceSecurity {
+			p.complaints = append(p.complaints, event.Entry.Text)
 		}
 	}
 }
 
-// Complaints returns the uncaught errors of the page, and what its security policy has kept it from.
+// Complaints returns the uncaught errors of the page, and the violations of its content security policy.
 func (p *Page) Complaints() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.complaints
+	return slices.Clone(p.complaints)
 }
 
-func (p *Page) send(method string, params any) (json.RawMessage, error) {
-	waiting := make(chan answer, 1)
-	p.mu.Lock()
-	p.last++
-	command := object{"id": p.last, "method": method}
-	if params != nil {
-		command["params"] = params
-	}
-	if p.session != "" && method != "Browser.close" {
-		command["sessionId"] = p.session
-	}
-	p.answers[p.last] = waiting
-	text, err := json.Marshal(command)
-	if err == nil {
-		_, err = p.to.Write(append(text, 0))
-	}
-	p.mu.Unlock()
-	if err != nil {
-		return nil, err
-	}
-	select {
-	case a := <-waiting:
-		if a.Error != nil {
-			return nil, errors.New(a.Error.Message)
-		}
-		return a.Result, nil
-	case <-time.After(patience):
-		return nil, fmt.Errorf("no answer within %s", patience)
-	}
-}
-
-func (p *Page) call(method string, params, result any) {
+// run carries out an action. name describes it in a failure.
+func run[T any](p *Page, name string, action chromedp.Action[T]) T {
 	p.t.Helper()
-	raw, err := p.send(method, params)
-	if err == nil && result != nil {
-		err = json.Unmarshal(raw, result)
-	}
+	ctx, cancel := context.WithTimeout(p.ctx, timeout)
+	defer cancel()
+	result, err := chromedp.Run(ctx, action)
 	if err != nil {
-		p.t.Fatalf("%s: %v", method, err)
+		p.t.Fatalf("%s: %v", name, err)
 	}
+	return result
 }
 
-// Goto opens an address.
+// call sends a command of the DevTools protocol for which chromedp has no action.
+func call[P, R any](p *Page, command cdp.Command[P, R], params P) {
+	p.t.Helper()
+	run(p, string(command.Method), func(ctx context.Context, _ *chromedp.Target) (R, error) {
+		return chromedp.Call(ctx, command, params)
+	})
+}
+
+// Goto opens a URL, and waits until the page has loaded.
 func (p *Page) Goto(url string) {
 	p.t.Helper()
-	p.call("Page.navigate", object{"url": url}, nil)
+	run(p, "open "+url, chromedp.Navigate(url))
 }
 
-// Eval computes a JavaScript expression, and waits if it is a promise.
+// Eval returns the value of a JavaScript expression as a string. It waits if the value is a promise.
 func (p *Page) Eval(expression string) string {
 	p.t.Helper()
-	var out struct {
-		Result           struct{ Value any }
-		ExceptionDetails *struct {
-			Exception struct{ Description string }
-		}
-	}
-	p.call("Runtime.evaluate", object{"expression": "(async () => String(await (" + expression + ")))()", "awaitPromise": true, "userGesture": true}, &out)
-	if out.ExceptionDetails != nil {
-		p.t.Fatalf("%s: %s", expression, out.ExceptionDetails.Exception.Description)
-	}
-	return fmt.Sprint(out.Result.Value)
+	return run(p, expression, chromedp.Evaluate[string]("(async () => String(await ("+expression+")))()",
+		chromedp.EvalAwaitPromise, func(params *runtime.EvaluateParams) { params.UserGesture = new(true) }))
 }
 
 // Await waits until a JavaScript expression is true.
 func (p *Page) Await(claim, expression string) {
 	p.t.Helper()
-	for deadline := time.Now().Add(patience); p.Eval("!!("+expression+")") != "true"; time.Sleep(50 * time.Millisecond) {
+	for deadline := time.Now().Add(timeout); p.Eval("!!("+expression+")") != "true"; time.Sleep(50 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			p.t.Fatalf("not within %s: %s\nThe page shows:\n%s", patience, claim, p.Eval("document.body.innerText"))
+			p.t.Fatalf("not within %s: %s\nThe page shows:\n%s", timeout, claim, p.Eval("document.body.innerText"))
 		}
 	}
 }
@@ -213,19 +123,13 @@ func (p *Page) Await(claim, expression string) {
 // Type types a text where the focus is.
 func (p *Page) Type(text string) {
 	p.t.Helper()
-	p.call("Input.insertText", object{"text": text}, nil)
+	call(p, input.InsertText, input.InsertTextParams{Text: text})
 }
 
 // Press presses a key: Tab, Enter or Escape.
 func (p *Page) Press(key string) {
 	p.t.Helper()
-	code := map[string]int{"Tab": 9, "Enter": 13, "Escape": 27}[key]
-	down := object{"type": "keyDown", "key": key, "code": key, "windowsVirtualKeyCode": code}
-	if key == "Enter" {
-		down["text"] = "\r"
-	}
-	p.call("Input.dispatchKeyEvent", down, nil)
-	p.call("Input.dispatchKeyEvent", object{"type": "keyUp", "key": key, "code": key, "windowsVirtualKeyCode": code}, nil)
+	run(p, "press "+key, chromedp.KeyEvent(map[string]string{"Tab": kb.Tab, "Enter": kb.Enter, "Escape": kb.Escape}[key]))
 }
 
 // Screen is what a page is looked at with.
@@ -238,20 +142,21 @@ type Screen struct {
 func (p *Page) Use(s Screen) {
 	p.t.Helper()
 	scheme := map[bool]string{true: "dark", false: "light"}[s.Dark]
-	p.call("Emulation.setDeviceMetricsOverride", object{"width": s.Width, "height": s.Height, "deviceScaleFactor": 1, "mobile": s.Phone}, nil)
-	p.call("Emulation.setEmulatedMedia", object{"features": []object{{"name": "prefers-color-scheme", "value": scheme}}}, nil)
+	var options []chromedp.EmulateViewportOption
+	if s.Phone {
+		options = append(options, chromedp.EmulateMobile)
+	}
+	run(p, "set the viewport", chromedp.EmulateViewport(int64(s.Width), int64(s.Height), options...))
+	call(p, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
+		Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}},
+	})
 }
 
 // Save writes a picture of the whole page into a file.
 func (p *Page) Save(path string) {
 	p.t.Helper()
-	var picture struct{ Data string }
-	p.call("Page.captureScreenshot", object{"format": "png", "captureBeyondViewport": true}, &picture)
-	data, err := base64.StdEncoding.DecodeString(picture.Data)
-	if err == nil {
-		err = os.WriteFile(path, data, 0o644)
-	}
-	if err != nil {
+	const png = 100 // any other quality selects JPEG
+	if err := os.WriteFile(path, run(p, "screenshot", chromedp.FullScreenshot(png)), 0o644); err != nil {
 		p.t.Fatal(err)
 	}
 }

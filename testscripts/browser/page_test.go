@@ -24,7 +24,7 @@ func TestLivePage(t *testing.T) {
 	if !found {
 		t.Fatal("there is no Chromium: install Debian's package chromium")
 	}
-	spec := cluster.Spec{Nodes: []string{"a", "b", "c"}, Cluster: fmt.Sprintf(
+	spec := cluster.Spec{Nodes: []string{"a", "b", "c"}, AutoFailover: true, Cluster: fmt.Sprintf(
 		"repository \"main\" {\n  url = \"file://%s\"\n}\narchive {\n  repository = \"main\"\n}\nbackup \"nightly\" {\n  repository = \"main\"\n  schedule = \"0 3 * * *\"\n}\n", t.TempDir(),
 	)}.String()
 	c := cluster.New(t, strings.Replace(spec, cluster.Name, "orders", 1)) // the guide has one of the pictures
