@@ -62,6 +62,7 @@ func (h *host) report() state.Report {
 	}
 	h.secretsVersion = max(h.secretsVersion, h.appliedRecord().Rotation.Version)
 	r.SecretsVersion, r.ReleasedTo = h.secretsVersion, l.ReleasedTo
+	r.Diagnostics = h.diagnostics()
 	r.TLSVerified = h.server != nil && h.server.settings["ssl"] == "on"
 	switch {
 	case h.ramd.running != nil:

@@ -40,6 +40,7 @@ type disk struct {
 	// damaged is the position of a record that cannot be read any more; zero for none. beyondDamage is the former end
 	// of WAL after a start has cut it off there, until the standby has that much again.
 	damaged, beyondDamage int
+	page                  pageDamage
 
 	// The other fields are as in pg.DataDirectory.
 	controlState   string

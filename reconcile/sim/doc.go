@@ -5,7 +5,8 @@
 // A World has hosts with data directories and PostgreSQL servers, the network between them, a Raft
 // group, and clients that write. WAL is a list of writes, so that a lost write can be seen. Messages are
 // lost, late, duplicated and out of order. Processes and hosts stop and continue, and their clocks run at
-// different rates. Hosts lose what they had not flushed. Operators change the spec and ask for failovers,
+// different rates. Hosts lose what they had not flushed. Nodes half work: replay lags, WAL and data pages are damaged,
+// I/O and probes fail, backends die and servers start slowly. Operators change the spec and ask for failovers,
 // and somebody edits configuration files.
 //
 // The decisions are the real ones: failover.Decide, Diff, UpdateRun, Transition, NextAction, FilesFor and

@@ -28,6 +28,8 @@ func (h *host) begin(a state.Assignment, action nodeplan.Action) (problem string
 		return "there is no lease"
 	case needsLease(a, action) && h.diskFull:
 		return "no space left on device"
+	case action.Kind == nodeplan.ActWrite && h.ioErrors && h.w.chance(50):
+		return "input/output error"
 	case action.Kind == nodeplan.ActRewind:
 		if _, problem := h.w.copySource(h, a); problem != "" {
 			return problem
@@ -132,6 +134,9 @@ func (h *host) copyData(a state.Assignment, action nodeplan.Action) (problem str
 		if action.Kind == nodeplan.ActRewind {
 			d.rewinding = false // pg_rewind had not begun to write
 		}
+		return problem
+	}
+	if problem := h.storageProblem(up, action.Kind == nodeplan.ActClone); problem != "" {
 		return problem
 	}
 	from := &up.disk

@@ -73,6 +73,9 @@ func simulate(t *testing.T, seed uint64) error {
 	if seed%7 < 4 {
 		w.AllowReplayFaults()
 	}
+	if seed%11 < 5 {
+		w.AllowStorageFaults()
+	}
 	defer func() { t.Log(w.Summary()) }()
 	for range 2 {
 		if err := w.Run(faultTicks, 25); err != nil {

@@ -33,6 +33,9 @@ const (
 	ReplayLags    Fault = "replay lags"
 	ReplayPaused  Fault = "replay is paused"
 	WALDamaged    Fault = "WAL is damaged"
+	PageDamaged   Fault = "data page is damaged"
+	IOErrors      Fault = "I/O fails"
+	StartsSlowly  Fault = "starts slowly"
 )
 
 // A faultKind is a Fault with its effect on a host. Run injects each kind in proportion to its weight.
@@ -81,7 +84,7 @@ func guardFaults() []faultKind {
 
 // OnlyFaults limits what Run injects to some faults.
 func (w *World) OnlyFaults(only ...Fault) {
-	w.menu = slices.DeleteFunc(slices.Concat(faults(), replayFaults()), func(f faultKind) bool { return !slices.Contains(only, f.fault) })
+	w.menu = slices.DeleteFunc(slices.Concat(faults(), replayFaults(), partialFaults(), storageFaults()), func(f faultKind) bool { return !slices.Contains(only, f.fault) })
 }
 
 // injectFault injects a random fault, often on the host of the primary.
@@ -105,7 +108,7 @@ func (w *World) injectFault() {
 
 // InjectFault makes a fault happen on a host. One that is not possible there does nothing.
 func (w *World) InjectFault(f Fault, name string) {
-	kinds := slices.Concat(faults(), partialFaults(), changesByHand(), replayFaults())
+	kinds := slices.Concat(faults(), partialFaults(), changesByHand(), replayFaults(), storageFaults())
 	i := slices.IndexFunc(kinds, func(k faultKind) bool { return k.fault == f })
 	if i < 0 {
 		panic(fmt.Sprintf("sim: there is no fault %q", f))
@@ -294,6 +297,7 @@ func (w *World) endFaults() {
 	for _, h := range w.hosts {
 		h.up, h.stopped, h.slow, h.slowReplay, h.diskFull = true, false, false, false, false
 		w.repairProbes(h)
+		w.repairStorage(h)
 		if h.guard != nil {
 			h.guard.stopped = false
 		}

@@ -23,13 +23,16 @@ type host struct {
 	mayJoin     bool
 	group       groupMember
 	// rate is how many milliseconds its clock advances in a second. skew is where the clock began.
-	rate, skew time.Duration
-	up         bool
-	stopped    bool // all its processes are stopped, and may continue
-	slow       bool // it receives and flushes WAL slowly
-	slowReplay bool // it replays WAL slowly
-	diskFull   bool // ramd cannot store a start permit, so that no primary can start
-	probeFault probeFault
+	rate, skew  time.Duration
+	up          bool
+	stopped     bool // all its processes are stopped, and may continue
+	slow        bool // it receives and flushes WAL slowly
+	slowReplay  bool // it replays WAL slowly
+	diskFull    bool // ramd cannot store a start permit, so that no primary can start
+	probeFault  probeFault
+	ioErrors    bool   // I/O in its data directory fails now and then
+	slowStart   bool   // PostgreSQL takes up to 15 s to start
+	loggedFault string // as in pg.Diagnostics
 	// noticedAt is when a leader or the primary last noticed it, and lostAt when it was last lost; see noteLost.
 	noticedAt, lostAt time.Duration
 

@@ -105,6 +105,9 @@ func (l *realLoops) start(h *host) *process {
 		// A server shows its certificate as soon as it has loaded the configuration with it.
 		AddToReport: func(r *state.Report) {
 			r.TLSVerified = r.Server.State == pg.ServerRunning && r.LoadedSerial == r.Serial
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			r.Diagnostics = h.diagnostics()
 		},
 	}
 	if !h.node.Witness {

@@ -158,6 +158,16 @@ func TestNothingIsFoundWithoutAMutation(t *testing.T) {
 	}
 }
 
+// Half-broken nodes alone, which the other tests mix with many more faults, lose no write either.
+func TestPartialFailuresLoseNoWrite(t *testing.T) {
+	faults := append([]sim.Fault{sim.BackendDies, sim.ProbesFail, sim.PageDamaged, sim.IOErrors, sim.StartsSlowly}, replayFaults...)
+	for seed := range seeds(t, 40, 10) {
+		if err := findViolation(t, seed, clusters[seed%uint64(len(clusters))], sim.Mutation{}, faults...); err != nil {
+			t.Fatalf("seed %d: %v", seed, err)
+		}
+	}
+}
+
 // The faults that expose a promotion without replay break no rule when the leader waits for replay.
 func TestReplayLagAndDamageLoseNoWrite(t *testing.T) {
 	for seed := range seeds(t, 40, 10) {

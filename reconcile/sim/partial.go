@@ -72,7 +72,7 @@ func (w *World) killBackend(h *host) {
 			o.endReceiver()
 		}
 	}
-	s.running, s.walComplete, s.senders, s.waiting = false, false, nil, nil
+	s.running, s.walComplete, s.senders, s.waiting, s.checksumFailures = false, false, nil, nil, 0
 	s.crashes, s.crashedAt, s.startedAt = s.crashes+1, w.now, w.now+w.delay(2, 9)
 	if w.chance(30) {
 		s.startedAt += w.delay(0, 1000)

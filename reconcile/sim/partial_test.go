@@ -17,6 +17,7 @@ func TestTheRealLoopsReplaceAHalfBrokenPrimary(t *testing.T) {
 			h.probeFault = filesUnreadable
 			w.killServer(h)
 		},
+		"its disk fails": (*World).failIO,
 		"it dies and cannot be probed": func(w *World, h *host) {
 			h.probeFault = serverUnobservable
 			w.killServer(h)
@@ -33,7 +34,7 @@ func TestTheRealLoopsReplaceAHalfBrokenPrimary(t *testing.T) {
 					old := w.byName[w.Record.Primary]
 					inject(w, old)
 					for limit := w.now + 2*time.Minute; ; {
-						if p := w.byName[w.Record.Primary]; p != nil && p.server.writable() {
+						if p := w.byName[w.Record.Primary]; p != nil && p != old && p.server.writable() {
 							return
 						}
 						if err := w.Run(10, 0); err != nil || w.now > limit {

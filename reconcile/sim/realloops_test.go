@@ -72,6 +72,9 @@ func TestTheRealLoopsBreakNoRule(t *testing.T) {
 				if seed%3 != 0 {
 					w.AllowReplayFaults()
 				}
+				if seed%7 < 3 {
+					w.AllowStorageFaults()
+				}
 				for range 2 {
 					if err := w.Run(6000, 5); err != nil {
 						t.Fatal(err)

@@ -31,6 +31,8 @@ type server struct {
 	shuttingDown bool
 	crashes      int // of its backends
 	crashedAt    time.Duration
+	// checksumFailures counts the reads of a damaged page since the latest crash.
+	checksumFailures int64
 
 	settings       map[string]string
 	hba            string
@@ -80,6 +82,9 @@ func (h *host) startServer(a state.Assignment) {
 		s.follows = a.Term
 	}
 	s.startedAt = h.w.now + h.w.delay(2, 9)
+	if h.slowStart {
+		s.startedAt += h.w.delay(50, 1500)
+	}
 	s.settings[pgconf.PortSetting] = strconv.Itoa(a.Server.Port)
 	s.settings[pgconf.StartedSetting] = strconv.FormatUint(a.Serial, 10)
 	s.apply(d.files)
@@ -167,6 +172,7 @@ func (s *server) accepts(addr string, tls bool) bool {
 
 // runServer lets the processes of a server do some of their work.
 func (w *World) runServer(h *host) {
+	w.runStorage(h)
 	h.runService()
 	s := h.server
 	if s == nil {

@@ -1,0 +1,106 @@
+package sim
+
+import (
+	"slices"
+
+	"github.com/ramhq/ram/pg"
+)
+
+// storageFaults has the faults of a disk that is failing or slow.
+func storageFaults() []faultKind {
+	return []faultKind{
+		{PageDamaged, 1, (*World).damagePage},
+		{IOErrors, 2, (*World).failIO},
+		{StartsSlowly, 2, (*World).slowDownStarts},
+		{"storage works", 3, (*World).repairStorage},
+	}
+}
+
+// AllowStorageFaults makes Run inject I/O errors, slow starts, and damaged data pages on one node.
+func (w *World) AllowStorageFaults() { w.menu = append(w.menu, storageFaults()...) }
+
+// pageDamage is how a damaged data page affects a server.
+type pageDamage int
+
+const (
+	pagesIntact pageDamage = iota
+	// pageFailsQueries is a page that clients read now and then. Base backups of its node fail.
+	pageFailsQueries
+	// pageFailsReplay is also modified by WAL records, so that the startup process exits when it reaches one.
+	pageFailsReplay
+)
+
+// damagePage damages a data page, unless another node has a damaged one.
+func (w *World) damagePage(h *host) {
+	if h.disk.state != pg.DirCluster || slices.ContainsFunc(w.hosts, func(o *host) bool { return o.disk.page != pagesIntact }) {
+		return
+	}
+	h.disk.page = pageFailsQueries
+	if w.chance(50) {
+		h.disk.page = pageFailsReplay
+	}
+	w.logf("FAULT %s: a data page is damaged; replay needs it: %v", h.name, h.disk.page == pageFailsReplay)
+}
+
+func (w *World) failIO(h *host) {
+	w.logf("FAULT %s: I/O in the data directory fails", h.name)
+	h.ioErrors = true
+}
+
+func (w *World) slowDownStarts(h *host) {
+	w.logf("FAULT %s: PostgreSQL starts slowly", h.name)
+	h.slowStart = true
+}
+
+// repairStorage ends the storage faults of a host. ram does not repair pages; this stands for an operator who does.
+func (w *World) repairStorage(h *host) {
+	if h.ioErrors || h.slowStart || h.disk.page != pagesIntact {
+		w.logf("%s: the storage works again", h.name)
+		h.ioErrors, h.slowStart, h.disk.page = false, false, pagesIntact
+	}
+}
+
+// runStorage lets a server run into the faults of its storage. It may end the server.
+func (w *World) runStorage(h *host) {
+	s, d := h.server, &h.disk
+	if s == nil || !s.postmaster {
+		return
+	}
+	replays := s.recovery || !s.running && d.controlState == "in crash recovery"
+	switch {
+	case h.ioErrors && w.chance(10):
+		// A failed fsync is a PANIC, and the kernel drops the pages that it could not write.
+		// See https://www.postgresql.org/docs/current/runtime-config-error-handling.html#GUC-DATA-SYNC-RETRY.
+		d.wal, h.loggedFault = slices.Clip(d.wal[:d.flushed]), "an I/O error"
+		w.logf("%s: PostgreSQL panics after an I/O error", h.name)
+		if w.killBackend(h); s.crashedAt != w.now {
+			h.endServer() // it was starting, stopping or being promoted
+		}
+	case d.page == pageFailsReplay && replays && w.chance(3):
+		w.logf("%s: replay reaches the damaged page, and PostgreSQL exits", h.name)
+		h.loggedFault = "an invalid page"
+		h.endServer()
+	case d.page != pagesIntact && s.running && w.chance(2):
+		s.checksumFailures++
+	}
+}
+
+// storageProblem returns why the storage of a host or of its source fails a clone or a rewind, or an empty string.
+func (h *host) storageProblem(source *host, clone bool) string {
+	switch {
+	case h.ioErrors || source.ioErrors:
+		return "input/output error"
+	case clone && source.disk.page != pagesIntact:
+		return "checksum verification failure during base backup"
+	}
+	return ""
+}
+
+// diagnostics returns what the periodic checks of a running server find, or nil.
+func (h *host) diagnostics() *pg.Diagnostics {
+	s := h.server
+	if s == nil || !s.running || s.checksumFailures == 0 && h.loggedFault == "" {
+		return nil
+	}
+	return &pg.Diagnostics{ChecksumFailures: s.checksumFailures, LoggedFault: h.loggedFault}
+}
