@@ -3,11 +3,13 @@ package testscripts
 import (
 	"context"
 	"encoding/json"
+	"maps"
 	"math/rand/v2"
 	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -85,12 +87,18 @@ func (s secrets) opens(t *testing.T, c *cluster.Cluster) (valid []string) {
 }
 
 // writeWhileStandbysReconnect has a client write to the primary all the time while its standbys are disconnected again and
-// again. stop ends that, and fails the test if a write has failed or taken long.
+// again. stop ends that. It fails the test if a write has failed, a server was restarted, the term has changed, or a
+// standby cannot log in at its first attempt by then, so that commits would wait for it.
 func writeWhileStandbysReconnect(t *testing.T, c *cluster.Cluster, primary string) (stop func()) {
 	t.Helper()
-	const disconnect = "SELECT pg_terminate_backend(pid) FROM pg_stat_replication"
+	const disconnect = "SELECT pid, pg_terminate_backend(pid) FROM pg_stat_replication"
 	ctx, cancel := context.WithCancel(t.Context())
 	longest := make(chan time.Duration)
+	before := c.AwaitConverged()
+	postmasters := map[string]int{}
+	for _, n := range before.Nodes {
+		postmasters[n.Name] = c.Postmaster(n.Name)
+	}
 	writer, disturber := c.Connect(primary), c.Connect(primary)
 	go func() {
 		var slowest time.Duration
@@ -109,12 +117,25 @@ func writeWhileStandbysReconnect(t *testing.T, c *cluster.Cluster, primary strin
 	return func() {
 		t.Helper()
 		cancel()
-		if slowest := <-longest; slowest > maxWritePause {
-			t.Errorf("a write took %s", slowest)
-		} else {
-			t.Logf("the slowest write took %s", slowest)
+		t.Logf("the slowest write took %s", <-longest)
+		nodes := slices.Collect(maps.Keys(postmasters))
+		rejected := rejectedStandbys(c, nodes...)
+		ended := c.Query(primary, "SELECT array(SELECT pid FROM ("+disconnect+") ended)::text")[0]
+		c.Until("all standbys stream", cluster.Patience, func() bool {
+			const query = "SELECT pid::text FROM pg_stat_replication WHERE state = 'streaming' AND pid <> ALL($1::text::int[])"
+			return len(c.Query(primary, query, ended)) == len(nodes)-1
+		})
+		if n := rejectedStandbys(c, nodes...) - rejected; n > 0 {
+			t.Errorf("after the rotation, the primary rejected a standby %d times", n)
 		}
-		_, _ = disturber.Exec(t.Context(), disconnect)
+		if after := c.AwaitConverged(); after.Term != before.Term {
+			t.Errorf("the term has changed from %d to %d", before.Term, after.Term)
+		}
+		for name, pid := range postmasters {
+			if c.Postmaster(name) != pid {
+				t.Errorf("PostgreSQL on %s was restarted", name)
+			}
+		}
 		writer.Close(context.Background())
 		disturber.Close(context.Background())
 	}

@@ -55,13 +55,21 @@ func TestClusterUnderPatroniIsTakenOver(t *testing.T) {
 	c.CheckHealthy()
 	writer.end()
 	names.end(t)
-	for name, longest := range checks() {
+	restarted, err := cluster.Column[time.Time](c, "a", "SELECT pg_postmaster_start_time()")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, h := range checks() {
 		if path := map[string]string{"a": "/primary"}[name]; !patroni.Answers(name, cmp.Or(path, "/replica")) {
 			t.Errorf("ramd on node %s does not answer load balancers in Patroni's place", name)
 		}
-		t.Logf("a load balancer got no good answer from port 8008 of node %s for %s", name, longest.Round(time.Millisecond))
-		if longest > 9*time.Second { // three checks in a row, 3 s apart
-			t.Errorf("it has cut the connections to node %s", name)
+		t.Logf("health checks on port 8008 of node %s: %+v", name, *h)
+		if h.Outages > 2 { // the restart of its server, and the handover of the port
+			t.Errorf("health checks of node %s failed in %d periods", name, h.Outages)
+		}
+		// ramd listens only once the primary is adopted, so an earlier gap would last for the restarts of other nodes.
+		if !h.FirstRefused.IsZero() && h.FirstRefused.Before(restarted[0]) {
+			t.Errorf("Patroni on node %s stopped listening before the primary was restarted at %s", name, restarted[0])
 		}
 	}
 	writer.checkPause(t)

@@ -3,8 +3,10 @@ package testscripts
 import (
 	"context"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -18,12 +20,10 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// maxWritePause tells a write that was blocked until a timeout from a slow one on a busy machine. Stopping and starting a
-// server time out after a minute or more. The usual pause is about a second; benchmarks measure it.
-const maxWritePause = 45 * time.Second
-
 // client writes numbered rows without a pause. It connects again when it has to.
 type client struct {
+	cluster  *cluster.Cluster
+	nodes    []string
 	conninfo string
 	stop     context.CancelFunc
 	ending   atomic.Bool // the next write is the last one
@@ -32,6 +32,41 @@ type client struct {
 	acknowledged  int
 	interruptions int // how often its connection ended
 	longestPause  time.Duration
+	failures      []error  // of writes whose connection stayed open
+	lineages      []string // the distinct results of lineageQuery, in order
+	rejections    int      // the result of rejectedStandbys at the start
+}
+
+// lineageQuery returns a value that only a clean restart of the same server preserves. A promotion changes the timeline.
+// Crash recovery, which follows an expired lease and a timeout of the shutdown or startup, resets the statistics.
+const lineageQuery = `SELECT format('%s on timeline %s with statistics since %s', inet_server_addr(),
+	substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8), extract(epoch FROM stats_reset)) FROM pg_stat_bgwriter`
+
+func (w *client) noteLineage(ctx context.Context, conn *pgx.Conn) error {
+	var lineage string
+	err := conn.QueryRow(ctx, lineageQuery).Scan(&lineage)
+	if err == nil {
+		w.lineages = slices.Compact(append(w.lineages, lineage))
+	}
+	return err
+}
+
+// standbyRejected matches what a standby logs if its primary is up but does not let it stream.
+var standbyRejected = regexp.MustCompile(
+	`could not connect to the primary server: .*(authentication failed|pg_hba\.conf)|could not start WAL streaming: .*does not exist`)
+
+// rejectedStandbys counts the matches of standbyRejected in the logs of the nodes' servers.
+func rejectedStandbys(c *cluster.Cluster, nodes ...string) (count int) {
+	for _, name := range nodes {
+		_ = filepath.WalkDir(c.Dir(name), func(path string, _ fs.DirEntry, _ error) error {
+			if filepath.Ext(path) == ".log" && path != c.LogFile(name) {
+				text, _ := os.ReadFile(path)
+				count += len(standbyRejected.FindAll(text, -1))
+			}
+			return nil
+		})
+	}
+	return count
 }
 
 // writeTo starts a client that writes to whichever of some nodes takes writes.
@@ -41,7 +76,7 @@ func writeTo(t testing.TB, c *cluster.Cluster, names ...string) *client {
 	for i, name := range names {
 		hosts[i] = c.Host(name)
 	}
-	w := &client{conninfo: conninfoOf(strings.Join(hosts, ","), "5432")}
+	w := &client{cluster: c, nodes: names, conninfo: conninfoOf(strings.Join(hosts, ","), "5432")}
 	w.start(t, "CREATE TABLE acknowledged (id int PRIMARY KEY)")
 	return w
 }
@@ -62,6 +97,10 @@ func (w *client) start(t testing.TB, first string) {
 		t.Fatal(err)
 	}
 	w.stop, w.interruptions, w.longestPause = stop, 0, 0
+	w.failures, w.lineages, w.rejections = nil, nil, rejectedStandbys(w.cluster, w.nodes...)
+	if err := w.noteLineage(ctx, conn); err != nil {
+		t.Fatal(err)
+	}
 	w.ending.Store(false)
 	w.ended.Go(func() { w.write(ctx, conn) })
 	t.Cleanup(w.end)
@@ -76,11 +115,18 @@ func (w *client) write(ctx context.Context, conn *pgx.Conn) {
 			if err != nil {
 				continue
 			}
+			if w.noteLineage(ctx, next) != nil {
+				next.Close(ctx)
+				continue
+			}
 			conn = next
 			w.interruptions++
 		}
 		// A row whose acknowledgement was lost may be there already.
 		if _, err := conn.Exec(ctx, "INSERT INTO acknowledged VALUES ($1) ON CONFLICT DO NOTHING", w.acknowledged+1); err != nil {
+			if !conn.IsClosed() {
+				w.failures = append(w.failures, err)
+			}
 			continue
 		}
 		w.longestPause = max(w.longestPause, time.Since(last))
@@ -102,12 +148,23 @@ func (w *client) end() {
 	w.stop()
 }
 
-// checkPause checks that the client has noticed one restart, and no other long wait.
+// checkPause checks that one clean restart of the primary was the only reason for writes to pause: there was no second
+// restart, failover, kill or failed write, and no commit waited for a standby that the primary rejected.
+// BenchmarkTakeOver measures the length of the pause.
 func (w *client) checkPause(t *testing.T) {
 	t.Helper()
 	t.Logf("%d rows, the longest pause was %s", w.acknowledged, w.longestPause.Round(time.Millisecond))
-	if w.interruptions != 1 || w.longestPause > maxWritePause {
-		t.Errorf("the client was interrupted %d times, and waited for up to %s", w.interruptions, w.longestPause)
+	if w.interruptions != 1 {
+		t.Errorf("the client was interrupted %d times", w.interruptions)
+	}
+	if len(w.lineages) != 1 {
+		t.Errorf("the primary was replaced, or not shut down cleanly: %q", w.lineages)
+	}
+	if len(w.failures) > 0 {
+		t.Errorf("%d writes failed, the first with: %v", len(w.failures), w.failures[0])
+	}
+	if n := rejectedStandbys(w.cluster, w.nodes...) - w.rejections; n > 0 {
+		t.Errorf("the primary rejected a standby %d times\n%s", n, w.cluster.Picture())
 	}
 }
 

@@ -197,31 +197,51 @@ func (p *Patroni) log(name string) string { return filepath.Join(p.dir, name+".l
 
 // Answers reports whether a health check on Patroni's port of a node succeeds.
 func (p *Patroni) Answers(node, path string) bool {
-	answer, err := p.c.http.Get("http://" + p.c.Host(node) + ":8008" + path)
-	if err != nil {
-		return false
-	}
-	defer answer.Body.Close()
-	_, _ = io.Copy(io.Discard, answer.Body)
-	return answer.StatusCode == http.StatusOK
+	code, _ := p.check(node, path)
+	return code == http.StatusOK
 }
 
-// WatchHealth asks Patroni's port of nodes for their paths again and again, as load balancers do. The function that it returns
-// stops that, and returns for how long at most each node gave no good answer.
-func (p *Patroni) WatchHealth(paths map[string]string) (end func() map[string]time.Duration) {
+// check returns the HTTP status of a path on Patroni's port.
+func (p *Patroni) check(node, path string) (int, error) {
+	response, err := p.c.http.Get("http://" + p.c.Host(node) + ":8008" + path)
+	if err != nil {
+		return 0, err
+	}
+	defer response.Body.Close()
+	_, _ = io.Copy(io.Discard, response.Body)
+	return response.StatusCode, nil
+}
+
+// HealthHistory is what a load balancer has observed on Patroni's port of one node.
+type HealthHistory struct {
+	// Outages counts the runs of failed checks, and Longest is the longest time without a successful one.
+	Outages int
+	Longest time.Duration
+	// FirstRefused is the end of the first check that found no listener; zero if there was none.
+	FirstRefused time.Time
+}
+
+// WatchHealth polls a path on Patroni's port of each node, as load balancers do. end stops that, and returns the results
+// by node.
+func (p *Patroni) WatchHealth(paths map[string]string) (end func() map[string]*HealthHistory) {
 	var watching sync.WaitGroup
-	var mu sync.Mutex
-	longest, stop := map[string]time.Duration{}, make(chan struct{})
+	histories, stop := map[string]*HealthHistory{}, make(chan struct{})
 	for node, path := range paths {
+		h := &HealthHistory{}
+		histories[node] = h
 		watching.Go(func() {
-			for good := time.Now(); ; {
-				answered := p.Answers(node, path)
-				mu.Lock()
-				longest[node] = max(longest[node], time.Since(good))
-				mu.Unlock()
-				if answered {
-					good = time.Now()
+			for good, failing := time.Now(), false; ; {
+				code, err := p.check(node, path)
+				if errors.Is(err, syscall.ECONNREFUSED) && h.FirstRefused.IsZero() {
+					h.FirstRefused = time.Now()
 				}
+				h.Longest = max(h.Longest, time.Since(good))
+				if code == http.StatusOK {
+					good = time.Now()
+				} else if !failing {
+					h.Outages++
+				}
+				failing = code != http.StatusOK
 				select {
 				case <-time.After(20 * time.Millisecond):
 				case <-stop:
@@ -230,10 +250,10 @@ func (p *Patroni) WatchHealth(paths map[string]string) (end func() map[string]ti
 			}
 		})
 	}
-	end = sync.OnceValue(func() map[string]time.Duration {
+	end = sync.OnceValue(func() map[string]*HealthHistory {
 		close(stop)
 		watching.Wait()
-		return longest
+		return histories
 	})
 	p.c.t.Cleanup(func() { end() })
 	return end
