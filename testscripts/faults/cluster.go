@@ -29,6 +29,11 @@ type Cluster struct {
 	tables  int          // created by newTable
 	// superuser caches the result of Superuser until the spec changes.
 	superuser *pgx.ConnConfig
+
+	// The state of the faults in partial.go.
+	repairs       []func()    // each ends one fault
+	repairQueries []nodeQuery // likewise
+	walDamaged    bool        // in the current Round
 }
 
 // Timing is the failover block of a cluster's spec. A zero field has ram's default.

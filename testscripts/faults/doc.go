@@ -21,7 +21,8 @@
 // few rounds of random faults.
 // RAM_FAULTS_ALL=1 adds the rest: every way to lose the primary; standbys that lag, do not
 // replay or have lost their WAL; failover during changes; hosts that come back in every
-// order; async mode and witnesses. Random rounds go on for RAM_FAULTS_HOURS. make faults
+// order; async mode and witnesses; half-broken nodes, for which it needs strace.
+// Random rounds go on for RAM_FAULTS_HOURS. make faults
 // sets both. In half of the random rounds somebody without any secret disturbs all
 // ports of all nodes meanwhile.
 //

@@ -30,6 +30,10 @@ type Write struct {
 	// and its timeline. A server is primary without a break between any two writes of
 	// one reign, for it has to be started again to be anything else.
 	Reign string
+	// Lacked is the number of the client's previous acknowledged write, if the server that acknowledged this one did
+	// not have it; otherwise zero. So each promoted primary is checked at its first commit, even if it is replaced
+	// before the end of the test.
+	Lacked int64
 	// Reason is the error or warning of a write that is not acknowledged.
 	Reason string
 }
@@ -80,6 +84,9 @@ func (l *Ledger) Check(present []int64) error {
 	for _, w := range l.Writes {
 		times := there[w.Number]
 		delete(there, w.Number)
+		if w.Lacked != 0 {
+			wrong = append(wrong, fmt.Sprintf("%s accepted writes at %s without the acknowledged write %d", w.Reign, clock(w.Ended), w.Lacked))
+		}
 		switch {
 		case w.Outcome == Acknowledged && times == 0:
 			wrong = append(wrong, fmt.Sprintf("write %d, acknowledged at %s by %s, is lost", w.Number, clock(w.Ended), w.Reign))

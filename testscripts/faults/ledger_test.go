@@ -35,6 +35,12 @@ func script(t *testing.T, lines ...string) *Ledger {
 	return l
 }
 
+func TestAPrimaryWithoutAnAcknowledgedWriteIsFoundAlthoughALaterOneHasIt(t *testing.T) {
+	l := script(t, "ack 1 a 0-1", "ack 2 b 1-2")
+	l.Writes[1].Lacked = 1
+	checkError(t, l.Check([]int64{1, 2}), "b accepted writes at 00:00:00.002000 without the acknowledged write 1")
+}
+
 func TestLedgerCheck(t *testing.T) {
 	for _, c := range []struct {
 		rule    string

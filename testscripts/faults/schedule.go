@@ -98,6 +98,8 @@ func (r Round) String() string {
 // have disks. The ledger is that of a client that wrote all the time.
 func (c *Cluster) Play(r Round) *Ledger {
 	c.T().Helper()
+	c.walDamaged = false
+	c.ExecPrimary(createDamageable)
 	watch := c.Watch(Pace{})
 	c.AwaitAcknowledged(watch.Writer, 20)
 	if r.Stranger {
@@ -191,11 +193,44 @@ var kinds = []kind{
 	{"spec changed", true, func(c *Cluster, _ string, pick uint64) {
 		s := c.base
 		s.Parameters += fmt.Sprintf("      work_mem = \"%dMB\"\n      max_connections = %d\n", 4+pick%8, 201+pick%5)
+		superuser := c.superuser // it stays valid, and later faults may need it while ramctrl dsn fails
 		c.UseSpec(s)
+		c.superuser = superuser
 		c.ctlFor(10*time.Second, "apply", c.ApplyFile(""), "--auto-approve")
 	}},
 	{"disk of the Raft log full", false, func(c *Cluster, n string, _ uint64) { c.FillDisk(n, StateDisk) }},
 	{"disk of the data full", false, func(c *Cluster, n string, _ uint64) { c.FillDisk(n, DataDisk) }},
+	{"backend killed", false, ifPossible((*Cluster).killBackend)},
+	{"replay paused on a standby", true, onStandby((*Cluster).pauseReplay)},
+	{"WAL damaged on a standby", true, onStandby((*Cluster).damageWAL)},
+	{"WAL damaged on a standby, then the primary's host killed", true, func(c *Cluster, _ string, pick uint64) {
+		onStandby((*Cluster).damageWAL)(c, "", pick)
+		c.KillHost(c.find(ofPrimary, pick))
+	}},
+	{"data page damaged", false, ifPossible((*Cluster).damagePage)},
+	{"reads fail", false, ifPossible(func(c *Cluster, n string) error { return c.failIO(n, readCalls) })},
+	{"writes fail", false, ifPossible(func(c *Cluster, n string) error { return c.failIO(n, writeCalls) })},
+	{"ramd cannot read the data directory", false, ifPossible((*Cluster).failInspection)},
+	{"ramd cannot connect to PostgreSQL", false, ifPossible((*Cluster).failSessions)},
+	{"postmaster killed, and slow to start", false, ifPossible((*Cluster).slowStart)},
+}
+
+// ifPossible adapts a fault that earlier faults may prevent.
+func ifPossible(inject func(c *Cluster, node string) error) func(*Cluster, string, uint64) {
+	return func(c *Cluster, node string, _ uint64) {
+		if err := inject(c, node); err != nil {
+			c.T().Logf("not injected on %s: %v", node, err)
+		}
+	}
+}
+
+// onStandby is ifPossible for a fault that needs a standby.
+func onStandby(inject func(c *Cluster, node string) error) func(*Cluster, string, uint64) {
+	return func(c *Cluster, _ string, pick uint64) {
+		standby := c.find(ofStandby, pick)
+		c.T().Logf("the standby is %s", standby)
+		ifPossible(inject)(c, standby, pick)
+	}
 }
 
 // signalPostmaster sends a signal to a postmaster if there is one.

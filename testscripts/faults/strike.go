@@ -3,6 +3,7 @@ package faults
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"syscall"
 	"time"
 
@@ -42,10 +43,15 @@ func (c *Cluster) Mend() {
 	c.T().Helper()
 	c.endFaults()
 	c.Start(c.Others(c.Running()...)...)
+	c.runRepairQueries()
 }
 
-// endFaults heals the network, frees the disks and resumes frozen processes.
+// endFaults heals the network, frees and repairs the disks, and resumes frozen processes.
 func (c *Cluster) endFaults() {
+	for _, repair := range slices.Backward(c.repairs) {
+		repair()
+	}
+	c.repairs = nil
 	c.Net.Heal()
 	c.FreeDisks()
 	for _, name := range c.names {

@@ -3,6 +3,7 @@ package faults
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 type Writer struct {
 	session
 	ledger       Ledger // the writing goroutine's until it has ended
+	last         int64  // the latest acknowledged number; also that goroutine's
 	acknowledged atomic.Int64
 	uncertain    atomic.Int64 // writes whose outcome is Maybe
 }
@@ -76,12 +78,13 @@ func (w *Writer) run(ctx context.Context) {
 	w.ledger.End = time.Now()
 }
 
-// insert inserts a number and tells which reign took it.
-const insert = `INSERT INTO %s VALUES (%d) RETURNING 'started ' || pg_postmaster_start_time() ||
+// insert inserts a number and returns whether the table has an earlier one, and the server's reign.
+const insert = `INSERT INTO %s VALUES (%d) RETURNING EXISTS (SELECT FROM %[1]s WHERE number = %[3]d) ||
+	' started ' || pg_postmaster_start_time() ||
 	', timeline ' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8)`
 
 func (w *Writer) write(conn *pgconn.PgConn, number int64) (done Write, again bool) {
-	a := w.do(conn, fmt.Sprintf(insert, w.table, number))
+	a := w.do(conn, fmt.Sprintf(insert, w.table, number, w.last))
 	done = Write{Number: number, Sent: a.sent, Ended: a.ended, Reason: a.reason}
 	switch {
 	case a.refused:
@@ -89,7 +92,12 @@ func (w *Writer) write(conn *pgconn.PgConn, number int64) (done Write, again boo
 	case a.reason == "":
 		w.acknowledged.Add(1)
 		done.Outcome = Acknowledged
-		done.Reign = conn.Conn().RemoteAddr().String() + " " + a.value
+		hasLast, reign, _ := strings.Cut(a.value, " ")
+		done.Reign = conn.Conn().RemoteAddr().String() + " " + reign
+		if hasLast != "true" {
+			done.Lacked = w.last
+		}
+		w.last = number
 	default:
 		w.uncertain.Add(1)
 	}

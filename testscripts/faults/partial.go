@@ -1,0 +1,251 @@
+package faults
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"golang.org/x/sys/unix"
+
+	"github.com/ramhq/ram/pg"
+)
+
+// This file has the faults that leave a node half working. Mend ends them. Each returns an error if the node's state
+// does not allow it, which is normal among the overlapping faults of a Round.
+
+// pageSize is the size of PostgreSQL's data pages and WAL pages, in bytes.
+const pageSize = 8192
+
+// queryTimeout limits each query that injects or ends a fault.
+const queryTimeout = 10 * time.Second
+
+// tryQuery runs statements on a node, and returns the first value of the last one. Commits wait for no standby.
+func (c *Cluster) tryQuery(node, sql string) (string, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), queryTimeout)
+	defer cancel()
+	config := at(c.Superuser(), c.HostOf(node), c.HostOf(node))
+	config.RuntimeParams["synchronous_commit"] = "local"
+	conn, err := pgx.ConnectConfig(ctx, config)
+	if err != nil {
+		return "", err
+	}
+	defer closeNow(conn.PgConn())
+	results, err := conn.PgConn().Exec(ctx, sql).ReadAll()
+	if err != nil || len(results[len(results)-1].Rows) == 0 {
+		return "", err
+	}
+	return string(results[len(results)-1].Rows[0][0]), nil
+}
+
+// killBackend kills the server process of a client, as the OOM killer does.
+func (c *Cluster) killBackend(node string) error {
+	for _, p := range c.HostOf(node).Processes() {
+		// The title has the user, the database and the client's address. A walsender's has no database.
+		if strings.HasPrefix(p.Command, "postgres: ") && strings.Contains(p.Command, " "+pg.Database+" 10.77.") {
+			return syscall.Kill(p.PID, syscall.SIGKILL)
+		}
+	}
+	return errors.New("no client is connected")
+}
+
+// pauseReplay makes a standby fall behind in replay while it continues to confirm commits.
+func (c *Cluster) pauseReplay(standby string) error {
+	// Also after an error, which may be a lost response.
+	c.repairQueries = append(c.repairQueries, nodeQuery{standby, "SELECT pg_wal_replay_resume() WHERE pg_is_in_recovery()"})
+	_, err := c.tryQuery(standby, "SELECT pg_wal_replay_pause()")
+	return err
+}
+
+// nodeQuery is a statement for the server of one node.
+type nodeQuery struct{ node, sql string }
+
+// runRepairQueries ends the faults that need a running server to end, and waits for those servers.
+func (c *Cluster) runRepairQueries() {
+	c.T().Helper()
+	for _, q := range c.repairQueries {
+		c.until(fmt.Sprintf("node %s runs %s", q.node, q.sql), func() bool {
+			_, err := c.tryQuery(q.node, q.sql)
+			return err == nil
+		})
+	}
+	c.repairQueries = nil
+}
+
+// damageWAL zeroes one page of WAL that a standby has confirmed and not replayed. Intact pages follow it. It does so
+// once in a Round, because ram does not tolerate damage to all copies.
+func (c *Cluster) damageWAL(standby string) error {
+	if c.walDamaged {
+		return errors.New("WAL was already damaged in this round")
+	}
+	if err := c.pauseReplay(standby); err != nil {
+		return err
+	}
+	s, _ := c.Status()
+	if s.Primary == "" {
+		return errors.New("there is no primary")
+	}
+	const pages = 16
+	end, err := c.tryQuery(s.Primary, fmt.Sprintf("SELECT pg_logical_emit_message(true, 'faults', repeat('x', %d))", pages*pageSize))
+	if err != nil {
+		return err
+	}
+	middle := fmt.Sprintf("'%s'::pg_lsn - '0/0' - %d", end, pages/2*pageSize)
+	place, err := c.tryQuery(s.Primary, fmt.Sprintf(`SELECT file_name || ' ' || file_offset
+		FROM (SELECT (%s)::bigint AS at) m, pg_walfile_name_offset((to_hex(at >> 32) || '/' || to_hex(at %% 4294967296))::pg_lsn)`, middle))
+	if err != nil {
+		return err
+	}
+	var segment string
+	var offset int64
+	if _, err := fmt.Sscan(place, &segment, &offset); err != nil {
+		return err
+	}
+	unreplayed := fmt.Sprintf("SELECT pg_last_wal_receive_lsn() >= '%s' AND pg_last_wal_replay_lsn() < '%[1]s'", end)
+	if !holdsSoon(func() bool { got, _ := c.tryQuery(standby, unreplayed); return got == "t" }) {
+		return errors.New("the standby has not received the WAL, or has replayed it")
+	}
+	c.walDamaged = true
+	return overwrite(filepath.Join(c.DataDir(standby), "pg_wal", segment), offset-offset%pageSize, make([]byte, pageSize))
+}
+
+// holdsSoon polls a condition for up to queryTimeout.
+func holdsSoon(condition func() bool) bool {
+	for deadline := time.Now().Add(queryTimeout); !condition(); time.Sleep(20 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			return false
+		}
+	}
+	return true
+}
+
+func overwrite(path string, offset int64, data []byte) error {
+	file, err := os.OpenFile(path, os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+	_, err = file.WriteAt(data, offset)
+	return errors.Join(err, file.Close())
+}
+
+// createDamageable creates the table for damagePage. It stays empty, so that none of its pages is cached.
+const createDamageable = "CREATE TABLE IF NOT EXISTS damageable (n int)"
+
+// damagePage gives the table of createDamageable a page with a wrong checksum on one node, and reads it. ram does not
+// repair pages, so Mend removes it, also from the nodes to which a rewind has copied it, and resets the count of
+// checksum failures.
+func (c *Cluster) damagePage(node string) error {
+	path, err := c.tryQuery(node, "SELECT pg_relation_filepath('damageable')")
+	if err != nil {
+		return err
+	}
+	c.repairs = append(c.repairs, func() {
+		for _, name := range c.names {
+			_ = os.Truncate(filepath.Join(c.DataDir(name), path), 0) // the node may have no data directory
+		}
+	})
+	c.repairQueries = append(c.repairQueries, nodeQuery{node, "SELECT pg_stat_reset()"})
+	if err := overwrite(filepath.Join(c.DataDir(node), path), 0, bytes.Repeat([]byte{1}, pageSize)); err != nil {
+		return err
+	}
+	if _, err := c.tryQuery(node, "SELECT count(*) FROM damageable"); err == nil || !strings.Contains(err.Error(), "invalid page") {
+		return errors.Join(errors.New("PostgreSQL did not report the page"), err)
+	}
+	return nil
+}
+
+// The system calls with which PostgreSQL accesses relations and WAL.
+const (
+	readCalls  = "pread64,preadv"
+	writeCalls = "pwrite64,pwritev,fsync,fdatasync"
+)
+
+// failIO makes system calls of a node's current PostgreSQL server fail with EIO. It uses strace, because the kernel's
+// own fault injection and dm-flakey are often not compiled in.
+func (c *Cluster) failIO(node, calls string) error {
+	postmaster := c.Postmaster(node)
+	if postmaster == 0 {
+		return errors.New("PostgreSQL does not run")
+	}
+	args := []string{"-f", "-qq", "-o", os.DevNull, "-e", "trace=" + calls, "-e", "inject=" + calls + ":error=EIO"}
+	for _, p := range c.HostOf(node).Processes() {
+		if p.PID == postmaster || p.Parent == postmaster {
+			args = append(args, "-p", strconv.Itoa(p.PID))
+		}
+	}
+	strace := exec.Command("strace", args...)
+	c.must(c.network.Start(node, strace))
+	c.repairs = append(c.repairs, func() {
+		_ = strace.Process.Kill() // it exits by itself with the server
+		_ = strace.Wait()
+	})
+	return nil
+}
+
+// blockFile blocks every open of a file in a node's data directory, or fails it if it is nonblocking. The kernel ends
+// that after fs.lease-break-time, 45 s by default. See "Leases" in fcntl(2).
+func (c *Cluster) blockFile(node, path string) error {
+	file, err := os.OpenFile(filepath.Join(c.DataDir(node), path), os.O_RDONLY|syscall.O_NONBLOCK, 0) // it may be blocked
+	if err != nil {
+		return err
+	}
+	c.repairs = append(c.repairs, func() { file.Close() })
+	// A lease is not granted while the file is open elsewhere.
+	holdsSoon(func() bool {
+		_, err = unix.FcntlInt(file.Fd(), unix.F_SETLEASE, unix.F_WRLCK)
+		return !errors.Is(err, unix.EAGAIN)
+	})
+	return err
+}
+
+// failInspection keeps ramd from reading a node's data directory. A running PostgreSQL is not affected.
+func (c *Cluster) failInspection(node string) error { return c.blockFile(node, "PG_VERSION") }
+
+// failSessions ends ramd's sessions with a node's PostgreSQL, and replaces the Unix socket through which it connects
+// by one that never responds. Clients are not affected.
+func (c *Cluster) failSessions(node string) error {
+	socket := filepath.Join(c.StateDir(node), "run", ".s.PGSQL.5432")
+	hidden := fmt.Sprintf("%s.%d", socket, len(c.repairs))
+	if err := os.Rename(socket, hidden); err != nil {
+		return err
+	}
+	c.repairs = append(c.repairs, func() {
+		_ = os.Link(hidden, socket) // fails if a new server has created its own
+		_ = os.Remove(hidden)
+	})
+	listener, err := net.ListenUnix("unix", &net.UnixAddr{Name: socket})
+	if err != nil {
+		return err
+	}
+	listener.SetUnlinkOnClose(false)
+	silent, err := os.Stat(socket)
+	c.repairs = append(c.repairs, func() {
+		if now, err := os.Stat(socket); err == nil && os.SameFile(now, silent) {
+			_ = os.Remove(socket)
+		}
+		listener.Close()
+	})
+	if err := errors.Join(err, os.Chmod(socket, 0o777)); err != nil {
+		return err
+	}
+	_, err = c.tryQuery(node, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE client_port = -1")
+	return err
+}
+
+// slowStart kills a node's postmaster, and blocks the startup process of the next one before it replays any WAL.
+func (c *Cluster) slowStart(node string) error {
+	if err := c.blockFile(node, "pg_logical/replorigin_checkpoint"); err != nil {
+		return err
+	}
+	c.signalPostmaster(node, syscall.SIGKILL)
+	return nil
+}
