@@ -96,7 +96,7 @@ func (c *Cluster) ctlCommand(nodes []string, token string, args []string) *exec.
 	for i, name := range nodes {
 		addrs[i] = c.Addr(name)
 	}
-	cmd := exec.Command(filepath.Join(shared.dir, "ramctrl"), args...)
+	cmd := exec.Command(filepath.Join(c.programs, "ramctrl"), args...)
 	cmd.Dir = c.dir
 	cmd.Env = Environment("RAM_ADDR="+strings.Join(addrs, ","), "RAM_TOKEN="+token, "NO_COLOR=1")
 	return cmd

@@ -35,6 +35,8 @@ type Cluster struct {
 	env   []string // of every ramd, beside that of the tests
 	// inherited replaces the placeholders in specs.
 	inherited *strings.Replacer
+	// programs is the directory of ramd and ramctrl.
+	programs string
 	// release gives up the lock on dir.
 	release func()
 
@@ -108,7 +110,7 @@ func needs(t testing.TB) {
 func start(t testing.TB, spec string) *Cluster {
 	t.Helper()
 	c := &Cluster{t: t, nodes: map[string]*node{}, http: &http.Client{Transport: &http.Transport{}}}
-	c.inherited = inherit(spec)
+	c.inherited, c.programs = inherit(spec), shared.dir
 	t.Cleanup(c.http.CloseIdleConnections)
 	var err error
 	if c.block, err = claimBlock(); err != nil {
@@ -254,7 +256,7 @@ func (c *Cluster) ramd(name string, args ...string) *exec.Cmd {
 	program := filepath.Join(c.Dir(name), "ramd")
 	if _, err := os.Stat(program); err != nil {
 		c.must(os.MkdirAll(c.Dir(name), 0o755))
-		c.must(os.Link(filepath.Join(shared.dir, "ramd"), program))
+		c.must(os.Link(filepath.Join(c.programs, "ramd"), program))
 	}
 	cmd := exec.Command(program, args...)
 	cmd.Env = append(Environment("GORACE=halt_on_error=0 atexit_sleep_ms=0"), c.env...)

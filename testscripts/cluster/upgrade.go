@@ -20,12 +20,19 @@ func BuildRamd(t testing.TB, version string) string {
 	return program
 }
 
+// UsePrograms makes the cluster use the ramd and ramctrl in a directory. It must be called before a node starts.
+func (c *Cluster) UsePrograms(dir string) {
+	c.t.Helper()
+	c.programs = filepath.Join(c.dir, "programs") // nodes get hard links, which need the same file system
+	c.must(os.CopyFS(c.programs, os.DirFS(dir)))
+}
+
 // Install makes a program the ramd of a node, from its next start on. An empty one is that of the
 // other nodes.
 func (c *Cluster) Install(node, program string) {
 	c.t.Helper()
 	if program == "" {
-		program = filepath.Join(shared.dir, "ramd")
+		program = filepath.Join(c.programs, "ramd")
 	}
 	place := filepath.Join(c.Dir(node), "ramd")
 	c.must(os.MkdirAll(c.Dir(node), 0o755))

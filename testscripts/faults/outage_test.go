@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"testing"
 	"time"
+
+	"github.com/ramhq/ram/testscripts/cluster"
 )
 
 // outage is one way in which clients lose their primary.
@@ -15,7 +17,9 @@ type outage struct {
 	withLeader bool
 	// silent says that nobody tells the client that its connection is of no use.
 	silent bool
-	strike func(c *Cluster, primary string)
+	// inPlace is set if the same node may remain the primary.
+	inPlace bool
+	strike  func(c *Cluster, primary string)
 }
 
 // pace is that of a client whose outage is measured.
@@ -29,11 +33,11 @@ func (o outage) pace() Pace {
 // outages are what a client's outage is measured for. Each strike is on a whole
 // cluster, which is mended after it.
 var outages = []outage{
-	{"postmaster killed", false, false, (*Cluster).KillPostmaster},
-	{"host killed", false, true, (*Cluster).KillHost},
-	{"host cut off", false, true, func(c *Cluster, primary string) { c.Net.Cut(primary) }},
-	{"host with Raft leader cut off", true, true, func(c *Cluster, primary string) { c.Net.Cut(primary) }},
-	{"switchover", false, false, func(c *Cluster, _ string) {
+	{name: "postmaster killed", strike: (*Cluster).KillPostmaster},
+	{name: "host killed", silent: true, strike: (*Cluster).KillHost},
+	{name: "host cut off", silent: true, strike: func(c *Cluster, primary string) { c.Net.Cut(primary) }},
+	{name: "host with Raft leader cut off", withLeader: true, silent: true, strike: func(c *Cluster, primary string) { c.Net.Cut(primary) }},
+	{name: "switchover", strike: func(c *Cluster, _ string) {
 		c.CtlOK("switchover", "--auto-approve")
 	}},
 }
@@ -46,12 +50,31 @@ func BenchmarkOutage(b *testing.B) {
 	for _, detect := range []string{"1s", "300ms"} {
 		for _, o := range outages {
 			b.Run("detect "+detect+"/"+o.name, func(b *testing.B) {
-				c := New(b, threeNodes, detectAfter(b, detect))
-				c.Form()
-				reportOutages(b, func() time.Duration { return c.measure(o) })
+				compareBuilds(b, threeNodes, detectAfter(b, detect), func(c *Cluster) time.Duration { return c.measure(o) })
 			})
 		}
 	}
+}
+
+// compareBuilds measures on a new cluster, and reports like reportOutages. If RAM_BENCH_BASELINE names a directory with
+// the ramd and ramctrl of another build, it alternates with a cluster of that build, and reports like reportPairs.
+func compareBuilds(b *testing.B, s cluster.Spec, timing Timing, measure func(*Cluster) time.Duration) {
+	c := New(b, s, timing)
+	c.Form()
+	dir := os.Getenv("RAM_BENCH_BASELINE")
+	if dir == "" {
+		reportOutages(b, func() time.Duration { return measure(c) })
+		return
+	}
+	baseline := New(b, s, timing)
+	baseline.UsePrograms(dir)
+	baseline.Form()
+	reportPairs(b, func(current bool) time.Duration {
+		if current {
+			return measure(c)
+		}
+		return measure(baseline)
+	})
 }
 
 // detectAfter returns ram's default timing with another failover.detect.
@@ -147,7 +170,9 @@ func (c *Cluster) recordOutage(o outage, lasting time.Duration) (l *Ledger, prim
 	c.AwaitAcknowledged(w, 100)
 	time.Sleep(time.Until(begin.Add(lasting)))
 	l = w.Stop()
-	c.AwaitNewPrimary(primary) // not before: who asks for the status takes CPU time from the failover
+	if !o.inPlace {
+		c.AwaitNewPrimary(primary) // not before: status requests take CPU time from the failover
+	}
 	c.Mend()
 	c.CheckLedger(c.CheckWhole().Primary, l)
 	return l, primary, begin
