@@ -199,6 +199,7 @@ func TestGitSource(t *testing.T) {
 	g.Part("the leader is killed during a fetch", g.killDuringFetch)
 	g.Part("the leader is killed during a rollout", g.killDuringRollout)
 	g.Part("failover and drift repair continue while the source is suspended and the remote hangs", g.suspended)
+	g.Part("a manual change removes the source during a fetch, and adds it again", g.detach)
 	g.Part("the same commit restores the backup on empty hosts", g.rebuild)
 }
 
@@ -340,6 +341,17 @@ func (g gitStory) defects(t *testing.T) {
 		g.repo.Git("revert", "--no-edit", "HEAD")
 		g.syncTo(gitsync.Synced, "")
 	}
+	g.repo.Write("blob", strings.Repeat("x", 1<<20))
+	blob, huge := g.repo.Git("hash-object", "-w", "blob"), []string{"update-index", "--add"}
+	for i := range 257 { // copies take no space in the repository
+		huge = append(huge, "--cacheinfo", fmt.Sprintf("100644,%s,copies/%d", blob, i))
+	}
+	g.repo.Git(huge...)
+	g.repo.Git("commit", "--quiet", "--message", "add 257 MB")
+	g.syncTo(gitsync.Failed, "the repository is too large")
+	g.repo.Git("reset", "--quiet", "--hard", "HEAD~1")
+	g.repo.Git("clean", "--quiet", "--force")
+
 	g.repo.Git("branch", "--move", "main", "renamed")
 	g.syncTo(gitsync.Failed, "branch main: not found")
 	g.repo.Git("branch", "--move", "renamed", "main")
@@ -501,6 +513,19 @@ func (g gitStory) suspended(t *testing.T) {
 	g.CtlOK("source", "resume")
 	g.wait(commit)
 	checkShown(t, g.Cluster, "work_mem", everywhere("10MB"))
+}
+
+func (g gitStory) detach(t *testing.T) {
+	g.hang()
+	s := g.spec
+	s.Postgres, s.Parameters = "hba = [\"host app app 10.2.0.0/16 scram-sha-256\"]\n", "max_connections = 120"
+	mustContain(t, g.Apply(s.String()).Stderr, "stops following")
+	g.CtlFails([]string{"follows no Git source"}, "source", "status")
+
+	g.forge.hangs.Store(false)
+	g.CtlOK("apply", filepath.Join(g.repo.Dir, gitSpecDir), "--auto-approve")
+	g.wait(g.repo.Git("rev-parse", "HEAD"))
+	g.awaitSource(gitsync.Synced, "")
 }
 
 func (g gitStory) rebuild(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/spec/gitrepo/gittest"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -140,4 +141,39 @@ func (s spectator) save(name string, screen Screen) {
 	s.page.Use(screen)
 	s.page.Save(filepath.Join(s.pictures, "page-"+name+".png"))
 	s.page.Use(Screen{Width: 1280, Height: 900})
+}
+
+// TestLivePageOfAGitSource looks at a cluster whose head commit awaits approval.
+func TestLivePageOfAGitSource(t *testing.T) {
+	pictures := os.Getenv("RAM_BROWSER")
+	if pictures == "" {
+		t.Skip("optional: make browser runs it in Chromium")
+	}
+	program, found := Find()
+	if !found {
+		t.Fatal("there is no Chromium: install Debian's package chromium")
+	}
+	repo, c := gittest.New(t), cluster.New(t, "")
+	spec := cluster.Spec{Nodes: []string{"a"}, Cluster: fmt.Sprintf("source \"git\" {\nurl = %q\nrequire_approval_for = \"all\"\n}", repo.URL())}
+	repo.Write("cluster.hcl", c.Text(spec.String()))
+	first := repo.Commit("create the cluster")
+	c.StartWith("a", "--git-url", repo.URL())
+	c.AwaitFormed()
+	c.CtlOK("wait", "--commit", first)
+	spec.Parameters = `work_mem = "64MB"`
+	repo.Write("cluster.hcl", c.Text(spec.String()))
+	repo.Commit("raise work_mem <b>now</b>")
+	c.CtlOK("source", "sync")
+
+	page := Open(t, program)
+	s := spectator{t, c, page, pictures}
+	page.Use(Screen{Width: 1280, Height: 900})
+	page.Goto("https://" + c.Addr("a") + "/")
+	s.logIn(s.token("eve", "viewer"))
+	for place, text := range map[string]string{
+		"#verdict": "awaiting_approval", "#source": "<b>now</b>", "#source-section:not([hidden])": "64MB", "#history": first[:10],
+	} {
+		page.Await(place+" shows "+text, fmt.Sprintf("document.querySelector(%q)?.textContent.includes(%q) ?? false", place, text))
+	}
+	s.save("git", Screen{Width: 1280, Height: 1200})
 }

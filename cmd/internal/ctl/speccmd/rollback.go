@@ -16,7 +16,8 @@ func (a app) rollbackCommand() *cobra.Command {
 		Short: "Apply the spec of an earlier revision again",
 		Long: `Plan and apply the spec of an earlier revision, as ramctrl apply does. The history is
 kept: the old spec becomes a new revision. If ramd watches a spec file, the file still
-has the newer content: change it back as well.`,
+has the newer content: change it back as well. If the cluster follows a Git source, the
+rollback is an override: revert the commit as well.`,
 		Example: `  ramctrl history
   ramctrl rollback 3`,
 		Args: cobra.ExactArgs(1),

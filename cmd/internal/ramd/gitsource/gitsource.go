@@ -19,6 +19,7 @@ import (
 	"github.com/ramhq/ram/reconcile/gitsync"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
+	"github.com/ramhq/ram/spec/gitrepo"
 )
 
 // recheckInterval is how often the loop runs while it depends on reports, which do not change the record.
@@ -99,10 +100,18 @@ func (l *Loop) Head() *spec.Cluster {
 
 // result is the outcome of one fetch.
 type result struct {
-	serves    uint64 // Loop.requested when the fetch began
-	rules     *spec.Source
+	serves    uint64       // Loop.requested when the fetch began
+	rules     *spec.Source // nil if the fetch was canceled
 	candidate gitsync.Candidate
 	err       error
+}
+
+// nextFetch returns the time until the next fetch that is not requested.
+func (r result) nextFetch() time.Duration {
+	if errors.Is(r.err, gitrepo.ErrTooLarge) { // each attempt transfers as much as the limit allows
+		return max(r.rules.Interval.Std(), time.Hour)
+	}
+	return r.rules.Interval.Std()
 }
 
 // basis is the part of the record on which a decision about a commit depends.
@@ -155,9 +164,9 @@ func (l *Loop) Run(ctx context.Context) {
 		case r := <-lead.results:
 			lead.cancel()
 			lead.cancel = nil
-			if reflect.DeepEqual(r.rules, lead.rules) {
+			if r.rules != nil && reflect.DeepEqual(r.rules, lead.rules) {
 				lead.latest, lead.decided = &r, nil
-				poll.Reset(r.rules.Interval.Std())
+				poll.Reset(r.nextFetch())
 			}
 		}
 	}
@@ -226,7 +235,7 @@ func (l *leadership) startFetch(ctx context.Context, rec *state.Record) {
 	go func(r result) {
 		r.candidate, r.err = l.cfg.Reader.read(ctx, *r.rules, rec.Source, previous)
 		if ctx.Err() != nil {
-			r.rules = nil // discards the result
+			r.rules = nil
 		}
 		l.results <- r
 	}(result{serves: requested, rules: l.rules})

@@ -130,7 +130,8 @@ func (r Reader) read(ctx context.Context, s spec.Source, from state.Source, prev
 	if err != nil {
 		return gitsync.Candidate{}, err
 	}
-	if previous.Commit.ID == head.ID && (previous.Base == from.Applied.ID || head.ID == from.Applied.ID) {
+	// An invalid commit is inspected again: the evaluator may have hit its time limit on a busy host.
+	if previous.Invalid == "" && previous.Commit.ID == head.ID && (previous.Base == from.Applied.ID || head.ID == from.Applied.ID) {
 		return previous, nil
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, inspectTimeout, fmt.Errorf("the inspection did not finish within %s", inspectTimeout))
