@@ -139,8 +139,10 @@ func (w *World) followSource(h *host) {
 // SyncGit ends all faults, and lets an operator commit a valid spec, resume the source and approve. It returns an error
 // unless the cluster then reaches that spec and reports that it is synced.
 func (w *World) SyncGit(rounds int) error {
-	w.endFaults()
 	w.git.unreachable = false
+	if err := w.Recover(rounds * int(roundLength/tick)); err != nil { // rounds in order require a single primary
+		return err
+	}
 	w.git.push(w.git.head, w.git.head.lastSpec())
 	var s *gitsync.Status
 	for range rounds {
