@@ -84,7 +84,8 @@ func guardFaults() []faultKind {
 
 // OnlyFaults limits what Run injects to some faults.
 func (w *World) OnlyFaults(only ...Fault) {
-	w.menu = slices.DeleteFunc(slices.Concat(faults(), replayFaults(), partialFaults(), storageFaults()), func(f faultKind) bool { return !slices.Contains(only, f.fault) })
+	kinds := slices.Concat(faults(), replayFaults(), partialFaults(), storageFaults())
+	w.menu = slices.DeleteFunc(kinds, func(f faultKind) bool { return !slices.Contains(only, f.fault) })
 }
 
 // injectFault injects a random fault, often on the host of the primary.

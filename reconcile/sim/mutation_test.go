@@ -160,7 +160,8 @@ func TestNothingIsFoundWithoutAMutation(t *testing.T) {
 
 // Half-broken nodes alone, which the other tests mix with many more faults, lose no write either.
 func TestPartialFailuresLoseNoWrite(t *testing.T) {
-	faults := append([]sim.Fault{sim.BackendDies, sim.ProbesFail, sim.PageDamaged, sim.IOErrors, sim.StartsSlowly}, replayFaults...)
+	faults := []sim.Fault{sim.BackendDies, sim.ProbesFail, sim.PageDamaged, sim.IOErrors, sim.StartsSlowly}
+	faults = append(faults, replayFaults...)
 	for seed := range seeds(t, 40, 10) {
 		if err := findViolation(t, seed, clusters[seed%uint64(len(clusters))], sim.Mutation{}, faults...); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)

@@ -32,7 +32,8 @@ const (
 
 // damagePage damages a data page, unless another node has a damaged one.
 func (w *World) damagePage(h *host) {
-	if h.disk.state != pg.DirCluster || slices.ContainsFunc(w.hosts, func(o *host) bool { return o.disk.page != pagesIntact }) {
+	isDamaged := func(o *host) bool { return o.disk.page != pagesIntact }
+	if h.disk.state != pg.DirCluster || slices.ContainsFunc(w.hosts, isDamaged) {
 		return
 	}
 	h.disk.page = pageFailsQueries

@@ -85,7 +85,8 @@ func (l *Ledger) Check(present []int64) error {
 		times := there[w.Number]
 		delete(there, w.Number)
 		if w.Lacked != 0 {
-			wrong = append(wrong, fmt.Sprintf("%s accepted writes at %s without the acknowledged write %d", w.Reign, clock(w.Ended), w.Lacked))
+			wrong = append(wrong, fmt.Sprintf("%s accepted writes at %s without the acknowledged write %d",
+				w.Reign, clock(w.Ended), w.Lacked))
 		}
 		switch {
 		case w.Outcome == Acknowledged && times == 0:

@@ -36,7 +36,9 @@ var outages = []outage{
 	{name: "postmaster killed", strike: (*Cluster).KillPostmaster},
 	{name: "host killed", silent: true, strike: (*Cluster).KillHost},
 	{name: "host cut off", silent: true, strike: func(c *Cluster, primary string) { c.Net.Cut(primary) }},
-	{name: "host with Raft leader cut off", withLeader: true, silent: true, strike: func(c *Cluster, primary string) { c.Net.Cut(primary) }},
+	{name: "host with Raft leader cut off", withLeader: true, silent: true, strike: func(c *Cluster, primary string) {
+		c.Net.Cut(primary)
+	}},
 	{name: "switchover", strike: func(c *Cluster, _ string) {
 		c.CtlOK("switchover", "--auto-approve")
 	}},

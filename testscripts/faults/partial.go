@@ -95,13 +95,15 @@ func (c *Cluster) damageWAL(standby string) error {
 		return errors.New("there is no primary")
 	}
 	const pages = 16
-	end, err := c.tryQuery(s.Primary, fmt.Sprintf("SELECT pg_logical_emit_message(true, 'faults', repeat('x', %d))", pages*pageSize))
+	fill := fmt.Sprintf("SELECT pg_logical_emit_message(true, 'faults', repeat('x', %d))", pages*pageSize)
+	end, err := c.tryQuery(s.Primary, fill)
 	if err != nil {
 		return err
 	}
 	middle := fmt.Sprintf("'%s'::pg_lsn - '0/0' - %d", end, pages/2*pageSize)
 	place, err := c.tryQuery(s.Primary, fmt.Sprintf(`SELECT file_name || ' ' || file_offset
-		FROM (SELECT (%s)::bigint AS at) m, pg_walfile_name_offset((to_hex(at >> 32) || '/' || to_hex(at %% 4294967296))::pg_lsn)`, middle))
+		FROM (SELECT (%s)::bigint AS at) m,
+		pg_walfile_name_offset((to_hex(at >> 32) || '/' || to_hex(at %% 4294967296))::pg_lsn)`, middle))
 	if err != nil {
 		return err
 	}
@@ -157,7 +159,8 @@ func (c *Cluster) damagePage(node string) error {
 	if err := overwrite(filepath.Join(c.DataDir(node), path), 0, bytes.Repeat([]byte{1}, pageSize)); err != nil {
 		return err
 	}
-	if _, err := c.tryQuery(node, "SELECT count(*) FROM damageable"); err == nil || !strings.Contains(err.Error(), "invalid page") {
+	_, err = c.tryQuery(node, "SELECT count(*) FROM damageable")
+	if err == nil || !strings.Contains(err.Error(), "invalid page") {
 		return errors.Join(errors.New("PostgreSQL did not report the page"), err)
 	}
 	return nil

@@ -42,7 +42,9 @@ func TestFaultsPartial(t *testing.T) {
 		{"a damaged data page is reported", func(c *Cluster, _ *Writer, _, standby string) {
 			c.must(c.damagePage(standby))
 			c.awaitNode(standby, "has a storage fault", func(n status.NodeStatus) bool {
-				return slices.ContainsFunc(n.Conditions, func(x status.Condition) bool { return strings.Contains(x.Message, "checksum") })
+				return slices.ContainsFunc(n.Conditions, func(x status.Condition) bool {
+					return strings.Contains(x.Message, "checksum")
+				})
 			})
 		}},
 		{"a primary that ramd cannot connect to is replaced", func(c *Cluster, _ *Writer, primary, _ string) {

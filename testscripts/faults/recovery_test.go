@@ -17,7 +17,9 @@ func withoutCheckpoints(nodes ...string) cluster.Spec {
 // BenchmarkKilledBackend measures the outage after a backend of the primary is killed, with 200 MB of WAL since the
 // last checkpoint. Target: at most 0.1 times that of a build which waits for crash recovery; see compareBuilds.
 func BenchmarkKilledBackend(b *testing.B) {
-	o := outage{name: "backend killed", inPlace: true, strike: func(c *Cluster, primary string) { c.must(c.killBackend(primary)) }}
+	o := outage{name: "backend killed", inPlace: true, strike: func(c *Cluster, primary string) {
+		c.must(c.killBackend(primary))
+	}}
 	compareBuilds(b, withoutCheckpoints("a", "b", "c"), Defaults, func(c *Cluster) time.Duration {
 		return c.measureWithBacklog(o, 200*pg.MB, false)
 	})
@@ -53,7 +55,8 @@ func (c *Cluster) measureWithBacklog(o outage, size pg.Bytes, lagging bool) time
 	}
 	const position = "SELECT pg_current_wal_flush_lsn()::text"
 	start := c.Query(primary, position)[0]
-	for c.Query(primary, "SELECT (pg_current_wal_flush_lsn() - $1::text::pg_lsn < $2::bigint)::text", start, int64(size))[0] == "true" {
+	const short = "SELECT (pg_current_wal_flush_lsn() - $1::text::pg_lsn < $2::bigint)::text"
+	for c.Query(primary, short, start, int64(size))[0] == "true" {
 		c.execOn(primary, "INSERT INTO backlog SELECT n, repeat('x', 80) FROM generate_series(1, 50000) n")
 	}
 	end := c.Query(primary, position)[0]
