@@ -105,6 +105,7 @@ type RoleSetting struct {
 	// Scope is the SQL that precedes SET or RESET, with quoted identifiers, such as "ALTER ROLE ALL".
 	Scope string `json:"scope"`
 	Name  string `json:"name"`
+	// Value is truncated to 1,000 characters.
 	Value string `json:"value"`
 }
 

@@ -17,12 +17,14 @@ import (
 
 // These queries read only shared memory and small shared catalogs, and assign no transaction ID.
 const (
-	// Databases that accept no connections count too.
+	// Databases that accept no connections count too. One that an interrupted DROP DATABASE has left invalid
+	// (datconnlimit -2) does not: it is never vacuumed, and PostgreSQL disregards its age.
 	agesQuery = `
+WITH valid AS (SELECT datname, datfrozenxid, datminmxid FROM pg_database WHERE datconnlimit <> -2)
 SELECT x.datname, x.age, current_setting('autovacuum_freeze_max_age')::bigint,
   m.datname, m.age, current_setting('autovacuum_multixact_freeze_max_age')::bigint
-FROM (SELECT datname, age(datfrozenxid) FROM pg_database ORDER BY 2 DESC, 1 LIMIT 1) x,
-  (SELECT datname, mxid_age(datminmxid) AS age FROM pg_database ORDER BY 2 DESC, 1 LIMIT 1) m`
+FROM (SELECT datname, age(datfrozenxid) FROM valid ORDER BY 2 DESC, 1 LIMIT 1) x,
+  (SELECT datname, mxid_age(datminmxid) AS age FROM valid ORDER BY 2 DESC, 1 LIMIT 1) m`
 
 	checksumsQuery = `
 SELECT coalesce(sum(checksum_failures), 0)::bigint, coalesce((array_agg(datname ORDER BY checksum_failures DESC))[1], '')
@@ -33,11 +35,12 @@ SELECT coalesce(array_agg(backend_xid::text), '{}') FROM pg_stat_activity
 WHERE wait_event = 'SyncRep' AND backend_xid IS NOT NULL`
 
 	// $1 and $2 are lower-case names of settings, and $3 names of roles. Other custom settings often hold secrets.
+	// Values are truncated, because any user can store one for their own role that would exceed the size of a report.
 	roleSettingsQuery = `
 SELECT coalesce(rolname, ''), coalesce(datname, ''),
   CASE WHEN rolname IS NULL THEN coalesce('ALTER DATABASE ' || quote_ident(datname), 'ALTER ROLE ALL')
        ELSE 'ALTER ROLE ' || quote_ident(rolname) || coalesce(' IN DATABASE ' || quote_ident(datname), '') END AS scope,
-  name, substr(entry, length(name) + 2)
+  name, substr(entry, length(name) + 2, 1000)
 FROM pg_db_role_setting LEFT JOIN pg_roles r ON r.oid = setrole LEFT JOIN pg_database d ON d.oid = setdatabase,
   unnest(setconfig) entry, split_part(entry, '=', 1) name
 WHERE lower(name) = ANY($1::text[] || $2::text[]) OR rolname = ANY($3::name[])

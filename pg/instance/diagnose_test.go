@@ -3,6 +3,7 @@ package instance_test
 import (
 	"context"
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -93,6 +94,30 @@ func TestDiagnose(t *testing.T) {
 		}
 		if left := diagnose(t, a).RoleSettings; len(left) > 0 {
 			t.Errorf("after the reset: %v", left)
+		}
+	})
+	t.Run("a long value is truncated", func(t *testing.T) {
+		begin(t, a, "SET ROLE own; ALTER ROLE own SET work_mem = '4MB"+strings.Repeat(" ", 2000)+"'")
+		if got := diagnose(t, a).RoleSettings; len(got) != 1 || len(got[0].Value) != 1000 {
+			t.Errorf("got %.1100v", got)
+		}
+	})
+	t.Run("multixacts age a database", func(t *testing.T) {
+		begin(t, a, "CREATE TABLE public.shared AS SELECT 1 AS x")
+		before := diagnose(t, a).MultiXact.Age
+		for range 2 {
+			begin(t, a, "BEGIN; SELECT FROM public.shared FOR SHARE")
+		}
+		if got := diagnose(t, a).MultiXact; got.Age != before+1 || got.FreezeMaxAge == 0 {
+			t.Errorf("got %+v, want age %d", got, before+1)
+		}
+	})
+	t.Run("an invalid database has no age", func(t *testing.T) {
+		for limit, counts := range map[int]bool{-1: true, -2: false} {
+			begin(t, a, fmt.Sprintf("UPDATE pg_database SET datfrozenxid = '3', datconnlimit = %d WHERE datname = 'template0'", limit))
+			if got := diagnose(t, a).XID; (got.Database == "template0") != counts {
+				t.Errorf("with datconnlimit %d: %+v", limit, got)
+			}
 		}
 	})
 	t.Run("a commit waits for a standby", func(t *testing.T) {
