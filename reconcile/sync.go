@@ -113,7 +113,8 @@ func (d *planner) nextSyncSet(full state.SyncSet) (next state.SyncSet, ready boo
 		switch {
 		case streams, member && !d.standbyLost(name):
 			next.Members = append(next.Members, name)
-		case !member && view.Reachable && view.Report.Problem == nil && view.Report.Data.State == pg.DirCluster && view.Report.NotStreamingFor <= state.StreamLossLimit:
+		case !member && view.Reachable && view.Report.Problem == nil && view.Report.Data.State == pg.DirCluster &&
+			(view.Report.NotStreamingFor <= state.StreamLossLimit || d.obs.Nodes[d.primary.Name].NewlyWritable):
 			starting = starting || !view.Running()
 			connecting = connecting || view.Running() && view.Report.Server.Recovery && !d.diverged(name)
 		}
@@ -177,11 +178,12 @@ func (d *planner) standbyLost(name string) bool {
 
 // streamLost reports whether a standby has received no WAL for so long that commits no longer wait for it, although the primary has
 // reported since that it runs. Without that, the primary may be lost. Its standbys receive nothing then either, and as long as the sync
-// set stays, their promises prove that they have every commit.
+// set stays, their promises prove that they have every commit. Nor is a standby lost because a restart or a failover
+// has left it without a primary.
 func (d *planner) streamLost(name string) bool {
-	standby := d.obs.Nodes[name]
-	lostFor := standby.Report.NotStreamingFor + standby.SinceReport - d.obs.Nodes[d.primary.Name].SinceReport // as of the primary's last report
-	return d.primaryTakesWrites() && standby.Report.NotStreamingFor > 0 && lostFor > state.StreamLossLimit
+	standby, primary := d.obs.Nodes[name], d.obs.Nodes[d.primary.Name]
+	lostFor := standby.Report.NotStreamingFor + standby.SinceReport - primary.SinceReport // as of the primary's last report
+	return d.primaryTakesWrites() && !primary.NewlyWritable && standby.Report.NotStreamingFor > 0 && lostFor > state.StreamLossLimit
 }
 
 // standbyStepIDs returns the IDs of all steps that could bring a further standby into the sync set.

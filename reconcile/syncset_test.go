@@ -123,3 +123,24 @@ func TestTheSyncSetStaysWhileThePrimaryMayBeLost(t *testing.T) {
 		}
 	}
 }
+
+// The time for which the primary was down is not the fault of its standbys.
+func TestASlowRestartOfThePrimaryDoesNotDegradeTheSyncSet(t *testing.T) {
+	w := reconciletest.SettledWorld(t, "a b c; when_short=degrade")
+	obs := reconciletest.Observe(t, w, "b idle, apart 30s; c idle, apart 30s")
+	a := obs.Nodes["a"]
+	var senders state.WALSenders
+	senders.Add(a.Report, 0)
+	a.Report.Server.PID++
+	for _, c := range []struct {
+		at   time.Duration
+		want *state.SyncSet
+	}{{30 * time.Second, nil}, {31 * time.Second, nil}, {33 * time.Second, &state.SyncSet{}}} {
+		senders.Add(a.Report, c.at)
+		a.NewlyWritable = senders.NewlyWritable("a")
+		obs.Nodes["a"] = a
+		if diff := cmp.Diff(c.want, newSyncSet(w.Record, obs)); diff != "" {
+			t.Errorf("report at %s: %s", c.at, diff)
+		}
+	}
+}

@@ -24,8 +24,9 @@ import (
 //  9. a node whose disks have room
 //  10. the node that has replayed most
 //  11. the higher priority
-//  12. a node in the zone of the old primary
-//  13. the name that comes first in the alphabet
+//  12. a node that has logged no I/O or corruption error
+//  13. a node in the zone of the old primary
+//  14. the name that comes first in the alphabet
 //
 // An operator can also go on with a server that was promoted by hand: see continuePromotedByHand.
 //
@@ -89,6 +90,7 @@ func (c *chooser) compare(a, b state.Candidate) int {
 		trueFirst(!a.ShortOfSpace, !b.ShortOfSpace),
 		cmp.Compare(c.backlog(a), c.backlog(b)),
 		highestFirst(a.Priority, b.Priority),
+		trueFirst(a.SuspectedFault == "", b.SuspectedFault == ""),
 		trueFirst(inOldZone(a), inOldZone(b)),
 		strings.Compare(a.Node, b.Node),
 	)

@@ -90,6 +90,8 @@ func (c *chooser) whyNotChosen(n state.Candidate) string {
 		return fmt.Sprintf("it has as much WAL as %s, but has yet to replay %s of it", chosen.Node, n.Unreplayed.Human())
 	case n.Priority != chosen.Priority:
 		return fmt.Sprintf("its priority is %d, that of %s is %d", n.Priority, chosen.Node, chosen.Priority)
+	case n.SuspectedFault != "" && chosen.SuspectedFault == "":
+		return n.SuspectedFault
 	}
 	return fmt.Sprintf("it has as much WAL as %s, which comes first by zone or name", chosen.Node)
 }

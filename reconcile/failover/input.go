@@ -41,7 +41,11 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 		CatchingUp: assigned.CatchingUp, ShortOfSpace: r.ShortOfSpace(),
 		CertificateRefused: certificateRefused(assigned, r), Timeline: r.Server.Timeline, LSN: r.Server.LSN,
 	}
-	c.StorageFault, _ = r.StorageFault()
+	if fault, certain := r.StorageFault(); certain {
+		c.StorageFault = fault
+	} else {
+		c.SuspectedFault = fault
+	}
 	setReplay(&c, rec, r.Server)
 	usable := r.Data.State == pg.DirCluster && r.Data.SystemID == rec.SystemID && !r.Data.Rewinding && !rec.PredatesRestore(r.Data) && !isPutThere(r)
 	unheard := awaitingFirstReport(rec, obs, n.Name)

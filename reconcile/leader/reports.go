@@ -73,7 +73,7 @@ func (n *nodeReports) observed(rec *state.Record, now time.Time) state.Observed 
 			view = state.NodeView{Report: received.report, Reported: true, Reachable: age <= n.unreachableAfter, SinceReport: age}
 		}
 		view.NotSentWALFor = n.senders.MissingFor(name, rec.Primary, now.Sub(n.since))
-		view.CatchUpLSN = n.senders.CatchUpLSN(name, rec.Primary)
+		view.CatchUpLSN, view.NewlyWritable = n.senders.CatchUpLSN(name, rec.Primary), n.senders.NewlyWritable(name)
 		obs.Nodes[name] = view
 	}
 	return obs

@@ -127,6 +127,10 @@ func parseClause(c *spec.Cluster, clause string) error {
 //	a runs max_connections=300; b stopped, problem no space left; c silent 1m
 func (w *World) ObservedWith(text string) (state.Observed, error) {
 	obs := w.Observed()
+	for name, v := range obs.Nodes {
+		v.NewlyWritable = false // the text describes a later moment
+		obs.Nodes[name] = v
+	}
 	for clause := range strings.SplitSeq(text, ";") {
 		name, phrases, _ := strings.Cut(strings.TrimSpace(clause), " ")
 		if name == "" {

@@ -54,7 +54,7 @@ func (h *host) observed() state.Observed {
 			v.Reachable = v.SinceReport <= h.w.unreachableAfter
 		}
 		v.NotSentWALFor = l.senders.MissingFor(name, rec.Primary, h.clock())
-		v.CatchUpLSN = l.senders.CatchUpLSN(name, rec.Primary)
+		v.CatchUpLSN, v.NewlyWritable = l.senders.CatchUpLSN(name, rec.Primary), l.senders.NewlyWritable(name)
 		obs.Nodes[name] = v
 	}
 	if h.w.mutation.Observed != nil {

@@ -111,6 +111,8 @@ type Candidate struct {
 	CertificateRefused bool `json:"certificate_refused,omitempty"`
 	// StorageFault is the evidence that its storage or data is damaged; empty for none. Another node is preferred.
 	StorageFault string `json:"storage_fault,omitempty"`
+	// SuspectedFault is such evidence from its log only. Any database user can forge that, so it ranks below priority.
+	SuspectedFault string `json:"suspected_fault,omitempty"`
 	// ShortOfSpace is set if a disk of the node is almost full. Another node is preferred.
 	ShortOfSpace bool `json:"short_of_space,omitempty"`
 	// NotPromisedReason says why it has not promised.

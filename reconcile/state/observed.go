@@ -250,6 +250,9 @@ type NodeView struct {
 	// CatchUpLSN is the end of the primary's WAL in its first report after the node's current server was seen to stream
 	// with its current assignment. It is zero before that report, and while the node does not stream.
 	CatchUpLSN pg.LSN `json:"catch_up_lsn,omitempty"`
+	// NewlyWritable is set if, at its last report, the server had been seen to accept writes for less than
+	// StreamLossLimit. Its standbys may not have had time to connect.
+	NewlyWritable bool `json:"newly_writable,omitempty"`
 }
 
 // WALSenders is what a leader remembers of the walsenders in the reports. A standby that is lost differs from one that has yet
@@ -259,6 +262,13 @@ type WALSenders struct {
 	runsSince map[string]time.Duration // by node, from the first report that showed its server running
 	lastSent  map[string]time.Duration // by the application name of the standby
 	streams   map[string]stream        // by node, while it streams
+	writable  map[string]writableRun   // by node, while it accepts writes
+}
+
+// writableRun is an uninterrupted series of reports in which one server accepts writes.
+type writableRun struct {
+	pid         int
+	first, last time.Duration
 }
 
 // stream is an uninterrupted series of reports in which one server streams with one assignment.
@@ -274,9 +284,10 @@ type stream struct {
 func (w *WALSenders) Add(r Report, at time.Duration) {
 	if w.runsSince == nil {
 		w.runsSince, w.lastSent = map[string]time.Duration{}, map[string]time.Duration{}
-		w.streams = map[string]stream{}
+		w.streams, w.writable = map[string]stream{}, map[string]writableRun{}
 	}
 	w.updateStreams(r)
+	w.updateWritable(r, at)
 	if r.Server.State != pg.ServerRunning {
 		delete(w.runsSince, r.Node)
 	} else if _, known := w.runsSince[r.Node]; !known {
@@ -302,6 +313,23 @@ func (w *WALSenders) updateStreams(r Report) {
 			w.streams[node] = s
 		}
 	}
+}
+
+func (w *WALSenders) updateWritable(r Report, at time.Duration) {
+	switch run, known := w.writable[r.Node]; {
+	case r.Server.State != pg.ServerRunning || r.Server.Recovery:
+		delete(w.writable, r.Node)
+	case known && run.pid == r.Server.PID:
+		w.writable[r.Node] = writableRun{run.pid, run.first, at}
+	default:
+		w.writable[r.Node] = writableRun{r.Server.PID, at, at}
+	}
+}
+
+// NewlyWritable returns NodeView.NewlyWritable of a node.
+func (w *WALSenders) NewlyWritable(node string) bool {
+	run, known := w.writable[node]
+	return known && run.last-run.first < StreamLossLimit
 }
 
 // CatchUpLSN returns NodeView.CatchUpLSN of a node.

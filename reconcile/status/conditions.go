@@ -104,13 +104,20 @@ func checkWrites(c *spec.Cluster, r state.Report) (state.Severity, string) {
 	if failure := r.Diagnostics.WriteError; failure != "" {
 		return state.Failure, "PostgreSQL rejects writes: " + failure
 	}
+	// The first source that sets the parameter decides: ALTER ROLE ALL, ALTER SYSTEM, postgresql.conf, the spec.
 	for _, o := range pgconf.Overrides(c, r.Diagnostics.RoleSettings) {
-		if o.ReadOnly && o.Global() {
+		if o.Global() && o.Name == pgconf.ReadOnlySetting {
+			if !o.ReadOnly {
+				return "", ""
+			}
 			return state.Failure, o.Describe()
 		}
 	}
 	for _, x := range r.KeptDrift {
-		if pgconf.IsReadOnly(x.Name, x.Have, c.Postgres.Version) {
+		if strings.EqualFold(x.Name, pgconf.ReadOnlySetting) {
+			if !pgconf.IsReadOnly(pgconf.ReadOnlySetting, x.Have, c.Postgres.Version) {
+				return "", ""
+			}
 			return state.Failure, fmt.Sprintf("sessions are read-only because of %s, which the drift policy keeps", state.DescribeDrift([]state.Drift{x}))
 		}
 	}

@@ -105,3 +105,44 @@ func TestASwitchoverAvoidsAStandbyWithAStorageFault(t *testing.T) {
 		}
 	}
 }
+
+// Any database user can raise an error with the text of an I/O error.
+func TestALoggedFaultDoesNotOverridePriority(t *testing.T) {
+	for cluster, want := range map[string]string{"a b c": "c", "a(priority=9) b(priority=5) c(priority=1)": "b"} {
+		w := reconciletest.SettledWorld(t, cluster)
+		obs := diagnosed(w.Observed(), "b", pg.Diagnostics{LoggedFault: "an I/O error"})
+		if preview := failover.PreviewOf(w.Record, obs, state.KindSwitchover, "", failover.Consent{}); preview.To != want {
+			t.Errorf("%s: want %s, got %+v", cluster, want, preview)
+		}
+	}
+}
+
+func TestConditionsFromDisksAndKeptDrift(t *testing.T) {
+	const readOnly = "default_transaction_read_only"
+	auto := func(value string) state.Drift { return state.Drift{Where: "ALTER SYSTEM", Name: readOnly, Have: value} }
+	file := state.Drift{Where: "postgresql.conf", Name: "Default_Transaction_Read_Only", Have: "yes"}
+	noInodes := func(use state.DiskUse) []state.FileSystem {
+		return []state.FileSystem{{Holds: []state.DiskUse{use}, NoInodes: true}}
+	}
+	w := reconciletest.SettledWorld(t, "a b c")
+	for name, c := range map[string]struct {
+		disks []state.FileSystem
+		kept  []state.Drift
+		roles []pg.RoleSetting
+		want  status.ConditionType
+	}{
+		"no inodes for data":           {disks: noInodes(state.UseData), want: status.StorageFault},
+		"no inodes for backups":        {disks: noInodes(state.UseBackups)},
+		"ALTER SYSTEM":                 {kept: []state.Drift{auto("on")}, want: status.WritesRejected},
+		"a name in mixed case":         {kept: []state.Drift{file}, want: status.WritesRejected},
+		"ALTER SYSTEM over a file":     {kept: []state.Drift{auto("off"), {Where: file.Where, Name: readOnly, Have: "on"}}},
+		"ALTER ROLE ALL over the rest": {kept: []state.Drift{auto("on")}, roles: []pg.RoleSetting{{Name: readOnly, Value: "off"}}},
+	} {
+		r := w.Observed().Nodes["a"].Report
+		r.FileSystems, r.KeptDrift, r.Diagnostics = c.disks, c.kept, &pg.Diagnostics{RoleSettings: c.roles}
+		got, _ := status.Conditions(w.Record.Spec, r)
+		if c.want == "" && len(got) > 0 || c.want != "" && (len(got) != 1 || got[0].Type != c.want || got[0].Severity != state.Failure) {
+			t.Errorf("%s: got %+v, want %q", name, got, c.want)
+		}
+	}
+}
