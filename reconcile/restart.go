@@ -147,7 +147,7 @@ func (d *planner) planRestart(n spec.Node, view state.NodeView, current, target 
 }
 
 // pendingRestart returns the names of the settings that PostgreSQL reports as pending restart.
-// Settings that somebody changed by hand are left out, because ramd either reverts them or leaves
+// Manually changed settings are omitted, because ramd either reverts them or leaves
 // the restart to the operator. Nothing is returned as long as the server has not loaded its current
 // configuration.
 func pendingRestart(current state.Assignment, r state.Report) []string {

@@ -28,7 +28,7 @@ const keptLinesMarker = "# Lines that are added below are kept, as the drift blo
 const maxLineDrift = 20
 
 // FindDrift compares the files on disk with those of assignment a. It returns the manual changes that the next write
-// reverts, and those that a.DriftPolicy keeps. Values that look like secrets are masked.
+// reverts, and those that a.DriftPolicy keeps, ALTER SYSTEM first. Values that look like secrets are masked.
 func FindDrift(a state.Assignment, host HostValues, have pg.ConfigFiles) (revert, keep []state.Drift) {
 	host.Found = have
 	want := FilesFor(a, host)
@@ -63,10 +63,15 @@ func keepDrift(a state.Assignment, files, found pg.ConfigFiles) pg.ConfigFiles {
 	if a.DriftPolicy == nil {
 		return files
 	}
-	files.Auto += keptSettings(a, strings.TrimPrefix(found.Auto, autoConf))
-	if appended, ok := strings.CutPrefix(found.Main, mainConf); ok {
-		files.Main += keptSettings(a, appended)
+	auto := strings.TrimPrefix(found.Auto, autoConf)
+	appended, intact := strings.CutPrefix(found.Main, mainConf)
+	if !intact {
+		appended = ""
 	}
+	entries, _ := pg.ParseConf(appended + "\n" + auto) // a line with a syntax error is reverted anyway
+	effective := pg.EffectiveConf(entries)
+	files.Auto += keptSettings(a, auto, effective)
+	files.Main += keptSettings(a, appended, effective)
 	if a.DriftPolicy.Keeps(spec.HBAPath, major) {
 		files.HBA = withKeptLines(files.HBA, found.HBA, func(line string) error { return pg.CheckHBA(line, major) })
 	}
@@ -78,8 +83,9 @@ func keepDrift(a state.Assignment, files, found pg.ConfigFiles) pg.ConfigFiles {
 
 // keptSettings returns the lines of a configuration file that set a parameter which the policy keeps, each as it was
 // written. It omits invalid values, with which PostgreSQL would not start. It also omits values that equal the assigned
-// one: the spec has accepted them, and they would override its next change.
-func keptSettings(a state.Assignment, text string) string {
+// one: the spec has accepted them, and they would override its next change. If the effective value is such a one, the
+// lines that it overrides are omitted too, because they would take effect.
+func keptSettings(a state.Assignment, text string, effective map[string]string) string {
 	var kept strings.Builder
 	for line := range strings.Lines(text) {
 		entries, _ := pg.ParseConf(line) // a line with a syntax error has no entry
@@ -90,7 +96,8 @@ func keptSettings(a state.Assignment, text string) string {
 		setting, known := pg.LookupSetting(name, major)
 		valid := known && setting.Check(value) == nil || !known && strings.Contains(name, ".")
 		assigned, isAssigned := a.Settings[name]
-		if valid && a.DriftPolicy.Keeps(spec.ParametersPath+name, major) && !(isAssigned && sameValue(name, assigned, value, major)) {
+		accepted := isAssigned && (sameValue(name, assigned, value, major) || sameValue(name, assigned, effective[name], major))
+		if valid && !accepted && a.DriftPolicy.Keeps(spec.ParametersPath+name, major) {
 			kept.WriteString(line)
 		}
 	}
