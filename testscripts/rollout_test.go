@@ -78,4 +78,16 @@ func TestWindowsAndDriftPolicy(t *testing.T) {
 		shown("a", "log_min_duration_statement", "5s")(t, c)
 		says(t, c.ReadData("b", "pg_hba.conf"), line)
 	})
+
+	c.Part("kept drift that prevents a start is discarded", func(t *testing.T) {
+		c.Edit("b", "postgresql.conf", "log_timezone = 'Nowhere/Town'\n")
+		c.Until("the change is kept", cluster.Patience, func() bool {
+			return lineWith(c.CtlOK("drift"), []string{"reported", "log_timezone"})
+		})
+		c.PgCtl("b", "stop", "-m", "fast")
+		c.Until("the change is discarded", cluster.Patience, func() bool {
+			return !strings.Contains(c.ReadData("b", "postgresql.conf"), "Nowhere")
+		})
+		c.CheckHealthy()
+	})
 }

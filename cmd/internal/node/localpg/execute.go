@@ -186,9 +186,7 @@ func (m *Manager) start(ctx context.Context, inst *instance.Instance, a state.As
 			return err
 		}
 	}
-	if err = start(); err != nil {
-		err = m.startAgain(ctx, inst, a, err, start)
-	}
+	err = m.startOrDiscardDrift(ctx, inst, a, func() error { return m.startAgain(ctx, inst, a, start(), start) })
 	if a.Role == state.RoleStandby && errors.Is(err, instance.ErrStillStarting) && ctx.Err() == nil {
 		err = nil
 	}

@@ -201,7 +201,39 @@ func (m *Manager) rejectSettings(a state.Assignment, reason string) error {
 	return m.setStartSettings(s)
 }
 
-// startAgain is called when the server has ended during its start. If the assigned settings
+// startOrDiscardDrift calls start. If the configuration may be why that fails, it tries again without the manual changes
+// that the drift policy keeps: only PostgreSQL can check a value such as a time zone. They are restored if that fails
+// too.
+func (m *Manager) startOrDiscardDrift(ctx context.Context, inst *instance.Instance, a state.Assignment, start func() error) error {
+	m.mu.Lock()
+	found, kept := m.lastObserved.Files, m.lastObserved.KeptDrift
+	m.mu.Unlock()
+	failure := start()
+	if ended := failedStart(failure); len(kept) > 0 && ended != nil && ended.Reason == nil {
+		failure = start() // the postmaster may have been killed
+	}
+	ended := failedStart(failure)
+	if len(kept) == 0 || ended == nil || ended.Reason != nil && !errors.Is(ended.Reason, serverlog.ErrConfiguration) {
+		return failure
+	}
+	writeWithDriftOf := func(files pg.ConfigFiles) error {
+		m.mu.Lock()
+		m.lastObserved.Files = files
+		m.mu.Unlock()
+		return m.writeConfig(ctx, inst, a)
+	}
+	m.log.Error().Err(failure).Str("drift", state.DescribeDrift(kept)).
+		Msg("PostgreSQL does not start; starting it without the manual changes that the drift policy keeps")
+	if err := writeWithDriftOf(pg.ConfigFiles{}); err != nil {
+		return errors.Join(failure, err)
+	}
+	if err := start(); failedStart(err) == nil {
+		return err
+	}
+	return errors.Join(failure, writeWithDriftOf(found))
+}
+
+// startAgain handles the result of a start. If the server has ended, and the assigned settings
 // differ from those with which it last started, it is started with these. It returns the first
 // error if that does not help either.
 //
