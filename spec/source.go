@@ -2,6 +2,7 @@ package spec
 
 import (
 	"io/fs"
+	"net/url"
 	"path"
 	"slices"
 	"time"
@@ -142,6 +143,10 @@ func (s Source) validateRemote(p *problems) {
 	scheme, err := GitScheme(s.URL)
 	if err != nil {
 		p.secretf(sourcePath+"url", `write a URL such as "ssh://git@git.example.org/ops/databases.git"; a token belongs in token_file`, "%s", err)
+	}
+	// Forges accept a token as the user name, and the URL is shown to viewers and passed to git as an argument.
+	if u, err := url.Parse(s.URL); err == nil && scheme == "https" && u.User != nil && s.TokenFile == "" {
+		p.secretf(sourcePath+"url", "remove it, or add token_file; a token belongs in that file", "the URL has a user name, but there is no token_file")
 	}
 	if s.Branch != "" && !ValidGitBranch(s.Branch) {
 		p.errorf(sourcePath+"branch", `write the name of a branch, such as "main"`, "%q is not a valid branch name", s.Branch)

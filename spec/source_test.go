@@ -33,3 +33,15 @@ func TestGitScheme(t *testing.T) {
 		}
 	}
 }
+
+func TestATokenIsNotAcceptedAsTheUserOfASource(t *testing.T) {
+	s := spec.NewSource()
+	s.URL = "https://name@example.org/ops/db.git"
+	if problems := s.Validate(); len(problems) != 1 || !problems[0].Secret {
+		t.Errorf("without a token_file: %+v", problems)
+	}
+	s.TokenFile = "/etc/ram/git.token"
+	if problems := s.Validate(); len(problems) > 0 {
+		t.Errorf("with a token_file: %+v", problems)
+	}
+}
