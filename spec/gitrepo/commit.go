@@ -75,13 +75,13 @@ func (r *Repo) log(ctx context.Context, args ...string) ([]Commit, error) {
 	for line := range strings.Lines(out) {
 		fields := strings.SplitN(strings.TrimSuffix(line, "\n"), "\x00", 5)
 		if len(fields) != 5 {
-			return nil, fmt.Errorf("unexpected output of git log: %q", printable(line))
+			return nil, fmt.Errorf("unexpected output of git log: %q", Printable(line))
 		}
 		parent, _, _ := strings.Cut(fields[1], " ")
 		seconds, _ := strconv.ParseUint(fields[2], 10, 36) // clamped to years that RFC 3339 can represent
 		commits = append(commits, Commit{
 			ID: fields[0], Parent: parent, Time: time.Unix(int64(seconds), 0).UTC(),
-			Author: printable(fields[3]), Subject: printable(fields[4]),
+			Author: Printable(fields[3]), Subject: Printable(fields[4]),
 		})
 	}
 	return commits, nil

@@ -47,7 +47,7 @@ func (r *Repo) listTree(ctx context.Context, args ...string) ([]treeEntry, error
 		}
 		size, err := strconv.ParseInt(fields[3], 10, 64)
 		if err != nil {
-			return nil, fmt.Errorf("the object of %s is missing from the repository", printable(name))
+			return nil, fmt.Errorf("the object of %s is missing from the repository", Printable(name))
 		}
 		entries = append(entries, treeEntry{id: fields[2], path: name, size: size, link: fields[0] == "120000"})
 	}
@@ -56,17 +56,14 @@ func (r *Repo) listTree(ctx context.Context, args ...string) ([]treeEntry, error
 
 // Export writes the tree of a commit into dir, which must exist and be empty. Files get mode 0644 and their exact stored
 // content. Submodules are omitted, and so are symbolic links that do not resolve within dir; no path in dir leads out of
-// it. The error wraps ErrTooLarge for more than 100,000 files or 256 MB. After an error the caller must discard dir.
+// it. The error wraps ErrTooLarge for more than 100,000 files and directories, or 256 MB. After an error the caller
+// must discard dir.
 func (r *Repo) Export(ctx context.Context, commit, dir string) error {
 	entries, err := r.listTree(ctx, "-r", "--end-of-options", commit)
 	if err != nil {
 		return err
 	}
-	var total int64
-	for _, e := range entries {
-		total += min(e.size, maxTreeBytes+1)
-	}
-	if len(entries) > maxTreeFiles || total > maxTreeBytes {
+	if tooLarge(entries) {
 		return fmt.Errorf("%w: a commit may have %d files and %d MB; keep the specs in a repository of their own",
 			ErrTooLarge, maxTreeFiles, maxTreeBytes>>20)
 	}
@@ -91,6 +88,21 @@ func (r *Repo) Export(ctx context.Context, commit, dir string) error {
 	return nil
 }
 
+// tooLarge reports whether entries exceed the limits of Export. Directories count as files, because they take space too.
+func tooLarge(entries []treeEntry) bool {
+	var total int64
+	dirs := map[string]bool{}
+	for _, e := range entries {
+		for i := strings.LastIndexByte(e.path, '/'); i > 0 && !dirs[e.path[:i]]; i = strings.LastIndexByte(e.path[:i], '/') {
+			if dirs[e.path[:i]] = true; len(entries)+len(dirs) > maxTreeFiles {
+				return true
+			}
+		}
+		total += min(e.size, maxTreeBytes+1)
+	}
+	return len(entries) > maxTreeFiles || total > maxTreeBytes
+}
+
 // readBlobs calls visit with the content of each entry, in order.
 func (r *Repo) readBlobs(ctx context.Context, entries []treeEntry, visit func(treeEntry, io.Reader) error) error {
 	var ids strings.Builder
@@ -111,7 +123,7 @@ func (r *Repo) readBlobs(ctx context.Context, entries []treeEntry, visit func(tr
 	in := bufio.NewReader(stdout)
 	for _, e := range entries {
 		if err := readBlob(in, e, visit); err != nil {
-			cancel(fmt.Errorf("export %s: %w", printable(e.path), err))
+			cancel(fmt.Errorf("export %s: %s", Printable(e.path), Printable(err.Error())))
 			break
 		}
 	}

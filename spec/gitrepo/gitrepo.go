@@ -94,7 +94,7 @@ func (e *exitError) Error() string {
 			lines = append(lines, strings.TrimSuffix(strings.TrimPrefix(line, "fatal: "), "."))
 		}
 	}
-	return cmp.Or(printable(strings.Join(lines, "; ")), fmt.Sprintf("exit status %d", e.code))
+	return cmp.Or(Printable(strings.Join(lines, "; ")), fmt.Sprintf("exit status %d", e.code))
 }
 
 func commandError(ctx context.Context, cmd *exec.Cmd, err error) error {
@@ -118,8 +118,8 @@ func exitedWith(err error, code int) bool {
 	return ok && exit.code == code
 }
 
-// printable makes text from a repository or a remote safe for terminals and logs, and limits its length.
-func printable(text string) string {
+// Printable makes text from a repository or a remote safe for terminals and logs, and limits its length.
+func Printable(text string) string {
 	runes := []rune(strings.Map(func(r rune) rune {
 		if unicode.IsPrint(r) {
 			return r

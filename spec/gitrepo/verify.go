@@ -61,7 +61,7 @@ func (m *Mirror) Verify(ctx context.Context, commit string, signers []byte) (sig
 	if err != nil || match == nil {
 		return "", fmt.Errorf("%w: its key is not listed or has expired, or the signature does not match", ErrBadSignature)
 	}
-	return printable(match[1] + match[2]), nil
+	return Printable(match[1] + match[2]), nil
 }
 
 // isExit reports whether err is the failure of a program that ran to its end.
