@@ -139,7 +139,7 @@ func (r Reader) read(ctx context.Context, s spec.Source, from state.Source, prev
 	c := gitsync.Candidate{Commit: head, Base: from.Applied.ID}
 	err = r.inspect(ctx, mirror, s, from, &c)
 	if invalid, ok := errors.AsType[invalidError](err); ok && ctx.Err() == nil {
-		return gitsync.Candidate{Commit: head, Base: c.Base, Rewritten: c.Rewritten, Invalid: invalid.Error()}, nil
+		return gitsync.Candidate{Commit: head, Base: c.Base, Rewritten: c.Rewritten, Invalid: gitrepo.Printable(invalid.Error())}, nil
 	}
 	if err != nil {
 		return gitsync.Candidate{}, fmt.Errorf("inspect commit %s: %w", head.Short(), err)
@@ -180,9 +180,9 @@ func (r Reader) inspect(ctx context.Context, mirror *gitrepo.Mirror, s spec.Sour
 // verify checks the signature of each first-parent commit after the candidate's base against the signers file of the
 // commit before it, and sets the candidate's signer. Signers is the file of the base, if the record has it.
 //
-// The chain begins at the base even if that is not the first commit's parent, so a merge or a force-push cannot bring an
-// older signers file back. Without a base the head is checked against its own file. After a force-push only the head is
-// checked, because a new leader cannot tell where the histories diverge; the commit needs approval in any case.
+// Only the files of the base and its descendants count, so a merge or a force-push cannot bring an older one back.
+// Without a base the head is checked against its own file. After a force-push only the head is checked, because a new
+// leader cannot tell where the histories diverge; the commit needs approval in any case.
 func verify(ctx context.Context, mirror *gitrepo.Mirror, file, signers string, c *gitsync.Candidate) (err error) {
 	if file == "" {
 		return nil
@@ -195,7 +195,7 @@ func verify(ctx context.Context, mirror *gitrepo.Mirror, file, signers string, c
 	}
 	before := cmp.Or(c.Base, c.Commit.ID)
 	for i, commit := range chain {
-		if i > 0 || signers == "" {
+		if signers == "" {
 			if signers, err = readSigners(ctx, mirror, before, file); err != nil {
 				return err
 			}
@@ -208,7 +208,15 @@ func verify(ctx context.Context, mirror *gitrepo.Mirror, file, signers string, c
 		if err != nil {
 			return err
 		}
-		before = commit.ID
+		descends := commit.Parent == before || i == len(chain)-1
+		if !descends {
+			if descends, err = mirror.IsAncestor(ctx, c.Base, commit.ID); err != nil {
+				return err
+			}
+		}
+		if descends {
+			before, signers = commit.ID, ""
+		}
 	}
 	return nil
 }
