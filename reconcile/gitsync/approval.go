@@ -50,6 +50,24 @@ func planEffects(rec *state.Record, plan reconcile.Plan) (effects []string) {
 	return effects
 }
 
+// ruleEffects returns how a spec weakens the rules for approval. If that needed no approval, two commits could do what one
+// may not. Current is nil before the first revision.
+func ruleEffects(current, next *spec.Cluster) (effects []string) {
+	if current == nil {
+		return nil
+	}
+	levels := []string{spec.ApproveDestructive, spec.ApproveDisruptive, spec.ApproveAll}
+	if level := next.Source.RequireApprovalFor; slices.Index(levels, level) < slices.Index(levels, current.Source.RequireApprovalFor) {
+		effects = append(effects, fmt.Sprintf("lowers require_approval_for to %q", level))
+	}
+	for _, what := range []string{spec.ProtectData, spec.ProtectBackups} {
+		if current.Protects(what) && !next.Protects(what) {
+			effects = append(effects, fmt.Sprintf("removes %q from protect", what))
+		}
+	}
+	return effects
+}
+
 // disrupts reports whether a plan causes a restart or an interruption that the current run does not have already. The
 // attributes count as well as the steps, because no steps are planned during a failover or for a stopped server.
 func disrupts(rec *state.Record, plan reconcile.Plan) bool {

@@ -9,7 +9,8 @@
 //  3. An override lasts until a commit changes the spec.
 //  4. A spec with which PostgreSQL did not start is not tried again.
 //  5. A commit whose plan is refused is rejected, and checked again after the next fetch.
-//  6. Rewritten history, and the effects that require_approval_for selects, need an approval of that commit.
+//  6. Rewritten history, the effects that require_approval_for selects, and weaker rules for approval need an approval
+//     of that commit.
 //
 // Only the head of the branch is considered, so a newer commit supersedes one that waits or has failed. All rules come
 // from the current revision, never from the commit.
@@ -61,6 +62,11 @@ func (c Candidate) Current(rec *state.Record) bool {
 	return c.Base == rec.Source.Applied.ID || c.Commit.ID == rec.Source.Applied.ID
 }
 
+// Applied reports whether the candidate is the applied commit, and the record still has its spec.
+func (c Candidate) Applied(rec *state.Record) bool {
+	return c.Commit.ID == rec.Source.Applied.ID && rec.Spec != nil && rec.Spec.Digest() == rec.Source.Digest
+}
+
 // Planner returns the plan for a spec, including the checks on the hosts. Decide calls it at most once.
 type Planner func(*spec.Cluster) reconcile.Plan
 
@@ -78,7 +84,7 @@ func Decide(rec *state.Record, c Candidate, plan Planner, now time.Time) *state.
 	u.setHead(c)
 	switch {
 	case Suspended(rec, now), rec.Pause != nil:
-	case c.Commit.ID == rec.Source.Applied.ID && rec.Spec != nil && rec.Spec.Digest() == rec.Source.Digest:
+	case c.Applied(rec):
 		u.Source.Rejection = "" // however this leader evaluates the commit
 	case c.Invalid != "":
 		u.reject(c.Invalid)
@@ -235,7 +241,7 @@ func (u *update) apply(c Candidate, plan reconcile.Plan) {
 		}
 		return
 	}
-	if !u.approved(c, append(u.rewriteEffects(c), planEffects(u.rec, plan)...)) {
+	if !u.approved(c, slices.Concat(u.rewriteEffects(c), planEffects(u.rec, plan), ruleEffects(u.rec.Spec, c.Spec))) {
 		return
 	}
 	if len(refusals) > 0 {

@@ -207,8 +207,14 @@ func TestEffectsThatNeedApproval(t *testing.T) {
 	} {
 		t.Run(c.level+" "+c.next, func(t *testing.T) {
 			s := newStory(t, base, c.level)
-			s.level = spec.ApproveDestructive // a commit cannot relax the rules by which it is judged
-			s.push(c.next, func(c *gitsync.Candidate) { c.Spec.Protect = []string{} })
+			if c.effect != "" {
+				s.level = spec.ApproveDestructive // a commit cannot relax the rules by which it is judged
+			}
+			s.push(c.next, func(next *gitsync.Candidate) {
+				if c.effect != "" {
+					next.Spec.Protect = []string{}
+				}
+			})
 			if c.effect != "" {
 				s.want(gitsync.AwaitingApproval, 1, c.effect)
 				if s.plans != 1 {
@@ -221,6 +227,19 @@ func TestEffectsThatNeedApproval(t *testing.T) {
 			s.want(gitsync.Synced, 2, "")
 		})
 	}
+}
+
+func TestWeakerRulesForApprovalNeedApproval(t *testing.T) {
+	s := newStory(t, "a b c", spec.ApproveDestructive)
+	s.push("a b c", func(c *gitsync.Candidate) { c.Spec.Protect = []string{spec.ProtectData} })
+	s.want(gitsync.AwaitingApproval, 1, `removes "backups" from protect`)
+	s.level = spec.ApproveDisruptive
+	s.push("a b c")
+	s.settle()
+	s.want(gitsync.Synced, 3, "")
+	s.level = spec.ApproveDestructive
+	s.push("a b c")
+	s.want(gitsync.AwaitingApproval, 3, "lowers require_approval_for")
 }
 
 func TestAnApprovalIsBoundToTheCommitAndItsEffects(t *testing.T) {
@@ -373,6 +392,7 @@ func TestAFailedRollout(t *testing.T) {
 		}
 		s.track(rejects)
 		s.want(gitsync.Failed, 2, "node b")
+		s.wantCommit(1, state.CommitSuccess)
 		s.wantCommit(2, state.CommitFailure)
 		return s
 	}
@@ -416,5 +436,6 @@ func TestARolloutWaitsForTheWindowOfThePreviousRevision(t *testing.T) {
 	s.w.Rounds(20)
 	s.track("")
 	s.want(gitsync.AwaitingWindow, 2, "maintenance window w1")
+	s.wantCommit(1, state.CommitSuccess)
 	s.wantCommit(2, state.CommitPending)
 }

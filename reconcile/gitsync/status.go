@@ -2,6 +2,7 @@ package gitsync
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -152,10 +153,10 @@ func CommitStatusOf(rec *state.Record, commit string, in Ancestry, plan reconcil
 	head, headReason := headState(rec, now)
 	rollout, rolloutReason := rolloutState(rec, plan)
 	matches := rec.Spec != nil && rec.Spec.Digest() == s.Digest
-	switch failure := lastFailure(rec, commit); {
-	case failure != "":
-		c.State, c.Reason = state.CommitFailure, failure
-	case in.OfApplied && matches && !s.RollingOut:
+	switch last := lastOutcome(rec, commit); {
+	case last.CommitState == state.CommitFailure && !HasPrefix(s.Head.ID, commit): // even if its revert is applied
+		c.State, c.Reason = state.CommitFailure, last.Message+": "+last.Reason
+	case in.OfApplied && matches && (!s.RollingOut || last.CommitState == state.CommitSuccess):
 		c.State = state.CommitSuccess
 	case in.OfApplied && matches && s.Failed != nil && s.Failed.Digest == s.Digest:
 		c.State, c.Reason = state.CommitFailure, s.Failed.Reason
@@ -173,18 +174,12 @@ func CommitStatusOf(rec *state.Record, commit string, in Ancestry, plan reconcil
 	return c
 }
 
-// lastFailure returns why a commit that is no longer the head has failed, or "". Its revert being applied does not make
-// it a success.
-func lastFailure(rec *state.Record, commit string) (reason string) {
-	if HasPrefix(rec.Source.Head.ID, commit) {
-		return ""
-	}
-	for _, e := range rec.Events {
+// lastOutcome returns the latest event with a status of the commit; the zero Event if there is none.
+func lastOutcome(rec *state.Record, commit string) state.Event {
+	for _, e := range slices.Backward(rec.Events) {
 		if HasPrefix(e.Commit, commit) {
-			if reason = ""; e.CommitState == state.CommitFailure {
-				reason = e.Message + ": " + e.Reason
-			}
+			return e
 		}
 	}
-	return reason
+	return state.Event{}
 }
