@@ -102,6 +102,7 @@ func (l *Loop) Head() *spec.Cluster {
 type result struct {
 	serves    uint64       // Loop.requested when the fetch began
 	rules     *spec.Source // nil if the fetch was canceled
+	basis     basis        // of the record when the fetch began
 	candidate gitsync.Candidate
 	err       error
 }
@@ -162,14 +163,22 @@ func (l *Loop) Run(ctx context.Context) {
 				l.Sync()
 			}
 		case r := <-lead.results:
-			lead.cancel()
-			lead.cancel = nil
-			if r.rules != nil && reflect.DeepEqual(r.rules, lead.rules) {
-				lead.latest, lead.decided = &r, nil
+			if lead.receive(r) {
 				poll.Reset(r.nextFetch())
 			}
 		}
 	}
+}
+
+// receive ends the fetch in progress, and reports whether its result is valid under the current rules.
+func (l *leadership) receive(r result) bool {
+	l.cancel()
+	l.cancel = nil
+	if r.rules == nil || !reflect.DeepEqual(r.rules, l.rules) {
+		return false
+	}
+	l.latest, l.decided = &r, nil
+	return true
 }
 
 // close waits for the fetch in progress, and discards what another leader may outdate.
@@ -238,7 +247,7 @@ func (l *leadership) startFetch(ctx context.Context, rec *state.Record) {
 			r.rules = nil
 		}
 		l.results <- r
-	}(result{serves: requested, rules: l.rules})
+	}(result{serves: requested, rules: l.rules, basis: basisOf(rec)})
 }
 
 // decide proposes the progress of the rollout and the consequence of the latest fetch. It returns the resulting record.
@@ -259,7 +268,8 @@ func (l *leadership) decide(ctx context.Context, rec *state.Record) (*state.Reco
 	switch {
 	case r.err != nil:
 		update = gitsync.FetchFailed(rec, r.err.Error(), isUnreachable(r.err), time.Now().UTC())
-	case !r.candidate.Current(rec): // an earlier commit was applied during the fetch
+	case r.basis != basisOf(rec) && !r.candidate.Applied(rec):
+		// The branch may have moved before the record changed, as when an operator pushes a revert and then resumes.
 		l.latest = nil
 		l.Sync()
 		return rec, nil
