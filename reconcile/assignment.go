@@ -16,9 +16,25 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// assigner computes target assignments. It neither reads nor changes the plan.
+type assigner struct {
+	*cluster
+	preview bool // the spec has not been accepted yet
+	// slots has the replication slot of every member with data, and the physical ones that the spec
+	// declares, sorted by slot name.
+	slots []memberSlot
+	// absentSlots is the Assignment.AbsentSlots of all nodes.
+	absentSlots []string
+	// hbaFor has the nodes that pg_hba.conf admits. hba caches its lines for each phase of TLS; they are the same on
+	// all nodes.
+	hbaFor *spec.Cluster
+	hba    map[state.TLSPhase][]string
+	tls    tlsrollout.Rollout
+}
+
 // targetAssignment returns the assignment that the node has when the plan has been carried
 // out. Its serials are still those of the current assignment.
-func (d *planner) targetAssignment(n spec.Node) state.Assignment {
+func (d *assigner) targetAssignment(n spec.Node) state.Assignment {
 	current := d.rec.Assignments[n.Name]
 	a := state.Assignment{
 		Node: n.Name, Role: state.RoleStandby, Term: max(d.rec.Term, 1), SystemID: d.rec.SystemID,
@@ -68,7 +84,7 @@ func (d *planner) targetAssignment(n spec.Node) state.Assignment {
 }
 
 // settingsFor returns the settings of a node, apart from those that depend on its role.
-func (d *planner) settingsFor(n spec.Node) map[string]string {
+func (d *cluster) settingsFor(n spec.Node) map[string]string {
 	settings := pgconf.SettingsFor(d.desired, n)
 	pgconf.SetLoginTimeout(settings)
 	pgconf.SetForPgraft(settings, d.desired, n)
@@ -78,14 +94,14 @@ func (d *planner) settingsFor(n spec.Node) map[string]string {
 // nextAssignment returns the part of the target assignment that the node may have now. The
 // rest waits: for instance, the primary gets a higher max_connections only after the standbys.
 // A node that gets its first copy of the data has no earlier settings that it would keep.
-func (d *planner) nextAssignment(n spec.Node, target state.Assignment) state.Assignment {
+func (d *restartPlanner) nextAssignment(n spec.Node, target state.Assignment) state.Assignment {
 	current := d.rec.Assignments[n.Name]
 	if d.awaitsSlots(current, target) {
 		target.Settings = maps.Clone(target.Settings)
 		pgconf.KeepForSlots(target.Settings, current.Settings)
 	}
-	d.setTLS(&target, d.tls.Now)
-	if d.tls.KeepsAuthority && current.Role != "" {
+	d.targets.setTLS(&target, d.targets.tls.Now)
+	if d.targets.tls.KeepsAuthority && current.Role != "" {
 		tlsrollout.KeepAuthority(&target, current)
 	}
 	next := target
@@ -114,7 +130,7 @@ func (d *planner) nextAssignment(n spec.Node, target state.Assignment) state.Ass
 // server then still show serials of that time, and the agent would ignore an assignment with a
 // lower serial. So the next one is above all of them. For a node with an assignment the files
 // do not matter: a pg_rewind that was interrupted may have left its upstream's files there.
-func (d *planner) nextSerial(node string) uint64 {
+func (d *cluster) nextSerial(node string) uint64 {
 	if current := d.rec.Assignments[node]; current.Serial > 0 {
 		return current.Serial + 1
 	}
@@ -122,11 +138,11 @@ func (d *planner) nextSerial(node string) uint64 {
 	return max(r.Serial, r.WrittenSerial, r.LoadedSerial, r.StartedSerial, r.AppliedSerial) + 1
 }
 
-func (d *planner) major() int { return d.desired.Postgres.Version }
+func (d *cluster) major() int { return d.desired.Postgres.Version }
 
 // caughtUp reports whether a standby streams and has all WAL that it may have acknowledged before it began to. The
 // primary's latest position alone is a moving target: under constant writes a standby may never be seen to reach it.
-func (d *planner) caughtUp(node string) bool {
+func (d *cluster) caughtUp(node string) bool {
 	view, target := d.obs.Nodes[node], d.obs.Nodes[d.primary.Name].Report.Server.LSN
 	if view.CatchUpLSN != 0 && view.Report.Serial == d.rec.Assignments[node].Serial {
 		target = min(target, view.CatchUpLSN)
@@ -137,7 +153,7 @@ func (d *planner) caughtUp(node string) bool {
 // diverged reports whether a standby has WAL of an older timeline from beyond the point where
 // the primary's timeline branched off. The primary does not have that WAL, so the standby must be
 // rewound.
-func (d *planner) diverged(node string) bool {
+func (d *cluster) diverged(node string) bool {
 	view, current := d.obs.Nodes[node], d.rec.Assignments[node]
 	up, s := d.obs.Nodes[d.primary.Name].Report.Server, view.Report.Server
 	if !d.primaryTakesWrites() || !view.Running() || current.StopReceiver || !s.Recovery || s.Timeline == 0 || s.Timeline >= up.Timeline || s.Receiver.Streaming() {
@@ -153,7 +169,7 @@ func (d *planner) diverged(node string) bool {
 // connected to a new port too early would lose its stream, and then the primary could not be
 // restarted on that port, because a restart waits until all standbys are healthy. Until the
 // primary has reported its port, standbys keep the port that they have.
-func (d *planner) primaryPort(followed *state.Upstream) int {
+func (d *restartPlanner) primaryPort(followed *state.Upstream) int {
 	current := d.rec.Assignments[d.primary.Name]
 	port, err := strconv.Atoi(d.obs.Nodes[d.primary.Name].Report.Server.Settings[pgconf.PortSetting])
 	switch {
@@ -169,7 +185,7 @@ func (d *planner) primaryPort(followed *state.Upstream) int {
 
 // primaryHost returns the address on which the primary accepts connections now. When it moves, that is the
 // former one until its server has been restarted.
-func (d *planner) primaryHost() string {
+func (d *restartPlanner) primaryHost() string {
 	if listens := d.obs.Nodes[d.primary.Name].Report.Server.Settings[pgconf.ListenSetting]; listens != "" {
 		return pgconf.ReachableAt(listens, d.primary.Host)
 	}
@@ -179,10 +195,37 @@ func (d *planner) primaryHost() string {
 	return d.primary.Host
 }
 
+// memberSlot is the replication slot through which a node streams, or one of another program, without a node.
+type memberSlot struct{ node, slot string }
+
+// collectSlots sets slots and absentSlots.
+func (d *assigner) collectSlots() {
+	for _, n := range d.nodes {
+		if !n.Witness && d.isMember(n.Name) {
+			d.slots = append(d.slots, memberSlot{n.Name, pg.SlotName(n.Name)})
+		}
+	}
+	for _, name := range d.removedNodes() {
+		if !d.canBeDropped(name) {
+			d.slots = append(d.slots, memberSlot{name, pg.SlotName(name)})
+		}
+	}
+	for _, s := range d.desired.Slots {
+		switch {
+		case s.Logical():
+		case d.staysAbsent(s.Name):
+			d.absentSlots = append(d.absentSlots, s.Name)
+		default:
+			d.slots = append(d.slots, memberSlot{"", s.Name})
+		}
+	}
+	slices.SortFunc(d.slots, func(a, b memberSlot) int { return strings.Compare(a.slot, b.slot) })
+}
+
 // slotsFor returns the replication slots that a node has: one for every other member with
 // data, on each node that can become primary. Mostly its current assignment has the same
 // slots; then that list is returned and no new one is made.
-func (d *planner) slotsFor(n spec.Node) []string {
+func (d *assigner) slotsFor(n spec.Node) []string {
 	if !n.Promotable() && n.Name != d.primary.Name {
 		return nil
 	}
@@ -200,7 +243,7 @@ func (d *planner) slotsFor(n spec.Node) []string {
 	return current[:i:i]
 }
 
-func (d *planner) slotsExcept(node string) []string {
+func (d *assigner) slotsExcept(node string) []string {
 	names := make([]string, 0, len(d.slots))
 	for _, s := range d.slots {
 		if s.node != node {
@@ -212,7 +255,7 @@ func (d *planner) slotsExcept(node string) []string {
 
 // assignSlots adds the replication slots to a target assignment: the node's own, and what the spec says of
 // those of other programs.
-func (d *planner) assignSlots(a *state.Assignment, n spec.Node, current state.Assignment) {
+func (d *assigner) assignSlots(a *state.Assignment, n spec.Node, current state.Assignment) {
 	a.Slots, a.DropUndeclaredSlots = d.slotsFor(n), d.desired.Replication.DropUndeclaredSlots
 	for _, s := range d.desired.Slots {
 		if s.Logical() {
@@ -224,7 +267,7 @@ func (d *planner) assignSlots(a *state.Assignment, n spec.Node, current state.As
 }
 
 // noLongerDeclared returns the slots that the spec declared, and that the node still has or may have.
-func (d *planner) noLongerDeclared(a, current state.Assignment) []string {
+func (d *assigner) noLongerDeclared(a, current state.Assignment) []string {
 	var names []string
 	add := func(name string) {
 		if !strings.HasPrefix(name, pg.SlotPrefix) && !a.Declares(name) {
@@ -249,7 +292,7 @@ func (d *planner) noLongerDeclared(a, current state.Assignment) []string {
 
 // formerSlots returns the slots of a node that standbys used before they were taken over, and that nobody needs any more. They are
 // on the node that was the primary then.
-func (d *planner) formerSlots(node string) (names []string) {
+func (d *assigner) formerSlots(node string) (names []string) {
 	for _, n := range d.nodes {
 		taken, r := d.rec.Assignments[n.Name].Adoption, d.obs.Nodes[n.Name].Report.Server.Receiver
 		hasOwn := n.Name == d.primary.Name || r.Streaming() && r.Slot == pg.SlotName(n.Name)
@@ -266,7 +309,7 @@ func (d *planner) formerSlots(node string) (names []string) {
 
 // planLogicalSlots shows the logical slots that the primary lacks. Its agent creates them as soon as the server
 // runs with the settings that they need.
-func (d *planner) planLogicalSlots(n spec.Node, view state.NodeView, target state.Assignment) {
+func (d *serverPlanner) planLogicalSlots(n spec.Node, view state.NodeView, target state.Assignment) {
 	missing := target.MissingLogicalSlots(view.Report.Server)
 	if !view.Reachable || len(missing) == 0 {
 		return
@@ -275,19 +318,19 @@ func (d *planner) planLogicalSlots(n spec.Node, view state.NodeView, target stat
 	for i, s := range missing {
 		names[i] = s.Name
 	}
-	d.addStep(Step{
+	d.out.addStep(Step{
 		ID: state.StepSlots.ID(n.Name), Kind: state.StepSlots, Node: n.Name,
 		Summary: fmt.Sprintf("create %s on %s: %s", state.Count(len(names), "logical slot"), n.Name, strings.Join(names, ", ")),
 		Reason:  "the spec declares them, and every primary has them",
-		After:   d.planned(state.StepConfigure.ID(n.Name), state.StepRestart.ID(n.Name)),
+		After:   d.out.planned(state.StepConfigure.ID(n.Name), state.StepRestart.ID(n.Name)),
 	})
 	if problem := view.Report.SlotProblem; problem != "" {
-		d.block(state.CodeActionFailed, n.Name, "node %s: %s", n.Name, problem)
+		d.out.block(state.CodeActionFailed, n.Name, "node %s: %s", n.Name, problem)
 	}
 }
 
 // slotsToDrop returns those of an assignment's DropSlots that were not seen to be gone.
-func (d *planner) slotsToDrop(current state.Assignment) []string {
+func (d *assigner) slotsToDrop(current state.Assignment) []string {
 	view := d.obs.Nodes[current.Node]
 	if !view.HasApplied(current) {
 		return current.DropSlots
@@ -299,7 +342,7 @@ func (d *planner) slotsToDrop(current state.Assignment) []string {
 }
 
 // awaitsSlots reports whether a node can have its new wal_level only after the last logical slot is gone.
-func (d *planner) awaitsSlots(current, target state.Assignment) bool {
+func (d *cluster) awaitsSlots(current, target state.Assignment) bool {
 	if !pgconf.LowersWALLevel(current.Settings, target.Settings) {
 		return false
 	}
@@ -313,7 +356,7 @@ func (d *planner) awaitsSlots(current, target state.Assignment) bool {
 
 // catchesUpInCascade reports whether a standby that was taken over replicates from another standby, and has yet to reach the WAL that
 // the primary keeps for it. It would need a new copy of the data if it changed to the primary now.
-func (d *planner) catchesUpInCascade(name string) bool {
+func (d *assigner) catchesUpInCascade(name string) bool {
 	current, s := d.rec.Assignments[name], d.obs.Nodes[name].Report.Server
 	if !current.FollowsAsBefore() || !s.Receiver.Streaming() || s.Receiver.Host == current.Upstream.Host && s.Receiver.Port == current.Upstream.Port {
 		return false

@@ -356,7 +356,7 @@ func flattenInto(out attributes, path string, v any) {
 }
 
 // addSettingChanges adds the settings of a running server that change to the plan.
-func (d *planner) addSettingChanges(name string, changed []pgconf.ChangedSetting) {
+func (d *builder) addSettingChanges(name string, changed []pgconf.ChangedSetting) {
 	c := Change{Action: ActionUpdate, Object: "PostgreSQL on " + name, Attributes: []Attribute{}}
 	marked := marks{}
 	for _, v := range d.desired.Values() {

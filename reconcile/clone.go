@@ -20,7 +20,7 @@ const archiveFetchTimeout = time.Minute
 
 // planStandby plans a new copy for a standby that has no usable data, and changes to its server
 // otherwise.
-func (d *planner) planStandby(n spec.Node) {
+func (d *dataPlanner) planStandby(n spec.Node) {
 	view, current := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name]
 	switch {
 	case current.Role == "" && d.awaitsApply(n):
@@ -33,11 +33,11 @@ func (d *planner) planStandby(n spec.Node) {
 		return
 	}
 	if reason := wrongData(n, view, d.rec.SystemID); reason != "" {
-		d.block(state.CodeDataDirUnusable, n.Name, "%s", reason)
+		d.out.block(state.CodeDataDirUnusable, n.Name, "%s", reason)
 		return
 	}
 	if written := d.writtenByHand(n, view, current); written != nil {
-		d.block(state.CodeManuallyPromoted, n.Name, "node %s: %s", n.Name, state.DescribePromotedByHand(n.Name, d.primary.Name, *written))
+		d.out.block(state.CodeManuallyPromoted, n.Name, "node %s: %s", n.Name, state.DescribePromotedByHand(n.Name, d.primary.Name, *written))
 		return
 	}
 	if d.isPutThere(n, view, current) {
@@ -52,12 +52,12 @@ func (d *planner) planStandby(n spec.Node) {
 		d.planClone(n, view, current, reason)
 		return
 	}
-	d.planExisting(n)
+	d.servers.planExisting(n)
 }
 
 // writtenByHand returns the writes of a standby that somebody has promoted by hand, as long as no operator
 // has given them up. Nothing is planned for such a node.
-func (d *planner) writtenByHand(n spec.Node, view state.NodeView, current state.Assignment) *pg.DivergedWAL {
+func (d *dataPlanner) writtenByHand(n spec.Node, view state.NodeView, current state.Assignment) *pg.DivergedWAL {
 	data := view.Report.Data
 	if d.rec.Requests[n.Name].Reinit || data.Generation < current.Generation || d.rec.PredatesRestore(data) {
 		return nil
@@ -67,7 +67,7 @@ func (d *planner) writtenByHand(n spec.Node, view state.NodeView, current state.
 
 // cloneReason returns the reason why the node needs a new copy of the data, or an empty string
 // when it needs none.
-func (d *planner) cloneReason(n spec.Node, view state.NodeView, current state.Assignment) string {
+func (d *dataPlanner) cloneReason(n spec.Node, view state.NodeView, current state.Assignment) string {
 	data := view.Report.Data
 	switch {
 	case current.Generation == 0 || current.Role != state.RoleStandby:
@@ -130,7 +130,7 @@ func MissingWAL(node string, v, upstream state.NodeView) bool {
 
 // canCatchUpFromArchive reports whether a standby that cannot stream may still get the missing
 // WAL from the backup repository.
-func (d *planner) canCatchUpFromArchive(v state.NodeView) bool {
+func (d *cluster) canCatchUpFromArchive(v state.NodeView) bool {
 	r := v.Report
 	if d.rec.Spec == nil || d.rec.Spec.Archive == nil || !v.Running() && r.Server.State != pg.ServerStarting {
 		return false
@@ -144,7 +144,7 @@ func (d *planner) canCatchUpFromArchive(v state.NodeView) bool {
 
 // planClone plans a new copy of the data for a standby. A restart for settings that the
 // standby can have only later is part of the plan too.
-func (d *planner) planClone(n spec.Node, view state.NodeView, current state.Assignment, reason string) {
+func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.Assignment, reason string) {
 	s := Step{
 		ID: state.StepClone.ID(n.Name), Kind: state.StepClone, Node: n.Name,
 		Summary: fmt.Sprintf("clone %s from %s", n.Name, d.primary.Name),
@@ -152,7 +152,7 @@ func (d *planner) planClone(n spec.Node, view state.NodeView, current state.Assi
 		From:    d.primary.Name,
 		Bytes:   d.obs.Nodes[d.primary.Name].Report.Server.Size,
 	}
-	s.After = d.planned(state.StepJoin.ID(n.Name), state.StepInit.ID(d.primary.Name), state.StepAdopt.ID(d.primary.Name), state.StepStart.ID(d.primary.Name))
+	s.After = d.out.planned(state.StepJoin.ID(n.Name), state.StepInit.ID(d.primary.Name), state.StepAdopt.ID(d.primary.Name), state.StepStart.ID(d.primary.Name))
 	data := view.Report.Data
 	if !d.isMember(n.Name) && (d.rec.SystemID != 0 || state.ExistingData(d.desired) != nil) {
 		s.Details = []string{fmt.Sprintf("if a standby of this cluster runs on %s, or a copy of its data is there, ram uses that instead when the node has joined", n.Name)}
@@ -164,11 +164,11 @@ func (d *planner) planClone(n spec.Node, view state.NodeView, current state.Assi
 		// A copy that cannot begin, or that fails, does not count towards MaxClones.
 		d.cloneSteps = append(d.cloneSteps, s.ID)
 	}
-	target := d.targetAssignment(n)
+	target := d.targets.targetAssignment(n)
 	target.Rewind = false // the data that would have to be rewound is replaced
-	a := d.nextAssignment(n, target)
+	a := d.restarts.nextAssignment(n, target)
 	if current.Role == state.RoleStandby { // a new node has no earlier settings to keep
-		a = d.assignableNow(n, a)
+		a = d.restarts.assignableNow(n, a)
 	}
 	a.Server.DataDir, a.Adoption = target.Server.DataDir, nil
 	a.ReplacesCopy = data.Copied
@@ -181,7 +181,7 @@ func (d *planner) planClone(n spec.Node, view state.NodeView, current state.Assi
 		// An agent inspects the data directory before its first report, unless its node was
 		// a witness when ramd was started.
 		s.WaitingFor = fmt.Sprintf("ramd on %s to be restarted with this spec", n.Name)
-		d.block(state.CodeRamdRestartRequired, n.Name, "ramd on node %s was started when the node was a witness: restart ramd there with this spec", n.Name)
+		d.out.block(state.CodeRamdRestartRequired, n.Name, "ramd on node %s was started when the node was a witness: restart ramd there with this spec", n.Name)
 	case !d.readyToClone(n.Name):
 		s.WaitingFor = fmt.Sprintf("replication slot %s on %s", pg.SlotName(n.Name), d.primary.Name)
 	case current.Generation > data.Generation && current.Equal(a):
@@ -199,9 +199,9 @@ func (d *planner) planClone(n spec.Node, view state.NodeView, current state.Assi
 	if view.StreamingFrom(current.Upstream) {
 		s.Interrupts, s.Disruption = d.interruptionBy(n), d.disruptionBy(n)
 	}
-	d.addStep(s)
+	d.out.addStep(s)
 	if later := d.settingsNeedingRestart(a.Settings, target.Settings); len(later) > 0 {
-		d.laterRestarts = append(d.laterRestarts, Step{
+		d.restarts.addAfterClones(Step{
 			ID: state.StepRestart.ID(n.Name), Kind: state.StepRestart, Node: n.Name,
 			Summary: fmt.Sprintf("restart PostgreSQL on %s", n.Name),
 			Reason:  strings.Join(later, ", "),
@@ -211,13 +211,13 @@ func (d *planner) planClone(n spec.Node, view state.NodeView, current state.Assi
 	// The new copy is the remedy for a damaged directory, so that problem does not block the plan.
 	damaged := data.State == pg.DirUnknown && data.Generation != 0
 	if p := view.Report.Problem; view.Reachable && p != nil && !(damaged && p.Step == "") {
-		d.block(p.Code, n.Name, "node %s: %s", n.Name, p.Text)
+		d.out.block(p.Code, n.Name, "node %s: %s", n.Name, p.Text)
 	}
 }
 
 // setCopySource sets where a new copy comes from: the primary or, when an operator requested
 // that, a backup.
-func (d *planner) setCopySource(n spec.Node, view state.NodeView, current state.Assignment, a *state.Assignment, s *Step) {
+func (d *dataPlanner) setCopySource(n spec.Node, view state.NodeView, current state.Assignment, a *state.Assignment, s *Step) {
 	a.KeepOldCopy = current.KeepOldCopy && view.Report.Data.Generation < d.rec.MinGeneration
 	switch request := d.rec.Requests[n.Name]; {
 	case current.Generation > view.Report.Data.Generation && !copyReplaced(request, current):
@@ -245,7 +245,7 @@ func copyReplaced(request state.Request, current state.Assignment) bool {
 
 // readyToClone reports whether a standby can be cloned from the primary now. That takes the
 // replication role, and the slot that keeps WAL on the primary until the standby streams.
-func (d *planner) readyToClone(node string) bool {
+func (d *cluster) readyToClone(node string) bool {
 	view := d.obs.Nodes[d.primary.Name]
 	if d.rec.SystemID == 0 || !view.Running() || view.Report.Server.Recovery || view.Report.AppliedSerial == 0 && view.Report.Serial > 0 {
 		return false

@@ -16,17 +16,17 @@ import (
 // planConfigure plans to write the configuration files and to have PostgreSQL load them,
 // when the assignment changes, when somebody changed a file by hand, or when an operator
 // requested a reload.
-func (d *planner) planConfigure(n spec.Node, view state.NodeView, current, target state.Assignment) {
+func (d *serverPlanner) planConfigure(n spec.Node, view state.NodeView, current, target state.Assignment) {
 	id := state.StepConfigure.ID(n.Name)
-	inWindow := d.nextAssignment(n, target)
-	next := d.assignableNow(n, inWindow)
+	inWindow := d.restarts.nextAssignment(n, target)
+	next := d.restarts.assignableNow(n, inWindow)
 	s := Step{
 		ID: id, Kind: state.StepConfigure, Node: n.Name,
 		Summary: fmt.Sprintf("write and load the configuration of %s", n.Name),
 	}
 	r := view.Report
 	applied := isConfigured(view, current)
-	drift := d.missingSlots[n.Name]
+	drift := slotDrift(current, r)
 	if r.Server.State == pg.ServerRunning {
 		// Before it starts a server the agent writes all files anyway. Those of a new copy
 		// always differ, because they are still the ones of the node that was copied.
@@ -47,12 +47,12 @@ func (d *planner) planConfigure(n spec.Node, view state.NodeView, current, targe
 	case !applied && d.coveredByAnotherStep(n, view, current):
 		return
 	case !applied && r.Serial == current.Serial && len(r.Drift) > 0:
-		d.addDrift(n, r.Drift)
+		d.out.addDrift(n, r.Drift)
 		s.Reason = "changed by hand: " + state.DescribeDrift(r.Drift)
 	case !applied:
 		s.Reason = inProgress
 	case len(drift) > 0:
-		d.addDrift(n, drift)
+		d.out.addDrift(n, drift)
 		s.Reason = "changed by hand: " + state.DescribeDrift(drift)
 		s.change = operation.Reissue(n.Name, current)
 		s.change.Assignments[0].Reverts = drift
@@ -61,17 +61,17 @@ func (d *planner) planConfigure(n spec.Node, view state.NodeView, current, targe
 		s.change = operation.Reissue(n.Name, current)
 	case !current.Equal(inWindow):
 		s.Reason, s.Disruption, s.elective = d.describeChanges(current, inWindow), d.disruptionBy(n), true
-	case !current.Equal(target) && current.Equal(next) && d.differsInTLS(next, target):
-		s.Reason, s.WaitingFor = d.describeChanges(current, target), d.tls.WaitingFor
+	case !current.Equal(target) && current.Equal(next) && d.targets.differsInTLS(next, target):
+		s.Reason, s.WaitingFor = d.describeChanges(current, target), d.targets.tls.WaitingFor
 	case !current.Equal(target):
 		s.Reason = d.describeChanges(current, target)
-		if d.awaitsReplay(n, target) {
+		replay := d.awaitsReplay(n, target)
+		if replay {
 			s.WaitingFor = cmp.Or(d.rec.AwaitedReplication(n.Name), fmt.Sprintf("%s to replay the WAL in which %s lowered these settings", n.Name, d.primary.Name))
-			d.awaitingReplay = append(d.awaitingReplay, n.Name)
 		} else if d.awaitsSlots(current, target) {
 			s.WaitingFor = "all logical replication slots to be dropped"
 		}
-		d.heldConfigs = append(d.heldConfigs, id)
+		d.restarts.holdConfigure(n.Name, replay)
 	default:
 		return
 	}
@@ -79,7 +79,7 @@ func (d *planner) planConfigure(n spec.Node, view state.NodeView, current, targe
 		s.WaitingFor = fmt.Sprintf("ramd on %s to answer", n.Name)
 		s.change = nil
 	}
-	d.addStep(s)
+	d.out.addStep(s)
 }
 
 // changesUpstream reports whether a standby has to replicate from another node than before, or
@@ -90,13 +90,13 @@ func changesUpstream(from, to state.Assignment) bool {
 
 // coveredByAnotherStep reports whether the plan has another step that shows what the agent is
 // still doing for its assignment.
-func (d *planner) coveredByAnotherStep(n spec.Node, view state.NodeView, current state.Assignment) bool {
-	return d.ids[state.StepStart.ID(n.Name)] || d.restartInProgress(n, view, current) ||
+func (d *serverPlanner) coveredByAnotherStep(n spec.Node, view state.NodeView, current state.Assignment) bool {
+	return d.out.ids[state.StepStart.ID(n.Name)] || d.restartInProgress(n, view, current) ||
 		n.Name == d.primary.Name && d.rec.Sync.Next != nil
 }
 
 // setTLS gives an assignment a phase of TLS, with the lines of pg_hba.conf that belong to it.
-func (d *planner) setTLS(a *state.Assignment, phase state.TLSPhase) {
+func (d *assigner) setTLS(a *state.Assignment, phase state.TLSPhase) {
 	if d.hba[phase] == nil {
 		d.hba[phase] = state.Intern(pgconf.HBAFor(d.hbaFor, phase), d.rec.Assignments[d.rec.Primary].HBA)
 	}
@@ -104,7 +104,7 @@ func (d *planner) setTLS(a *state.Assignment, phase state.TLSPhase) {
 }
 
 // differsInTLS reports whether a node has everything that it gets next, except for the next phase of TLS.
-func (d *planner) differsInTLS(next, target state.Assignment) bool {
+func (d *assigner) differsInTLS(next, target state.Assignment) bool {
 	d.setTLS(&target, d.tls.Now)
 	if d.tls.KeepsAuthority {
 		tlsrollout.KeepAuthority(&target, next)

@@ -2,8 +2,6 @@ package reconcile
 
 import (
 	"fmt"
-	"slices"
-	"strings"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/operation/adopt"
@@ -11,51 +9,50 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// dataPlanner determines how each node gets its data: by initdb, a restore, a clone or a pre-seeded directory. Nodes
+// that have usable data are passed to servers.
+type dataPlanner struct {
+	*cluster
+	out        *builder
+	targets    *assigner
+	restarts   *restartPlanner
+	servers    *serverPlanner
+	operations *operationPlanner
+	cloneSteps []string // IDs of clone steps, in order
+}
+
+// serverPlanner starts and configures the servers that have usable data.
+type serverPlanner struct {
+	*cluster
+	out      *builder
+	targets  *assigner
+	restarts *restartPlanner
+}
+
 // planData plans the nodes that hold data: the first primary of a new cluster, the copies that
 // standbys need, and changes to the servers that exist.
-func (d *planner) planData() {
-	for _, n := range d.nodes {
-		if !n.Witness && d.isMember(n.Name) {
-			d.slots = append(d.slots, memberSlot{n.Name, pg.SlotName(n.Name)})
-		}
-	}
-	for _, name := range d.removedNodes() {
-		if !d.canBeDropped(name) {
-			d.slots = append(d.slots, memberSlot{name, pg.SlotName(name)})
-		}
-	}
-	for _, s := range d.desired.Slots {
-		switch {
-		case s.Logical():
-		case d.staysAbsent(s.Name):
-			d.absentSlots = append(d.absentSlots, s.Name)
-		default:
-			d.slots = append(d.slots, memberSlot{"", s.Name})
-		}
-	}
-	slices.SortFunc(d.slots, func(a, b memberSlot) int { return strings.Compare(a.slot, b.slot) })
+func (d *dataPlanner) planData() {
 	if d.rec.SystemID == 0 {
 		d.planInit()
 	}
-	d.primaryFirst = d.onlyLowersMinimums()
-	if d.primaryFirst && d.rec.SystemID != 0 {
-		d.planExisting(d.primary)
+	if d.restarts.primaryFirst && d.rec.SystemID != 0 {
+		d.servers.planExisting(d.primary)
 	}
 	for _, n := range d.nodes {
 		if !n.Witness && n.Name != d.primary.Name && !adopt.Covers(d.rec, d.desired, n, d.obs.Nodes[n.Name].Report.Data) {
 			d.planStandby(n)
 		}
 	}
-	if !d.primaryFirst && d.rec.SystemID != 0 {
-		d.planExisting(d.primary)
+	if !d.restarts.primaryFirst && d.rec.SystemID != 0 {
+		d.servers.planExisting(d.primary)
 	}
 }
 
 // planInit plans the first data directory of the cluster, made by initdb or restored from a
 // backup.
-func (d *planner) planInit() {
+func (d *dataPlanner) planInit() {
 	if adopt.Pending(d.rec, d.desired) { // planned here, because the clones of other nodes depend on its steps
-		d.planOperations(func(op activeOperation) bool { return op.Kind == adopt.Name })
+		d.operations.planOperations(func(op activeOperation) bool { return op.Kind == adopt.Name })
 		return
 	}
 	name := d.primary.Name
@@ -67,7 +64,7 @@ func (d *planner) planInit() {
 		ID: state.StepInit.ID(name), Kind: state.StepInit, Node: name,
 		Summary: fmt.Sprintf("initialise PostgreSQL %d on %s and start it as primary", d.desired.Postgres.Version, name),
 		Reason:  "the cluster has no data yet",
-		After:   d.planned(state.StepJoin.ID(name)),
+		After:   d.out.planned(state.StepJoin.ID(name)),
 	}
 	source := state.BootstrapSource(d.desired)
 	if source != nil {
@@ -86,7 +83,7 @@ func (d *planner) planInit() {
 	case view.Report.Data.State == "":
 		s.WaitingFor = fmt.Sprintf("ramd on %s to inspect its data directory", name)
 	default:
-		a := d.targetAssignment(d.primary)
+		a := d.targets.targetAssignment(d.primary)
 		a.Term, a.Generation, a.Serial = d.rec.Term+1, 1, d.nextSerial(name)
 		a.StartPermit, a.Restore = a.Serial, source
 		s.change = &state.StateChange{
@@ -94,16 +91,16 @@ func (d *planner) planInit() {
 			Assignments:  []state.NodeAssignment{{Node: name, Assignment: a}},
 		}
 	}
-	d.addStep(s)
+	d.out.addStep(s)
 	if p := view.Report.Problem; view.Reachable && p != nil {
-		d.block(p.Code, name, "node %s: %s", name, p.Text)
+		d.out.block(p.Code, name, "node %s: %s", name, p.Text)
 	}
 }
 
 // continueInit returns the next change while the first data directory is made: a new assignment when the
 // spec has been corrected since, or the system identifier when the server runs. It is nil while the agent works.
-func (d *planner) continueInit(view state.NodeView, current state.Assignment, source *state.RestoreSource) *state.StateChange {
-	a := d.targetAssignment(d.primary)
+func (d *dataPlanner) continueInit(view state.NodeView, current state.Assignment, source *state.RestoreSource) *state.StateChange {
+	a := d.targets.targetAssignment(d.primary)
 	a.Restore, a.Adoption = source, nil
 	if a.Server.DataDir != current.Server.DataDir {
 		a.Generation++ // what may be at the former place does not count
@@ -142,31 +139,31 @@ func wrongData(n spec.Node, view state.NodeView, id pg.SystemID) string {
 }
 
 // planExisting plans the changes to a node that has its copy of the data already.
-func (d *planner) planExisting(n spec.Node) {
+func (d *serverPlanner) planExisting(n spec.Node) {
 	view, current := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name]
 	if reason := wrongData(n, view, d.rec.SystemID); reason != "" {
-		d.block(state.CodeDataDirUnusable, n.Name, "%s", reason)
+		d.out.block(state.CodeDataDirUnusable, n.Name, "%s", reason)
 		return
 	}
 	if n.Name == d.primary.Name && view.Reported && view.Report.Data.State == pg.DirAbsent {
-		d.block(state.CodeDataDirUnusable, n.Name, "the data directory of the primary %s is gone: put it back, or make another node the primary (ramctrl failover)", n.Name)
+		d.out.block(state.CodeDataDirUnusable, n.Name, "the data directory of the primary %s is gone: put it back, or make another node the primary (ramctrl failover)", n.Name)
 		return
 	}
 	if n.Name == d.primary.Name && current.Server.DataDir != n.DataDir {
-		d.block(state.CodeSwitchoverRequired, n.Name, "the data directory of node %s moves to %s when another node is the primary: run ramctrl switchover", n.Name, state.DataDirName(n))
+		d.out.block(state.CodeSwitchoverRequired, n.Name, "the data directory of node %s moves to %s when another node is the primary: run ramctrl switchover", n.Name, state.DataDirName(n))
 	}
 	if !view.Reachable {
 		d.blockUnreachable(n, view)
 	} else if p := view.Report.Problem; p != nil {
-		d.block(p.Code, n.Name, "node %s: %s", n.Name, p.Text)
+		d.out.block(p.Code, n.Name, "node %s: %s", n.Name, p.Text)
 	}
 	if problem := view.Report.TLSProblem; problem != "" && current.TLS != state.TLSOff {
-		d.block(state.CodeTLSProblem, n.Name, "node %s: %s", n.Name, problem)
+		d.out.block(state.CodeTLSProblem, n.Name, "node %s: %s", n.Name, problem)
 	}
-	target := d.targetAssignment(n)
+	target := d.targets.targetAssignment(n)
 	d.planStart(n, view, current)
 	d.planConfigure(n, view, current, target)
-	d.planRestart(n, view, current, target)
+	d.restarts.planRestart(n, view, current, target)
 	d.planFollow(n, view, current)
 	d.planCatchUp(n, view, current)
 	d.planLogicalSlots(n, view, target)
@@ -174,19 +171,19 @@ func (d *planner) planExisting(n spec.Node) {
 
 // blockUnreachable tells the operator that a node does not answer. After a change of leader
 // nodes have a moment to report.
-func (d *planner) blockUnreachable(n spec.Node, view state.NodeView) {
+func (d *serverPlanner) blockUnreachable(n spec.Node, view state.NodeView) {
 	if view.Reported {
-		d.block(state.CodeNodeUnreachable, n.Name, "ramd on node %s does not answer: check that the host is up and ramd is running", n.Name)
+		d.out.block(state.CodeNodeUnreachable, n.Name, "ramd on node %s does not answer: check that the host is up and ramd is running", n.Name)
 		return
 	}
 	if view.SinceReport >= state.FirstReportLimit {
-		d.block(state.CodeNodeUnreachable, n.Name, "ramd on node %s has not reported to the new Raft leader yet: check that it is running", n.Name)
+		d.out.block(state.CodeNodeUnreachable, n.Name, "ramd on node %s has not reported to the new Raft leader yet: check that it is running", n.Name)
 	}
 }
 
 // planStart shows a server that should run and does not, or that has just been started and has
 // not applied its assignment yet. The agent starts, or rewinds, such a server by itself.
-func (d *planner) planStart(n spec.Node, view state.NodeView, current state.Assignment) {
+func (d *serverPlanner) planStart(n spec.Node, view state.NodeView, current state.Assignment) {
 	r := view.Report
 	serverState := r.Server.State
 	justStarted := r.Serial > 0 && r.StartedSerial == current.Serial && !view.HasApplied(current)
@@ -195,14 +192,14 @@ func (d *planner) planStart(n spec.Node, view state.NodeView, current state.Assi
 		return
 	}
 	if promotedByHand || current.Role == state.RoleStandby && current.Upstream != nil && serverState == pg.ServerStopped && state.NeedsRewind(current, r.Data) {
-		d.addStep(Step{
+		d.out.addStep(Step{
 			ID: state.StepRewind.ID(n.Name), Kind: state.StepRewind, Node: n.Name, From: d.primary.Name,
 			Summary: fmt.Sprintf("rewind %s to follow %s", n.Name, d.primary.Name),
 			Reason:  fmt.Sprintf("it has run as a primary and may have writes that %s does not have", d.primary.Name),
 		})
 		return
 	}
-	d.addStep(Step{
+	d.out.addStep(Step{
 		ID: state.StepStart.ID(n.Name), Kind: state.StepStart, Node: n.Name,
 		Summary: fmt.Sprintf("start PostgreSQL on %s", n.Name),
 		Reason:  fmt.Sprintf("it is %s", serverState),
@@ -211,14 +208,14 @@ func (d *planner) planStart(n spec.Node, view state.NodeView, current state.Assi
 
 // planFollow shows a standby that runs and does not stream. The agent and PostgreSQL connect it
 // by themselves.
-func (d *planner) planFollow(n spec.Node, view state.NodeView, current state.Assignment) {
+func (d *serverPlanner) planFollow(n spec.Node, view state.NodeView, current state.Assignment) {
 	if n.Name == d.primary.Name || !view.Running() || view.Follows(current) {
 		return
 	}
-	if !d.obs.Nodes[d.primary.Name].Running() || len(d.planned(state.StepStart.ID(n.Name), state.StepRestart.ID(n.Name))) > 0 {
+	if !d.obs.Nodes[d.primary.Name].Running() || len(d.out.planned(state.StepStart.ID(n.Name), state.StepRestart.ID(n.Name))) > 0 {
 		return // it cannot stream yet
 	}
-	d.addStep(Step{
+	d.out.addStep(Step{
 		ID: state.StepFollow.ID(n.Name), Kind: state.StepFollow, Node: n.Name,
 		Summary: fmt.Sprintf("have %s stream from %s", n.Name, d.primary.Name),
 		Reason:  "it receives no WAL",
@@ -227,11 +224,11 @@ func (d *planner) planFollow(n spec.Node, view state.NodeView, current state.Ass
 
 // planCatchUp shows a standby that streams, but does not count in a failover yet (Assignment.CatchingUp). The cluster
 // has not converged until it does.
-func (d *planner) planCatchUp(n spec.Node, view state.NodeView, current state.Assignment) {
+func (d *serverPlanner) planCatchUp(n spec.Node, view state.NodeView, current state.Assignment) {
 	if !current.CatchingUp || current.StopReceiver || !view.StreamingFrom(current.Upstream) || d.caughtUp(n.Name) {
 		return
 	}
-	d.addStep(Step{
+	d.out.addStep(Step{
 		ID: state.StepFollow.ID(n.Name), Kind: state.StepFollow, Node: n.Name,
 		Summary: fmt.Sprintf("have %s catch up with %s", n.Name, d.primary.Name),
 		Reason:  "it may lack commits that it has acknowledged, so it does not count in a failover yet",
@@ -240,7 +237,7 @@ func (d *planner) planCatchUp(n spec.Node, view state.NodeView, current state.As
 
 // primaryTakesWrites reports whether the primary runs and is not in recovery, as of its last
 // report.
-func (d *planner) primaryTakesWrites() bool {
+func (d *cluster) primaryTakesWrites() bool {
 	view := d.obs.Nodes[d.primary.Name]
 	return view.Running() && !view.Report.Server.Recovery
 }

@@ -15,13 +15,13 @@ import (
 //
 // Approval is checked once, when the spec is accepted, and the leader plans further steps later. So it must not depend
 // on which steps are possible now: a blocked node gets none, and none are planned during a failover or a restore.
-func (d *planner) markDestructiveChanges() {
+func (d *reviewer) markDestructiveChanges() {
 	if d.rec.Spec == nil {
 		return
 	}
 	stepsDeferred := d.rec.Failover != nil || d.rec.PlanningBlocker() != nil
-	for i := range d.plan.Changes {
-		c := &d.plan.Changes[i]
+	for i := range d.out.plan.Changes {
+		c := &d.out.plan.Changes[i]
 		kind, name, _ := strings.Cut(c.Object, " ")
 		switch {
 		case kind == "slot" && c.Action == ActionDestroy && d.hasServers():
@@ -41,7 +41,7 @@ func (d *planner) markDestructiveChanges() {
 
 // markMovedRetention marks changes that apply an existing retention rule to a location whose content is unknown. Its
 // catalog is read only after the spec is accepted, and the backups that have expired there are then deleted.
-func (d *planner) markMovedRetention() {
+func (d *reviewer) markMovedRetention() {
 	for _, b := range d.desired.Backups {
 		i := slices.IndexFunc(d.rec.Spec.Backups, func(old spec.Backup) bool { return old.Name == b.Name })
 		if _, known := d.catalog(b.Repository); known || i < 0 || d.rec.SystemID == 0 {
@@ -54,8 +54,8 @@ func (d *planner) markMovedRetention() {
 		if former == b.Repository {
 			object = "repository " + b.Repository
 		}
-		j := slices.IndexFunc(d.plan.Changes, func(c Change) bool { return c.Object == object })
-		c := &d.plan.Changes[j]
+		j := slices.IndexFunc(d.out.plan.Changes, func(c Change) bool { return c.Object == object })
+		c := &d.out.plan.Changes[j]
 		if c.Destroys != "" {
 			c.Destroys += "; "
 		}
@@ -64,10 +64,10 @@ func (d *planner) markMovedRetention() {
 }
 
 // hasServers reports whether ram manages a server, which may have replication slots.
-func (d *planner) hasServers() bool { return d.rec.SystemID != 0 || d.rec.Primary != "" }
+func (d *reviewer) hasServers() bool { return d.rec.SystemID != 0 || d.rec.Primary != "" }
 
 // destroyedBackups describes those expired backups that the spec in force would keep. It is empty if there are none.
-func (d *planner) destroyedBackups(b spec.Backup, expired []string) string {
+func (d *cluster) destroyedBackups(b spec.Backup, expired []string) string {
 	kept := d.keptBySpecInForce(b, expired)
 	if len(kept) == 0 {
 		return ""
@@ -77,7 +77,7 @@ func (d *planner) destroyedBackups(b spec.Backup, expired []string) string {
 
 // protected reports whether the operator has to allow the destruction of backups, or else of data. A spec that removes
 // a protection is still subject to it: the removal counts from the next revision on.
-func (d *planner) protected(isBackup bool) bool {
+func (d *cluster) protected(isBackup bool) bool {
 	what := spec.ProtectData
 	if isBackup {
 		what = spec.ProtectBackups
@@ -86,12 +86,12 @@ func (d *planner) protected(isBackup bool) bool {
 }
 
 // warnOfIrreversible warns of changes that delete nothing by themselves, but whose effect a rollback cannot undo.
-func (d *planner) warnOfIrreversible(before *spec.Cluster) {
+func (d *reviewer) warnOfIrreversible(before *spec.Cluster) {
 	if d.rec.SystemID == 0 {
 		return
 	}
 	if before.Archive != nil && (d.desired.Archive == nil || *d.desired.Archive != *before.Archive) {
-		d.plan.Warnings = append(d.plan.Warnings, fmt.Sprintf("repository %s gets no more WAL: "+
+		d.out.plan.Warnings = append(d.out.plan.Warnings, fmt.Sprintf("repository %s gets no more WAL: "+
 			"its backups can never be recovered to a later time, even if archiving is resumed", before.Archive.Repository))
 	}
 	// value returns a parameter of the primary as SHOW prints it, or an empty string for the default.
@@ -105,7 +105,7 @@ func (d *planner) warnOfIrreversible(before *spec.Cluster) {
 	}
 	const timestamps = "track_commit_timestamp"
 	if value(before, timestamps) == "on" && value(d.desired, timestamps) != "on" {
-		d.plan.Warnings = append(d.plan.Warnings, "PostgreSQL deletes all commit timestamps when it starts without "+timestamps)
+		d.out.plan.Warnings = append(d.out.plan.Warnings, "PostgreSQL deletes all commit timestamps when it starts without "+timestamps)
 	}
 	for _, limit := range []struct {
 		name      string
@@ -113,7 +113,7 @@ func (d *planner) warnOfIrreversible(before *spec.Cluster) {
 	}{{"max_slot_wal_keep_size", -1}, {"idle_replication_slot_timeout", 0}} {
 		next := value(d.desired, limit.name)
 		if len(d.desired.Slots) > 0 && next != "" && next != strconv.Itoa(limit.unlimited) && next != value(before, limit.name) {
-			d.plan.Warnings = append(d.plan.Warnings, fmt.Sprintf(
+			d.out.plan.Warnings = append(d.out.plan.Warnings, fmt.Sprintf(
 				"PostgreSQL invalidates a slot that exceeds the new %s, and its consumer loses its position", limit.name))
 		}
 	}

@@ -1,9 +1,7 @@
 package reconcile
 
 import (
-	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/operation/adopt"
@@ -19,149 +17,105 @@ import (
 // desired and in obs does not change the plan.
 func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 	obs = withCheckedData(rec, obs)
-	d := &planner{desired: desired, rec: rec, obs: obs, nodes: spec.NodesByID(desired.Nodes), ids: map[string]bool{}}
-	d.hbaFor, d.accepted = desired, desired
-	d.missingSlots, d.held, d.hba = map[string][]state.Drift{}, map[string][]string{}, map[state.TLSPhase][]string{}
-	for name, v := range obs.Nodes {
-		if drift := slotDrift(rec.Assignments[name], v.Report); len(drift) > 0 {
-			d.missingSlots[name] = drift
-		}
-	}
-	d.plan = Plan{
-		Format: PlanFormat, Cluster: desired.Name,
-		Base:     Base{Revision: rec.Revision},
-		Revision: rec.Revision,
-		Spec:     desired.Digest(),
-		Changes:  []Change{}, Steps: []Step{}, Blocked: []Obstacle{}, Warnings: []string{},
-	}
-	if rec.Spec == nil || rec.Spec != desired && rec.Spec.Digest() != d.plan.Spec {
-		d.plan.Changes = append(d.plan.Changes, specChanges(rec.Spec, desired)...)
-		d.plan.Revision++
-	}
-	refused := append(Refusals(rec, desired), d.refusedByHosts()...)
-	refused = append(refused, d.refusedRelease()...)
-	if d.plan.Revision > rec.Revision {
+	c := &cluster{desired: desired, rec: rec, obs: obs, nodes: spec.NodesByID(desired.Nodes)}
+	out := newBuilder(c)
+	review := &reviewer{cluster: c, out: out}
+	refused := append(Refusals(rec, desired), review.refusedByHosts()...)
+	refused = append(refused, review.refusedRelease()...)
+	if out.isPreview() {
 		refused = append(refused, startRefusals(rec.Spec, desired, obs)...)
 	}
 	switch {
 	case len(refused) > 0:
-		d.plan.Blocked = refused
+		out.plan.Blocked = refused
 	case desired.ReleaseTo != "": // the warnings are about a cluster that ram goes on managing
-		d.planSteps()
+		planSteps(c, out)
 	default:
-		d.addWarnings()
-		d.planSteps()
-		d.deferDependents()
-		d.markDestructiveChanges()
-		d.warnOfOverrides()
+		review.addWarnings()
+		planSteps(c, out)
+		out.deferDependents()
+		review.markDestructiveChanges()
+		review.warnOfOverrides()
 	}
-	d.plan.Summary = d.summary()
-	d.plan.Base.Observed = fingerprint(d.plan, rec, obs)
-	d.plan.redact(desired)
-	return d.plan
+	out.plan.Summary = out.summary()
+	out.plan.Base.Observed = fingerprint(out.plan, rec, obs)
+	out.plan.redact(desired)
+	return out.plan
 }
 
-// planSteps adds the steps. A failover suspends ordinary planning, and so does an operation in a
+// planSteps runs the passes that add steps. A failover suspends ordinary planning, and so does an operation in a
 // phase that does not permit it.
-func (d *planner) planSteps() {
-	d.operations = d.activeOperations()
-	if d.rec.Failover != nil {
-		d.planFailover()
-		d.planOperations(func(op activeOperation) bool { return op.kind.NeverSuspended })
+func planSteps(c *cluster, out *builder) {
+	targets := &assigner{cluster: c, preview: out.isPreview(), hbaFor: c.desired, hba: map[state.TLSPhase][]string{}}
+	operations := &operationPlanner{cluster: c, out: out, targets: targets, pending: c.activeOperations()}
+	if c.rec.Failover != nil {
+		out.planFailover()
+		operations.planOperations(func(op activeOperation) bool { return op.kind.NeverSuspended })
 		return
 	}
-	d.includeRemovedPrimary()
-	d.planMoves()
-	d.primary = d.firstPrimary()
-	d.tls = tlsrollout.Choose(d.desired, d.rec, d.obs)
-	if slices.ContainsFunc(d.operations, func(op activeOperation) bool { return op.exclusive }) {
-		d.planOperations(func(op activeOperation) bool { return op.exclusive || op.kind.NeverSuspended })
+
+	// The remaining passes plan for the nodes as they can be reached now.
+	if extended := keepRemovedPrimary(c.rec, c.desired); extended != c.desired {
+		c.setDesired(extended)
+		out.block(state.CodeSwitchoverRequired, c.rec.Primary, "node %s is no longer in the spec, but it is still the "+
+			"primary: it is removed after a switchover (ramctrl switchover)", c.rec.Primary)
+	}
+	members := &memberPlanner{cluster: c, out: out, targets: targets}
+	reached, admitted := members.planMoves()
+	c.setDesired(reached)
+	c.primary = c.firstPrimary()
+	targets.hbaFor, targets.tls = admitted, tlsrollout.Choose(c.desired, c.rec, c.obs)
+
+	if slices.ContainsFunc(operations.pending, func(op activeOperation) bool { return op.exclusive }) {
+		operations.planOperations(func(op activeOperation) bool { return op.exclusive || op.kind.NeverSuspended })
 		return
 	}
-	d.planMembers()
-	d.planData()
-	d.orderSteps()
-	d.explainHeldRestarts()
-	d.planSync()
-	d.planRemovals()
-	d.planOperations(func(activeOperation) bool { return true })
-	d.planPrune()
+	members.planMembers()
+	targets.collectSlots()
+	restarts := &restartPlanner{
+		cluster: c, out: out, targets: targets, primaryFirst: c.onlyLowersMinimums(), held: map[string][]string{},
+	}
+	servers := &serverPlanner{cluster: c, out: out, targets: targets, restarts: restarts}
+	data := &dataPlanner{
+		cluster: c, out: out, targets: targets, restarts: restarts, servers: servers, operations: operations,
+	}
+	data.planData()
+	restarts.orderSteps()
+	restarts.explainHeldRestarts()
+	(&syncPlanner{cluster: c, out: out}).planSync()
+	members.planRemovals()
+	operations.planOperations(func(activeOperation) bool { return true })
+	out.planPrune()
 }
 
-// includeRemovedPrimary plans for a primary that the spec no longer has as if the spec still had
-// it: see keepRemovedPrimary.
-func (d *planner) includeRemovedPrimary() {
-	extended := keepRemovedPrimary(d.rec, d.desired)
-	if extended == d.desired {
-		return
-	}
-	primary := d.rec.Primary
-	d.desired, d.nodes = extended, spec.NodesByID(extended.Nodes)
-	d.hbaFor = extended
-	d.block(state.CodeSwitchoverRequired, primary, "node %s is no longer in the spec, but it is still the primary: it is removed after a switchover (ramctrl switchover)", primary)
-}
-
-// planner holds the input of one call of Diff and the plan as far as it is made. Its
-// methods named plan... add steps to the plan.
-type planner struct {
+// cluster is the input of one call of Diff. Its methods are the queries that several passes share; none of them reads
+// or changes the plan. Only planSteps changes the input.
+type cluster struct {
 	desired *spec.Cluster
 	rec     *state.Record
 	obs     state.Observed
 	nodes   []spec.Node // of desired, by ID
-	plan    Plan
-	ids     map[string]bool // IDs of the plan's steps
-
-	// accepted is desired as it was passed to Diff. window is valid once windowKnown is set; see closedWindow.
-	accepted    *spec.Cluster
-	window      *state.WindowWait
-	windowKnown bool
-	operations  []activeOperation
-
 	// primary is the current primary or, before there is one, the node that is to become
 	// the first primary.
 	primary spec.Node
-	// slots has the replication slot of every member with data, and the physical ones that the spec
-	// declares, sorted by slot name.
-	slots []memberSlot
-	// absentSlots is the Assignment.AbsentSlots of all nodes.
-	absentSlots []string
-	// hbaFor has the nodes that pg_hba.conf lets in. hba has its lines for each phase of TLS, made when they are first
-	// needed. They are the same on all nodes.
-	hbaFor *spec.Cluster
-	hba    map[state.TLSPhase][]string
-	tls    tlsrollout.Rollout
-	// missingSlots has, by node, the slots that were dropped there or that PostgreSQL
-	// has marked as lost.
-	missingSlots map[string][]state.Drift
-	// primaryFirst is set when the primary is restarted before the standbys, not after them.
-	primaryFirst bool
 
-	cloneSteps      []string            // IDs of clone steps, in order
-	standbyRestarts []string            // IDs of the standbys' restart steps, in order
-	restartsNow     []string            // IDs of restart steps that begin now; at most one
-	laterRestarts   []Step              // restarts of nodes that have to be cloned first
-	heldConfigs     []string            // IDs of configure steps that wait for a restart of another node
-	held            map[string][]string // IDs of restart steps that wait for a node, by its name
-	awaitingReplay  []string            // standbys whose configure step waits only for WAL that they have yet to replay
-	voterChanges    []string            // IDs of steps that change Raft's voters now
-
-	// The following lists are made when they are first needed, and are nil until then.
-	removed         []string // members that the spec no longer has, sorted by name
-	unhealthyNodes  []string // nodes with data that are not healthy, by node ID
-	restartingNodes []string // nodes that were told to restart and are not back, by node ID
-	// defaults are PostgreSQL's defaults of the HotStandbyMinimums.
+	// These cache the results of removedNodes and defaultMinimum, and are nil until the first call.
+	removed  []string
 	defaults *pg.StandbyMinimum
+}
+
+func (d *cluster) setDesired(desired *spec.Cluster) {
+	if desired != d.desired {
+		d.desired, d.nodes = desired, spec.NodesByID(desired.Nodes)
+	}
 }
 
 // inProgress is the reason of a step at which an agent is working already.
 const inProgress = "in progress"
 
-// memberSlot is the replication slot through which a node streams, or one of another program, without a node.
-type memberSlot struct{ node, slot string }
-
 // firstPrimary is primaryNode, except during an adoption that has no primary in the spec yet: then it is the node
 // whose existing server is a primary.
-func (d *planner) firstPrimary() spec.Node {
+func (d *cluster) firstPrimary() spec.Node {
 	if _, stays := d.desired.Node(d.rec.Primary); stays || !adopt.Pending(d.rec, d.desired) {
 		return primaryNode(d.rec, d.desired)
 	}
@@ -190,65 +144,7 @@ func primaryNode(rec *state.Record, desired *spec.Cluster) spec.Node {
 	return first
 }
 
-func (d *planner) block(code state.Code, node, format string, args ...any) {
-	d.plan.Blocked = append(d.plan.Blocked, Obstacle{Code: code, Node: node, Reason: fmt.Sprintf(format, args...)})
-}
-
-func (d *planner) addStep(s Step) {
-	classify(&s)
-	d.gate(&s)
-	if s.change != nil {
-		s.change.Revision = d.rec.Revision
-	}
-	switch s.Kind {
-	case state.StepRestart, state.StepAdopt, state.StepRelease:
-		s.Details = append(s.Details, d.endedTransaction(s.Node)...)
-	}
-	d.plan.Steps = append(d.plan.Steps, s)
-	d.ids[s.ID] = true
-}
-
-// planned returns those of ids that are steps of the plan. Step.After is made with it, so
-// that it never names a step that is already done.
-func (d *planner) planned(ids ...string) []string {
-	var found []string
-	for _, id := range ids {
-		if d.ids[id] {
-			found = append(found, id)
-		}
-	}
-	return found
-}
-
-func (d *planner) isMember(node string) bool {
+func (d *cluster) isMember(node string) bool {
 	_, ok := d.rec.Members[node]
 	return ok
-}
-
-func (d *planner) summary() Summary {
-	s := Summary{Steps: len(d.plan.Steps)}
-	for _, c := range d.plan.Changes {
-		switch c.Action {
-		case ActionCreate:
-			s.Create++
-		case ActionUpdate:
-			s.Update++
-		case ActionDestroy:
-			s.Destroy++
-		}
-		isBackup := strings.HasPrefix(c.Object, "backup ") || strings.HasPrefix(c.Object, "repository ")
-		s.Destructive = s.Destructive || c.Destroys != "" && d.protected(isBackup)
-	}
-	for _, step := range d.plan.Steps {
-		switch step.Kind {
-		case state.StepClone:
-			s.Clones++
-			s.Bytes += step.Bytes
-		case state.StepRestart, state.StepAdopt, state.StepRelease:
-			s.Restarts++
-		}
-		s.WritesInterrupted = s.WritesInterrupted || step.Interrupts != ""
-		s.Destructive = s.Destructive || step.Destroys != "" && d.protected(step.Kind == state.StepPrune)
-	}
-	return s
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // describeChanges names what differs between two assignments, for the reason of a step.
-func (d *planner) describeChanges(from, to state.Assignment) string {
+func (d *serverPlanner) describeChanges(from, to state.Assignment) string {
 	var parts []string
 	if names := pgconf.ChangedSettings(from.Settings, to.Settings, d.major()); len(names) > 0 {
 		parts = append(parts, strings.Join(names, ", "))
@@ -113,7 +113,7 @@ func unusableSlots(current state.Assignment, r state.Report) []state.Drift {
 // staysAbsent reports whether a physical slot of the spec was dropped on the primary, and the drift policy keeps that.
 // The slot then counts as undeclared until it exists on the primary again: its copies on the standbys are dropped,
 // because they would retain WAL indefinitely.
-func (d *planner) staysAbsent(slot string) bool {
+func (d *cluster) staysAbsent(slot string) bool {
 	current, r := d.rec.Assignments[d.primary.Name], d.obs.Nodes[d.primary.Name].Report
 	switch {
 	case !d.desired.Drift.Keeps(spec.SlotsPath+slot, d.major()):
@@ -133,7 +133,7 @@ func hasAllSlots(want []string, have []pg.Slot) bool {
 }
 
 // addDrift adds what somebody changed by hand on a node to the changes of the plan.
-func (d *planner) addDrift(n spec.Node, drift []state.Drift) {
+func (d *builder) addDrift(n spec.Node, drift []state.Drift) {
 	c := Change{Action: ActionUpdate, Object: "node " + n.Name, Drift: true}
 	for _, x := range drift {
 		c.Attributes = append(c.Attributes, Attribute{
@@ -145,14 +145,14 @@ func (d *planner) addDrift(n spec.Node, drift []state.Drift) {
 
 // warnOfOverrides names the role and database settings that conflict with the desired spec. Those that the current spec
 // reverts are drift instead.
-func (d *planner) warnOfOverrides() {
+func (d *reviewer) warnOfOverrides() {
 	r := d.obs.Nodes[d.primary.Name].Report
 	if r.Diagnostics == nil {
 		return
 	}
 	for _, o := range pgconf.Overrides(d.desired, r.Diagnostics.RoleSettings) {
 		if !slices.ContainsFunc(r.Drift, func(x state.Drift) bool { return x.Where == o.Scope && x.Name == o.Name }) {
-			d.plan.Warnings = append(d.plan.Warnings, o.Describe())
+			d.out.plan.Warnings = append(d.out.plan.Warnings, o.Describe())
 		}
 	}
 }

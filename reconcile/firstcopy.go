@@ -20,21 +20,21 @@ func hasNoData(rec *state.Record, node string) bool {
 // awaitsApply reports whether a node must not get its first copy of the data, and says why: something
 // else is in the place of its data directory, or was when the spec was applied. Whoever moves that away
 // has not asked for a new server on the same port, so an operator has to apply the spec again.
-func (d *planner) awaitsApply(n spec.Node) bool {
+func (d *dataPlanner) awaitsApply(n spec.Node) bool {
 	if reason := d.inTheWay(n); reason != "" {
-		d.plan.Blocked = append(d.plan.Blocked, Obstacle{Code: state.CodeDataDirUnusable, Node: n.Name, Reason: reason, AwaitsApply: true})
+		d.out.plan.Blocked = append(d.out.plan.Blocked, Obstacle{Code: state.CodeDataDirUnusable, Node: n.Name, Reason: reason, AwaitsApply: true})
 		return true
 	}
 	if !slices.Contains(d.rec.AwaitingApply, n.Name) || d.obs.HostChecks != nil || d.obs.Nodes[n.Name].Report.Data.State == pg.DirCluster {
 		return false
 	}
-	d.block(state.CodeApplyRequired, n.Name, "node %s has no data yet, because something else was in the place of its data directory; that is gone: run ramctrl apply to set the node up", n.Name)
+	d.out.block(state.CodeApplyRequired, n.Name, "node %s has no data yet, because something else was in the place of its data directory; that is gone: run ramctrl apply to set the node up", n.Name)
 	return true
 }
 
 // inTheWay returns what prevents the first copy of a node's data at its place (S6), and what the operator
 // can do about it. It is empty when the place is free, and when the data there can be used.
-func (d *planner) inTheWay(n spec.Node) string {
+func (d *cluster) inTheWay(n spec.Node) string {
 	data := d.obs.Nodes[n.Name].Report.Data
 	if data.State == "" || data.State == pg.DirAbsent {
 		return ""
@@ -60,7 +60,7 @@ const noMarker = "it has neither ram.json nor backup_label, without which nobody
 
 // unusableCopy returns the reason why a node cannot replicate with a copy of the data that somebody has made, or an empty string. Such a
 // copy is never rewound, because it may have writes that its owner wants. The agent finds out whether that of a primary has some.
-func (d *planner) unusableCopy(data pg.DataDirectory) string {
+func (d *cluster) unusableCopy(data pg.DataDirectory) string {
 	primary := d.obs.Nodes[d.rec.Primary].Report.Server
 	switch {
 	case data.Version != d.major():
@@ -83,7 +83,7 @@ func (d *planner) unusableCopy(data pg.DataDirectory) string {
 
 // isPutThere reports whether somebody has put another data directory in the place of a standby's. A server may run on it, which its
 // agent stops.
-func (d *planner) isPutThere(n spec.Node, view state.NodeView, current state.Assignment) bool {
+func (d *dataPlanner) isPutThere(n spec.Node, view state.NodeView, current state.Assignment) bool {
 	r := view.Report
 	there := !r.Server.Guarded && r.Data.Copied && !r.Data.Rewinding && r.Data.SystemID == d.rec.SystemID
 	return there && current.Role == state.RoleStandby && current.Release == nil && current.Server.DataDir == n.DataDir &&
@@ -93,7 +93,7 @@ func (d *planner) isPutThere(n spec.Node, view state.NodeView, current state.Ass
 // isOutsideStandby reports whether a standby runs that somebody else has set up, in a cluster that is ram's already, and that ram can
 // take over where it is. That it replicates from a node of the cluster shows that its data are complete, and that it has no writes of
 // its own.
-func (d *planner) isOutsideStandby(r state.Report) bool {
+func (d *cluster) isOutsideStandby(r state.Report) bool {
 	s, primary := r.Server, d.obs.Nodes[d.rec.Primary].Report.Server
 	isCopy := d.rec.SystemID != 0 && r.Data.SystemID == d.rec.SystemID && r.Data.Version == d.major() && r.Data.Standby
 	replicates := s.State == pg.ServerRunning && s.Recovery && s.Receiver.Streaming() && s.Receiver.Timeline == primary.Timeline
@@ -109,21 +109,21 @@ func (d *planner) isOutsideStandby(r state.Report) bool {
 }
 
 // isAdopting reports whether a node has yet to restart a server that isOutsideStandby.
-func (d *planner) isAdopting(view state.NodeView, current state.Assignment) bool {
+func (d *dataPlanner) isAdopting(view state.NodeView, current state.Assignment) bool {
 	data := view.Report.Data
 	return current.Adoption != nil && current.Role == state.RoleStandby && !d.rec.Requests[current.Node].Reinit &&
 		data.SystemID == d.rec.SystemID && data.Generation < current.Generation && !view.Report.Server.Guarded
 }
 
 // planLateAdoption plans to restart a server in place that isOutsideStandby.
-func (d *planner) planLateAdoption(n spec.Node, view state.NodeView, current state.Assignment) {
+func (d *dataPlanner) planLateAdoption(n spec.Node, view state.NodeView, current state.Assignment) {
 	s := Step{
 		ID: state.StepAdopt.ID(n.Name), Kind: state.StepAdopt, Node: n.Name,
 		Summary: fmt.Sprintf("take over PostgreSQL on %s: restart it in place, as a standby", n.Name),
 		Reason:  "it replicates from this cluster already",
-		After:   d.planned(state.StepStart.ID(d.primary.Name)),
+		After:   d.out.planned(state.StepStart.ID(d.primary.Name)),
 	}
-	a := d.nextAssignment(n, d.targetAssignment(n))
+	a := d.restarts.nextAssignment(n, d.targets.targetAssignment(n))
 	a.CatchingUp = true // until it runs as assigned
 	if a.Adoption = current.Adoption; a.Adoption == nil {
 		a.Adoption = state.ExistingData(d.desired)
@@ -132,7 +132,7 @@ func (d *planner) planLateAdoption(n spec.Node, view state.NodeView, current sta
 	}
 	details, settings := adopt.Describe(d.obs, a)
 	s.Details = details
-	d.addSettingChanges(n.Name, settings)
+	d.out.addSettingChanges(n.Name, settings)
 	switch {
 	case len(s.After) > 0:
 	case !view.Reachable:
@@ -145,24 +145,24 @@ func (d *planner) planLateAdoption(n spec.Node, view state.NodeView, current sta
 	case !current.Equal(a):
 		s.change = operation.Reissue(n.Name, a)
 	}
-	d.addStep(s)
+	d.out.addStep(s)
 	if p := view.Report.Problem; view.Reachable && p != nil {
-		d.block(p.Code, n.Name, "node %s: %s", n.Name, p.Text)
+		d.out.block(p.Code, n.Name, "node %s: %s", n.Name, p.Text)
 	}
 }
 
 // planUseOfCopy plans to run a standby with the copy of the data that somebody has put on its host, for example with pg_basebackup or
 // by a snapshot of a disk. It may lack commits that the node has acknowledged before.
-func (d *planner) planUseOfCopy(n spec.Node, view state.NodeView, current state.Assignment) {
+func (d *dataPlanner) planUseOfCopy(n spec.Node, view state.NodeView, current state.Assignment) {
 	data := view.Report.Data
 	s := Step{
 		ID: state.StepStart.ID(n.Name), Kind: state.StepStart, Node: n.Name,
 		Summary: fmt.Sprintf("start PostgreSQL on %s with the copy of the data that is there", n.Name),
 		Reason:  "somebody has put a copy of this cluster's data there",
 		Details: d.describeCopy(data),
-		After:   d.planned(state.StepStart.ID(d.primary.Name)),
+		After:   d.out.planned(state.StepStart.ID(d.primary.Name)),
 	}
-	a := d.nextAssignment(n, d.targetAssignment(n))
+	a := d.restarts.nextAssignment(n, d.targets.targetAssignment(n))
 	a.Generation, a.CatchingUp, a.Rewind = max(1, data.Generation, current.Generation), true, false
 	switch {
 	case len(s.After) > 0:
@@ -176,16 +176,16 @@ func (d *planner) planUseOfCopy(n spec.Node, view state.NodeView, current state.
 	case !current.Equal(a):
 		s.change = operation.Reissue(n.Name, a)
 	}
-	d.addStep(s)
+	d.out.addStep(s)
 	if p := view.Report.Problem; view.Reachable && p != nil && p.Impossible {
-		d.block(p.Code, n.Name, "node %s: %s: move it away, and ram makes a new one, or have ram replace it (ramctrl reinit %s)", n.Name, p.Text, n.Name)
+		d.out.block(p.Code, n.Name, "node %s: %s: move it away, and ram makes a new one, or have ram replace it (ramctrl reinit %s)", n.Name, p.Text, n.Name)
 	} else if view.Reachable && p != nil {
-		d.block(p.Code, n.Name, "node %s: %s", n.Name, p.Text)
+		d.out.block(p.Code, n.Name, "node %s: %s", n.Name, p.Text)
 	}
 }
 
 // describeCopy says how far a copy of the data is behind, and what has yet to be found out about it.
-func (d *planner) describeCopy(data pg.DataDirectory) (details []string) {
+func (d *dataPlanner) describeCopy(data pg.DataDirectory) (details []string) {
 	primary := d.obs.Nodes[d.primary.Name].Report.Server
 	if primary.LSN > data.Checkpoint && data.Checkpoint != 0 {
 		details = append(details, fmt.Sprintf("nothing is copied: its latest checkpoint is %s of WAL behind %s", data.Checkpoint.Behind(primary.LSN).Human(), d.primary.Name))

@@ -16,7 +16,7 @@ const goneAfter = 15 * time.Second
 // isGone reports whether a standby's host is lost: its ramd is silent, and the primary has not sent
 // it WAL for as long. While the primary does, only its ramd is down, and the server must still match
 // the primary's settings. That is also so when the primary was restarted just now.
-func (d *planner) isGone(name string) bool {
+func (d *restartPlanner) isGone(name string) bool {
 	view := d.obs.Nodes[name]
 	return name != d.primary.Name && !view.Reachable && view.SinceReport >= goneAfter &&
 		d.obs.Nodes[d.primary.Name].Running() && view.NotSentWALFor >= goneAfter
@@ -24,7 +24,7 @@ func (d *planner) isGone(name string) bool {
 
 // enoughStandbysWithout reports whether enough standbys stream while the given node restarts: as
 // many as commits wait for, and at least one that could take over.
-func (d *planner) enoughStandbysWithout(node string) bool {
+func (d *restartPlanner) enoughStandbysWithout(node string) bool {
 	left := 0
 	for _, n := range d.nodes {
 		if n.Name != node && n.Name != d.primary.Name && n.Promotable() && d.healthy(n) {
@@ -36,36 +36,36 @@ func (d *planner) enoughStandbysWithout(node string) bool {
 
 // explainHeldRestarts says which restarts wait for a node that does not answer, and what an
 // operator can do about it.
-func (d *planner) explainHeldRestarts() {
+func (d *restartPlanner) explainHeldRestarts() {
 	for _, n := range d.nodes {
 		if n.Witness || n.Name == d.primary.Name || d.obs.Nodes[n.Name].Reachable {
 			continue
 		}
 		if waiting := d.restartsHeldBy(n.Name); len(waiting) > 0 {
-			d.block(state.CodeNodeUnreachable, n.Name, "node %s holds up the restart of %s, because only one server may be down at a time: bring %[1]s back, or remove it from the spec to go on without it", n.Name, strings.Join(waiting, " and "))
+			d.out.block(state.CodeNodeUnreachable, n.Name, "node %s holds up the restart of %s, because only one server may be down at a time: bring %[1]s back, or remove it from the spec to go on without it", n.Name, strings.Join(waiting, " and "))
 		}
 	}
 }
 
 // restartsHeldBy returns the names of the nodes whose restart waits for the given node, directly
 // or because an earlier step does.
-func (d *planner) restartsHeldBy(node string) []string {
+func (d *restartPlanner) restartsHeldBy(node string) []string {
 	held := slices.Clone(d.held[node])
 	var nodes []string
-	for _, s := range d.plan.Steps {
+	for _, s := range d.out.plan.Steps {
 		if s.Node == node && s.WaitingFor != "" {
 			held = append(held, s.ID)
 		}
 	}
 	for changed := true; changed; {
 		changed = false
-		for _, s := range d.plan.Steps {
+		for _, s := range d.out.plan.Steps {
 			if !slices.Contains(held, s.ID) && slices.ContainsFunc(s.After, func(id string) bool { return slices.Contains(held, id) }) {
 				held, changed = append(held, s.ID), true
 			}
 		}
 	}
-	for _, s := range d.plan.Steps {
+	for _, s := range d.out.plan.Steps {
 		if s.Kind == state.StepRestart && s.Node != node && slices.Contains(held, s.ID) {
 			nodes = append(nodes, s.Node)
 		}

@@ -8,8 +8,16 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// memberPlanner plans the changes of membership: joins, votes, new addresses and removals.
+type memberPlanner struct {
+	*cluster
+	out          *builder
+	targets      *assigner
+	voterChanges []string // IDs of steps that change Raft's voters now
+}
+
 // planMembers plans which nodes join the cluster and which of them vote in the Raft group.
-func (d *planner) planMembers() {
+func (d *memberPlanner) planMembers() {
 	raft := map[string]state.RaftMember{}
 	for _, m := range d.obs.Raft {
 		raft[m.Name] = m
@@ -20,7 +28,7 @@ func (d *planner) planMembers() {
 	}
 	for _, n := range d.nodes {
 		if !d.isMember(n.Name) {
-			d.addStep(Step{
+			d.out.addStep(Step{
 				ID: state.StepJoin.ID(n.Name), Kind: state.StepJoin, Node: n.Name,
 				Summary:    fmt.Sprintf("node %s joins the cluster", n.Name),
 				Reason:     "it is in the spec and not a member yet",
@@ -41,7 +49,7 @@ func (d *planner) planMembers() {
 }
 
 // planVote plans to give a Raft member its vote, or to take it away.
-func (d *planner) planVote(node string, raft map[string]state.RaftMember, vote bool) {
+func (d *memberPlanner) planVote(node string, raft map[string]state.RaftMember, vote bool) {
 	m, known := raft[node]
 	if !known || m.Voter == vote {
 		return
@@ -63,14 +71,14 @@ func (d *planner) planVote(node string, raft map[string]state.RaftMember, vote b
 	default:
 		d.voterChanges = append(d.voterChanges, s.ID)
 	}
-	d.addStep(s)
+	d.out.addStep(s)
 }
 
 // awaitQuorumWithout makes step s, which takes away the vote of node, wait until the Raft
 // group can do without it. Voters change one at a time, and new voters are added first. A
 // majority of the remaining voters must answer: without one, the Raft group could never
 // change its members again.
-func (d *planner) awaitQuorumWithout(node string, s *Step) {
+func (d *memberPlanner) awaitQuorumWithout(node string, s *Step) {
 	remaining, reachable := 0, 0
 	voter := false
 	for _, m := range d.obs.Raft {
@@ -87,7 +95,7 @@ func (d *planner) awaitQuorumWithout(node string, s *Step) {
 	if !voter {
 		return
 	}
-	s.After = append(s.After, d.planned(d.voterChanges...)...)
+	s.After = append(s.After, d.out.planned(d.voterChanges...)...)
 	if 2*reachable <= remaining {
 		s.WaitingFor, s.change = fmt.Sprintf("a majority of the voters other than %s to answer", node), nil
 	}
@@ -104,7 +112,9 @@ func addressOf(n spec.Node) state.RamdAddress {
 // planMoves plans the members whose addresses change, one after the other. An operator restarts ramd there
 // with the new spec, so that it listens at the new address; then the others are told. Until that has happened,
 // everything else is planned with the address at which the node is reached.
-func (d *planner) planMoves() {
+//
+// It returns the spec with those addresses, and a spec whose nodes have all addresses that pg_hba.conf must admit.
+func (d *memberPlanner) planMoves() (reachable, admitted *spec.Cluster) {
 	nodes := slices.Clone(d.desired.Nodes)
 	var moving []spec.Node // with their new addresses
 	for _, n := range d.nodes {
@@ -122,24 +132,23 @@ func (d *planner) planMoves() {
 			s.change = &state.StateChange{MoveMember: &state.MoveMember{Node: n.Name, To: to}}
 		} else {
 			for _, earlier := range moving {
-				s.After = append(s.After, d.planned(state.StepMove.ID(earlier.Name))...)
+				s.After = append(s.After, d.out.planned(state.StepMove.ID(earlier.Name))...)
 			}
 			s.WaitingFor = fmt.Sprintf("ramd on %s to be restarted with this spec, so that it listens there", n.Name)
 		}
 		moving = append(moving, n)
-		d.addStep(s)
+		d.out.addStep(s)
 		nodes[slices.IndexFunc(nodes, func(x spec.Node) bool { return x.Name == n.Name })].Host = m.Host
 	}
 	if len(moving) == 0 {
-		return
+		return d.desired, d.desired
 	}
 	reached := *d.desired
 	reached.Nodes = nodes
 	// Both addresses may connect in the meantime.
 	both := reached
 	both.Nodes = slices.Concat(nodes, moving)
-	d.desired, d.nodes = &reached, spec.NodesByID(nodes)
-	d.hbaFor = &both
+	return &reached, &both
 }
 
 func describeAddress(a state.RamdAddress) string {

@@ -16,7 +16,7 @@ import (
 
 // settingValue returns one of the HotStandbyMinimums as a number. A setting that is not there, or
 // that cannot be read, counts as PostgreSQL's default.
-func (d *planner) settingValue(value, name string) int64 {
+func (d *cluster) settingValue(value, name string) int64 {
 	if value == "" {
 		return d.defaultMinimum(name)
 	}
@@ -35,7 +35,7 @@ func (d *planner) settingValue(value, name string) int64 {
 
 // defaultMinimum returns PostgreSQL's default of one of the HotStandbyMinimums. The servers report
 // their defaults, which are the same on all nodes. The table is for the time before one has done so.
-func (d *planner) defaultMinimum(name string) int64 {
+func (d *cluster) defaultMinimum(name string) int64 {
 	if d.defaults == nil {
 		defaults := pg.DefaultStandbyMinimum(d.major())
 		for _, n := range d.nodes {
@@ -50,7 +50,7 @@ func (d *planner) defaultMinimum(name string) int64 {
 }
 
 // runningOnPrimary returns the value with which the primary runs, as of its last report.
-func (d *planner) runningOnPrimary(name string) (int64, bool) {
+func (d *cluster) runningOnPrimary(name string) (int64, bool) {
 	v, ok := d.obs.Nodes[d.primary.Name].Report.Server.Settings[name]
 	if !ok {
 		return 0, false
@@ -61,7 +61,7 @@ func (d *planner) runningOnPrimary(name string) (int64, bool) {
 
 // compareMinimums reports whether the spec raises, and whether it lowers, HotStandbyMinimums of
 // the running primary.
-func (d *planner) compareMinimums() (raises, lowers bool) {
+func (d *cluster) compareMinimums() (raises, lowers bool) {
 	settings := pgconf.SettingsFor(d.desired, d.primary)
 	for _, name := range pgconf.HotStandbyMinimums {
 		running, ok := d.runningOnPrimary(name)
@@ -77,7 +77,7 @@ func (d *planner) compareMinimums() (raises, lowers bool) {
 
 // onlyLowersMinimums reports whether the spec lowers HotStandbyMinimums and raises none. Then the
 // primary is restarted before the standbys.
-func (d *planner) onlyLowersMinimums() bool {
+func (d *cluster) onlyLowersMinimums() bool {
 	raises, lowers := d.compareMinimums()
 	return lowers && !raises
 }
@@ -87,7 +87,7 @@ func (d *planner) onlyLowersMinimums() bool {
 // restarted now, and the value that the primary had in the WAL that the standby replayed last.
 // As long as the primary has not reported the first two, a standby also keeps at least the value
 // of its current assignment.
-func (d *planner) minimumFor(name, node string, current state.Assignment) int64 {
+func (d *restartPlanner) minimumFor(name, node string, current state.Assignment) int64 {
 	primary := d.rec.Assignments[d.primary.Name]
 	if primary.Role != state.RolePrimary {
 		return 0
@@ -104,7 +104,7 @@ func (d *planner) minimumFor(name, node string, current state.Assignment) int64 
 }
 
 // raiseToMinimums raises the HotStandbyMinimums in a standby's settings to the lowest values that it may have.
-func (d *planner) raiseToMinimums(n spec.Node, settings map[string]string) {
+func (d *restartPlanner) raiseToMinimums(n spec.Node, settings map[string]string) {
 	for _, name := range pgconf.HotStandbyMinimums {
 		if least := d.minimumFor(name, n.Name, d.rec.Assignments[n.Name]); d.settingValue(settings[name], name) < least {
 			settings[name] = strconv.FormatInt(least, 10)
@@ -115,7 +115,7 @@ func (d *planner) raiseToMinimums(n spec.Node, settings map[string]string) {
 // raiseForReplay gives a standby that is made from a backup the highest values of HotStandbyMinimums that
 // the cluster has had since then: it replays WAL of that time, and would not start with lower ones. They
 // are lowered when it has caught up.
-func (d *planner) raiseForReplay(a *state.Assignment, view state.NodeView, current state.Assignment) {
+func (d *dataPlanner) raiseForReplay(a *state.Assignment, view state.NodeView, current state.Assignment) {
 	inProgress := current.Generation > view.Report.Data.Generation
 	since := d.backupStarted(*a.Restore)
 	for _, name := range pgconf.HotStandbyMinimums {
@@ -130,7 +130,7 @@ func (d *planner) raiseForReplay(a *state.Assignment, view state.NodeView, curre
 }
 
 // backupStarted returns when a backup was begun. It is zero if that is not known.
-func (d *planner) backupStarted(source state.RestoreSource) time.Time {
+func (d *dataPlanner) backupStarted(source state.RestoreSource) time.Time {
 	var started time.Time
 	for _, b := range d.rec.Catalogs[source.Repository].Backups {
 		if b.ID == source.Backup || source.Backup == state.BackupLatest && b.Useful() && b.Started.After(started) {
@@ -141,7 +141,7 @@ func (d *planner) backupStarted(source state.RestoreSource) time.Time {
 }
 
 // highestSince returns the highest value that any revision in force since then gives a node.
-func (d *planner) highestSince(name string, since time.Time) int64 {
+func (d *dataPlanner) highestSince(name string, since time.Time) int64 {
 	var highest int64
 	for i, r := range d.rec.History {
 		if i+1 < len(d.rec.History) && d.rec.History[i+1].At.Before(since) {
@@ -158,7 +158,7 @@ func (d *planner) highestSince(name string, since time.Time) int64 {
 
 // awaitsReplay reports whether a standby cannot lower a setting only because it has yet to replay
 // the WAL in which the primary lowered it.
-func (d *planner) awaitsReplay(n spec.Node, target state.Assignment) bool {
+func (d *serverPlanner) awaitsReplay(n spec.Node, target state.Assignment) bool {
 	for _, name := range pgconf.HotStandbyMinimums {
 		least := d.obs.Nodes[n.Name].Report.Data.StandbyMinimum.Of(name)
 		running, known := d.runningOnPrimary(name)
@@ -173,8 +173,8 @@ func (d *planner) awaitsReplay(n spec.Node, target state.Assignment) bool {
 // those settings of its target assignment that need a restart. It waits while a standby is to
 // be restarted first, while a standby has not reported yet whether it needs a restart, and
 // while a standby has a lower value than the primary would have.
-func (d *planner) standbysNotReady(target state.Assignment) bool {
-	if len(d.planned(d.standbyRestarts...)) > 0 {
+func (d *restartPlanner) standbysNotReady(target state.Assignment) bool {
+	if len(d.out.planned(d.standbyRestarts...)) > 0 {
 		return true
 	}
 	for _, name := range d.removedNodes() {
@@ -203,7 +203,7 @@ func (d *planner) standbysNotReady(target state.Assignment) bool {
 
 // raisedMinimums returns those HotStandbyMinimums, with their new values, that are higher in the
 // primary's target assignment than in its current one.
-func (d *planner) raisedMinimums(target state.Assignment) map[string]int64 {
+func (d *restartPlanner) raisedMinimums(target state.Assignment) map[string]int64 {
 	needs := map[string]int64{}
 	for _, name := range pgconf.HotStandbyMinimums {
 		need := d.settingValue(target.Settings[name], name)
@@ -216,7 +216,7 @@ func (d *planner) raisedMinimums(target state.Assignment) map[string]int64 {
 
 // hasAtLeast reports whether a standby runs with at least the needed value of a setting or, if it
 // does not run, will have it as soon as it starts.
-func (d *planner) hasAtLeast(view state.NodeView, current state.Assignment, name string, need int64) bool {
+func (d *restartPlanner) hasAtLeast(view state.NodeView, current state.Assignment, name string, need int64) bool {
 	r := view.Report
 	if view.Running() {
 		v, err := strconv.ParseInt(r.Server.Settings[name], 10, 64)

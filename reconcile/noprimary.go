@@ -9,7 +9,7 @@ import (
 
 // planFailover is the whole plan while a failover or a switchover is in progress: there is no
 // primary, and nothing else is done until there is one.
-func (d *planner) planFailover() {
+func (d *builder) planFailover() {
 	f := d.rec.Failover
 	s := Step{
 		ID: string(state.StepFailover), Kind: state.StepFailover, Node: f.Target,

@@ -44,8 +44,16 @@ type activeOperation struct {
 	exclusive bool
 }
 
+// operationPlanner adds the steps of operations.
+type operationPlanner struct {
+	*cluster
+	out     *builder
+	targets *assigner
+	pending []activeOperation // not planned yet
+}
+
 // activeOperations returns the operations in progress, and those that the desired spec implies.
-func (d *planner) activeOperations() (active []activeOperation) {
+func (d *cluster) activeOperations() (active []activeOperation) {
 	for _, kind := range OperationKinds {
 		op, summary := d.rec.ActiveOperation(kind.Name), ""
 		if kind.Implied != nil {
@@ -64,9 +72,9 @@ func (d *planner) activeOperations() (active []activeOperation) {
 }
 
 // operationInput returns the input of an operation, without Operation and Busy.
-func (d *planner) operationInput() operation.Input {
+func (d *assigner) operationInput() operation.Input {
 	return operation.Input{
-		Spec: d.desired, Record: d.rec, Observed: d.obs, Preview: d.plan.Revision > d.rec.Revision, Primary: d.primary,
+		Spec: d.desired, Record: d.rec, Observed: d.obs, Preview: d.preview, Primary: d.primary,
 		Planner: operation.Planner{
 			TargetAssignment: d.targetAssignment, NextSerial: d.nextSerial, StreamLost: d.streamLost,
 			StandbyLost:  d.standbyLost,
@@ -76,36 +84,36 @@ func (d *planner) operationInput() operation.Input {
 }
 
 // planOperations plans the operations that match and have not been planned yet.
-func (d *planner) planOperations(match func(activeOperation) bool) {
-	busy := slices.ContainsFunc(d.plan.Steps, func(s Step) bool {
+func (d *operationPlanner) planOperations(match func(activeOperation) bool) {
+	busy := slices.ContainsFunc(d.out.plan.Steps, func(s Step) bool {
 		return len(s.After) == 0 && s.WaitingFor == "" && d.obs.Nodes[s.Node].Report.Problem == nil
 	})
-	for _, op := range d.operations {
+	for _, op := range d.pending {
 		if match(op) {
-			in := d.operationInput()
+			in := d.targets.operationInput()
 			in.Operation, in.Busy = op.Operation, busy
 			d.addResult(op.Operation, op.kind.Next(in))
 		}
 	}
-	d.operations = slices.DeleteFunc(d.operations, match)
+	d.pending = slices.DeleteFunc(d.pending, match)
 }
 
-func (d *planner) addResult(op state.Operation, r operation.Result) {
+func (d *operationPlanner) addResult(op state.Operation, r operation.Result) {
 	for _, s := range r.Steps {
 		if len(s.Settings) > 0 {
-			d.addSettingChanges(s.Node, s.Settings)
+			d.out.addSettingChanges(s.Node, s.Settings)
 		}
 		begun := s.Change == nil && s.WaitingFor == "" && len(s.After) == 0
-		d.addStep(Step{
+		d.out.addStep(Step{
 			ID: s.ID, Kind: s.Kind, Node: s.Node, From: s.From, Summary: s.Summary, Reason: s.Reason,
-			Interrupts: s.Interrupts, Details: s.Details, After: d.planned(s.After...), WaitingFor: s.WaitingFor,
+			Interrupts: s.Interrupts, Details: s.Details, After: d.out.planned(s.After...), WaitingFor: s.WaitingFor,
 			change: s.Change, elective: op.Elective() && !begun,
 		})
 	}
 	for _, b := range r.Blocked {
-		d.plan.Blocked = append(d.plan.Blocked, Obstacle{Code: state.CodeOperationBlocked, Node: b.Node, Reason: b.Reason, Refused: b.Refused})
+		d.out.plan.Blocked = append(d.out.plan.Blocked, Obstacle{Code: state.CodeOperationBlocked, Node: b.Node, Reason: b.Reason, Refused: b.Refused})
 	}
-	d.plan.Warnings = append(d.plan.Warnings, r.Warnings...)
+	d.out.plan.Warnings = append(d.out.plan.Warnings, r.Warnings...)
 	if r.Change == nil {
 		return
 	}
@@ -119,5 +127,5 @@ func (d *planner) addResult(op state.Operation, r operation.Result) {
 		}
 		u.Kind, u.Summary = op.Kind, op.Summary
 	}
-	d.plan.operationChanges = append(d.plan.operationChanges, *r.Change)
+	d.out.plan.operationChanges = append(d.out.plan.operationChanges, *r.Change)
 }

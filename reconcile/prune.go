@@ -13,7 +13,7 @@ import (
 // planPrune plans the deletion of backups that have expired. The operator has to allow it when
 // a change of the spec makes them expire. When they expire because time has passed, the
 // operator agreed by accepting the spec.
-func (d *planner) planPrune() {
+func (d *builder) planPrune() {
 	for _, b := range d.desired.Backups {
 		expired := d.expired(b)
 		if len(expired) == 0 {
@@ -42,14 +42,14 @@ func (d *planner) planPrune() {
 }
 
 // expired returns the IDs of the backups that a backup block of the desired spec no longer keeps.
-func (d *planner) expired(b spec.Backup) []string {
+func (d *cluster) expired(b spec.Backup) []string {
 	catalog, _ := d.catalog(b.Repository)
 	return backups.Expired(b, catalog.Backups, d.obs.Now)
 }
 
 // catalog returns the content of a repository of the desired spec. It is unknown if the repository has not been listed
 // at its desired URL.
-func (d *planner) catalog(repository string) (catalog state.Catalog, known bool) {
+func (d *cluster) catalog(repository string) (catalog state.Catalog, known bool) {
 	if d.rec.Spec != nil && repositoryURL(d.rec.Spec, repository) != repositoryURL(d.desired, repository) {
 		return state.Catalog{}, false
 	}
@@ -69,7 +69,7 @@ func repositoryURL(c *spec.Cluster, name string) string {
 
 // keptBySpecInForce returns those of the expired backups that would be kept if the spec did not
 // change.
-func (d *planner) keptBySpecInForce(b spec.Backup, expired []string) []string {
+func (d *cluster) keptBySpecInForce(b spec.Backup, expired []string) []string {
 	if d.rec.Spec == nil || d.rec.Spec == d.desired {
 		return nil
 	}

@@ -15,6 +15,13 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// reviewer checks a change of the spec: it rejects it, adds warnings, and marks changes that destroy data. It adds no
+// steps.
+type reviewer struct {
+	*cluster
+	out *builder
+}
+
 // Refusals returns the reasons why this cluster cannot accept a spec, in the order of the spec.
 // It is empty when the spec can be accepted.
 func Refusals(rec *state.Record, desired *spec.Cluster) []Obstacle {
@@ -160,7 +167,7 @@ func withCheckedData(rec *state.Record, obs state.Observed) state.Observed {
 // refusedByHosts returns what cannot work on the hosts, in the order of the spec. What concerns neither a
 // change nor a node without data is only a warning: a repository that is out of order must not prevent
 // other changes.
-func (d *planner) refusedByHosts() (refused []Obstacle) {
+func (d *reviewer) refusedByHosts() (refused []Obstacle) {
 	nodesOf := map[string][]string{} // by text
 	var texts []string
 	serious := map[string]bool{}
@@ -203,7 +210,7 @@ func (d *planner) refusedByHosts() (refused []Obstacle) {
 		if serious[text] {
 			refused = append(refused, Obstacle{Code: state.CodeHostCheckFailed, Node: nodes[0], Refused: true, Reason: reason})
 		} else {
-			d.plan.Warnings = append(d.plan.Warnings, reason)
+			d.out.plan.Warnings = append(d.out.plan.Warnings, reason)
 		}
 	}
 	return refused
@@ -211,7 +218,7 @@ func (d *planner) refusedByHosts() (refused []Obstacle) {
 
 // unreadableBackups returns an error text if a node could not decrypt what another one encrypts for a repository, as
 // after key files were made on each host instead of copied.
-func (d *planner) unreadableBackups(node string, r spec.Repository) string {
+func (d *reviewer) unreadableBackups(node string, r spec.Repository) string {
 	own := d.obs.HostChecks[node].Keys[r.Name]
 	for _, other := range d.nodes {
 		keys := d.obs.HostChecks[other.Name].Keys[r.Name]
@@ -223,8 +230,8 @@ func (d *planner) unreadableBackups(node string, r spec.Repository) string {
 }
 
 // changes reports whether the plan changes the part of the spec that a finding is about.
-func (d *planner) changes(f state.HostFinding) bool {
-	return slices.ContainsFunc(d.plan.Changes, func(c Change) bool {
+func (d *reviewer) changes(f state.HostFinding) bool {
+	return slices.ContainsFunc(d.out.plan.Changes, func(c Change) bool {
 		return c.Object == f.Object && (c.Action == ActionCreate || slices.ContainsFunc(c.Attributes, func(a Attribute) bool {
 			return slices.Contains(f.Attributes, a.Name)
 		}))
@@ -233,7 +240,7 @@ func (d *planner) changes(f state.HostFinding) bool {
 
 // placeRefused returns what prevents a new copy of a node's data where the spec wants it, or the zero Obstacle.
 // It is for nodes without data, and for those whose data directory changes.
-func (d *planner) placeRefused(n spec.Node, check state.HostCheck) Obstacle {
+func (d *reviewer) placeRefused(n spec.Node, check state.HostCheck) Obstacle {
 	current := d.rec.Assignments[n.Name]
 	moves := current.Role != "" && current.Server.DataDir != n.DataDir
 	if check.Data.State == "" || current.Role != "" && !moves {
@@ -254,7 +261,7 @@ func (d *planner) placeRefused(n spec.Node, check state.HostCheck) Obstacle {
 }
 
 // withoutPreparedStatements returns the nodes whose PgBouncer is too old for prepared statements in transaction mode.
-func (d *planner) withoutPreparedStatements() (nodes []string) {
+func (d *reviewer) withoutPreparedStatements() (nodes []string) {
 	for _, n := range d.nodes {
 		if found := d.obs.HostChecks[n.Name].PgBouncer; found != nil && found.Problem == "" && !found.KeepsPreparedStatements {
 			nodes = append(nodes, n.Name)
@@ -265,18 +272,18 @@ func (d *planner) withoutPreparedStatements() (nodes []string) {
 
 // addWarnings adds warnings about what a changed spec does that no step of the plan shows, and about changed attributes that no step
 // can put into effect.
-func (d *planner) addWarnings() {
+func (d *reviewer) addWarnings() {
 	before := d.rec.Spec
-	if d.plan.Revision == d.rec.Revision {
+	if !d.out.isPreview() {
 		return
 	}
-	d.plan.Warnings = append(d.plan.Warnings, pooling.Warnings(before, d.desired, d.withoutPreparedStatements())...)
+	d.out.plan.Warnings = append(d.out.plan.Warnings, pooling.Warnings(before, d.desired, d.withoutPreparedStatements())...)
 	if before == nil {
 		return
 	}
 	d.warnOfIrreversible(before)
 	warn := func(format string, args ...any) {
-		d.plan.Warnings = append(d.plan.Warnings, fmt.Sprintf(format, args...))
+		d.out.plan.Warnings = append(d.out.plan.Warnings, fmt.Sprintf(format, args...))
 	}
 	if before.Failover.Detect != d.desired.Failover.Detect {
 		warn("failover.detect: Raft's election timeout changes only after each ramd is restarted with this spec")
@@ -303,13 +310,13 @@ func (d *planner) addWarnings() {
 }
 
 // archivesByOther reports whether the spec has another program archive the WAL of a node.
-func (d *planner) archivesByOther(n spec.Node) bool {
+func (d *cluster) archivesByOther(n spec.Node) bool {
 	return pgconf.ArchivedByOther(state.Assignment{Server: state.ServerOf(d.desired, n), Settings: pgconf.SettingsFor(d.desired, n)})
 }
 
 // endsArchiving returns why a running server cannot be taken over with this spec, which leaves a gap in the archive of another
 // program, or an empty string.
-func (d *planner) endsArchiving(n spec.Node) string {
+func (d *reviewer) endsArchiving(n spec.Node) string {
 	found := d.obs.HostChecks[n.Name].Existing
 	if !adopt.Pending(d.rec, d.desired) || found == nil || !found.Archives() || d.desired.Archive != nil {
 		return ""
@@ -323,7 +330,7 @@ func (d *planner) endsArchiving(n spec.Node) string {
 
 // noRoomForSlots returns why the primary cannot get one more replication slot for each standby, or an empty string. When ram takes
 // standbys over or releases them, their former slots go only when they use the new ones.
-func (d *planner) noRoomForSlots(primary spec.Node) string {
+func (d *cluster) noRoomForSlots(primary spec.Node) string {
 	const name = "max_replication_slots"
 	server := d.obs.Nodes[primary.Name].Report.Server
 	have, standbys := len(server.Slots)+len(server.LogicalSlots), 0

@@ -47,7 +47,7 @@ func rejectedSettings(r state.Report, current state.Assignment) *state.RejectedS
 // planRejected shows the restart of a node that does not start with its settings, and says what
 // to do. The restarts that come later wait for it, so that the other nodes keep the settings with
 // which they run.
-func (d *planner) planRejected(n spec.Node, s Step, rejected state.RejectedSettings) {
+func (d *restartPlanner) planRejected(n spec.Node, s Step, rejected state.RejectedSettings) {
 	what, kept := "its settings", "it keeps running with the settings that it has"
 	if len(rejected.Names) > 0 {
 		what = strings.Join(rejected.Names, ", ")
@@ -55,9 +55,9 @@ func (d *planner) planRejected(n spec.Node, s Step, rejected state.RejectedSetti
 	}
 	s.Reason = what
 	s.WaitingFor = fmt.Sprintf("other settings, or ramctrl restart %s", n.Name)
-	d.block(state.CodeSettingsRejected, n.Name, "node %s: %s; %s: change the spec, or repair the host and then run ramctrl restart %s", n.Name, rejected.Reason, kept, n.Name)
-	d.plan.Blocked[len(d.plan.Blocked)-1].StartFails = true
-	d.addStep(s)
+	d.out.block(state.CodeSettingsRejected, n.Name, "node %s: %s; %s: change the spec, or repair the host and then run ramctrl restart %s", n.Name, rejected.Reason, kept, n.Name)
+	d.out.plan.Blocked[len(d.out.plan.Blocked)-1].StartFails = true
+	d.out.addStep(s)
 	if n.Name != d.primary.Name {
 		d.standbyRestarts = append(d.standbyRestarts, s.ID)
 	}
@@ -66,7 +66,7 @@ func (d *planner) planRejected(n spec.Node, s Step, rejected state.RejectedSetti
 // StartTrials returns, by node, the assignments with whose settings PostgreSQL on that node should be
 // tried before a new spec is accepted: those of running servers that would have to restart.
 func StartTrials(desired *spec.Cluster, rec *state.Record, obs state.Observed) map[string]state.Assignment {
-	d := &planner{desired: desired, rec: rec, obs: obs}
+	d := &cluster{desired: desired, rec: rec, obs: obs}
 	trials := map[string]state.Assignment{}
 	for _, n := range desired.Nodes {
 		a := rec.Assignments[n.Name]

@@ -13,8 +13,8 @@ import (
 )
 
 // refusedRelease returns why the servers cannot be released now, or be ram's again.
-func (d *planner) refusedRelease() []Obstacle {
-	if d.plan.Revision == d.rec.Revision || d.rec.Spec == nil && d.desired.ReleaseTo == "" {
+func (d *reviewer) refusedRelease() []Obstacle {
+	if !d.out.isPreview() || d.rec.Spec == nil && d.desired.ReleaseTo == "" {
 		return nil
 	}
 	refuse := func(format string, args ...any) []Obstacle {

@@ -19,7 +19,7 @@ const RemovalTimeout = 30 * time.Second
 
 // removedNodes returns the names of the members that the spec no longer has, sorted. Nodes that are
 // in Raft's configuration and not in the record are among them.
-func (d *planner) removedNodes() []string {
+func (d *cluster) removedNodes() []string {
 	if d.removed != nil {
 		return d.removed
 	}
@@ -45,13 +45,13 @@ func (d *planner) removedNodes() []string {
 // RemovedNodes returns the names of the nodes that are no longer in the spec in force and have yet to leave the
 // cluster, sorted.
 func RemovedNodes(rec *state.Record, obs state.Observed) []string {
-	d := &planner{rec: rec, obs: obs, nodes: rec.Spec.Nodes}
+	d := &cluster{rec: rec, obs: obs, nodes: rec.Spec.Nodes}
 	return d.removedNodes()
 }
 
 // addressConflict returns a hint for the operator when a member that is being removed still
 // uses the address of a new node, or an empty string.
-func (d *planner) addressConflict(n spec.Node) string {
+func (d *memberPlanner) addressConflict(n spec.Node) string {
 	for _, name := range d.removedNodes() {
 		if m := d.rec.Members[name]; m.Host == n.Host && (m.APIPort == n.Ports.API || m.RaftPort == n.Ports.Raft) {
 			return fmt.Sprintf("; node %s, which is being removed, still uses this address: when it has left the cluster, stop its ramd (ramd stop)", name)
@@ -64,7 +64,7 @@ func (d *planner) addressConflict(n spec.Node) string {
 // its replication slot. That is so when it never held data, when it has stopped PostgreSQL for
 // good, when its data belongs to another cluster or was not taken over, or when it has been silent
 // for longer than RemovalTimeout.
-func (d *planner) canBeDropped(name string) bool {
+func (d *cluster) canBeDropped(name string) bool {
 	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
 	data := view.Report.Data
 	foreign := data.State == pg.DirForeign || data.State == pg.DirCluster && data.SystemID != d.rec.SystemID
@@ -72,7 +72,7 @@ func (d *planner) canBeDropped(name string) bool {
 }
 
 // notAdopted reports whether a node has a server that somebody else has set up, and that stays as it is when the node is removed.
-func (d *planner) notAdopted(name string) bool {
+func (d *cluster) notAdopted(name string) bool {
 	r := d.obs.Nodes[name].Report
 	return r.Data.NotAdopted(r.Server)
 }
@@ -84,19 +84,19 @@ func removalTimedOut(v state.NodeView) bool { return !v.Reachable && v.SinceRepo
 // planRemovals plans the removal of nodes that the spec no longer has. First commits no longer
 // wait for the node, then it stops PostgreSQL and renames its data directory, then it leaves
 // the Raft group.
-func (d *planner) planRemovals() {
+func (d *memberPlanner) planRemovals() {
 	for _, name := range d.removedNodes() {
 		if !d.canBeDropped(name) {
 			d.planRetire(name)
 		}
 		d.planLeave(name)
-		d.plan.Warnings = append(d.plan.Warnings, fmt.Sprintf(
+		d.out.plan.Warnings = append(d.out.plan.Warnings, fmt.Sprintf(
 			"the host of node %s keeps the cluster's tokens, passwords and key, which stay valid: when the node has left, replace them with ramctrl secrets rotate, and the key with ramctrl keygen --rotate", name))
 	}
 }
 
 // planRetire plans to stop PostgreSQL on a removed node for good.
-func (d *planner) planRetire(name string) {
+func (d *memberPlanner) planRetire(name string) {
 	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
 	s := Step{
 		ID: state.StepRetire.ID(name), Kind: state.StepRetire, Node: name,
@@ -120,42 +120,42 @@ func (d *planner) planRetire(name string) {
 	case !view.Reachable:
 		s.WaitingFor = fmt.Sprintf("ramd on %s to answer; after %s of silence the node is removed without it", name, RemovalTimeout)
 	}
-	d.addStep(s)
+	d.out.addStep(s)
 }
 
 // copiesBeforeRetiring returns the IDs of the steps that give new nodes their first copy of the data. A removed standby
 // that works keeps running until then, so that a replacement never reduces the number of copies.
-func (d *planner) copiesBeforeRetiring(name string) (ids []string) {
+func (d *memberPlanner) copiesBeforeRetiring(name string) (ids []string) {
 	view := d.obs.Nodes[name]
 	// If the primary needs a restart to get the new slots, that restart waits for the removal.
 	maxSlots, _ := strconv.Atoi(d.rec.Assignments[d.primary.Name].Settings["max_replication_slots"])
 	if d.rec.Assignments[name].Role != state.RoleStandby || !view.Running() || view.Report.Problem != nil ||
-		len(d.slots) > maxSlots {
+		len(d.targets.slots) > maxSlots {
 		return nil
 	}
 	for _, n := range d.nodes {
 		hasCopy := d.rec.Assignments[n.Name].Role != "" && d.obs.Nodes[n.Name].Report.Data.State == pg.DirCluster
 		if !hasCopy && !d.needsPlaceOf(n, name) {
-			ids = append(ids, d.planned(state.StepClone.ID(n.Name), state.StepAdopt.ID(n.Name))...)
+			ids = append(ids, d.out.planned(state.StepClone.ID(n.Name), state.StepAdopt.ID(n.Name))...)
 		}
 	}
 	return ids
 }
 
 // needsPlaceOf reports whether n cannot run before a removed node has released one of its ports or its data directory.
-func (d *planner) needsPlaceOf(n spec.Node, removed string) bool {
+func (d *memberPlanner) needsPlaceOf(n spec.Node, removed string) bool {
 	m, server := d.rec.Members[removed], d.rec.Assignments[removed].Server
 	return m.Host == n.Host && (m.APIPort == n.Ports.API || m.RaftPort == n.Ports.Raft ||
 		server.Port == n.Ports.Postgres || n.DataDir != "" && server.DataDir == n.DataDir)
 }
 
 // planLeave plans to take a removed node out of the cluster's members.
-func (d *planner) planLeave(name string) {
+func (d *memberPlanner) planLeave(name string) {
 	s := Step{
 		ID: state.StepLeave.ID(name), Kind: state.StepLeave, Node: name,
 		Summary: fmt.Sprintf("node %s leaves the cluster", name),
 		Reason:  "it is no longer in the spec",
-		After:   append(d.planned(state.StepRetire.ID(name)), d.syncStepOf(name)...),
+		After:   append(d.out.planned(state.StepRetire.ID(name)), d.syncStepOf(name)...),
 		change:  &state.StateChange{RemoveMember: name, Remains: d.remains(name)},
 	}
 	switch {
@@ -171,15 +171,15 @@ func (d *planner) planLeave(name string) {
 	if len(s.After) > 0 {
 		s.change = nil
 	}
-	d.addStep(s)
+	d.out.addStep(s)
 }
 
 // remains says what a node that leaves the cluster keeps on its host, and which commands put that right.
-func (d *planner) remains(name string) string {
+func (d *memberPlanner) remains(name string) string {
 	return "it still has the cluster's tokens and passwords, which ramctrl secrets rotate replaces, and its key, for which there is ramctrl keygen --rotate; " + d.remainingFiles(name)
 }
 
-func (d *planner) remainingFiles(name string) string {
+func (d *memberPlanner) remainingFiles(name string) string {
 	host, view := d.rec.Members[name].Host, d.obs.Nodes[name]
 	switch left := view.Report.Remains; {
 	case left != nil:
@@ -195,9 +195,9 @@ func outOfSyncNames(name string) string {
 }
 
 // syncStepOf returns the ID of the plan's sync step when commits may still wait for the node.
-func (d *planner) syncStepOf(name string) []string {
+func (d *memberPlanner) syncStepOf(name string) []string {
 	if !d.inSyncSet(name) {
 		return nil
 	}
-	return d.planned(state.StepSync.ID(d.primary.Name))
+	return d.out.planned(state.StepSync.ID(d.primary.Name))
 }

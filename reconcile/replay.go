@@ -13,7 +13,7 @@ const commitWaitLimit = 5 * time.Second
 // mustFinishReplay returns Assignment.FinishReplay for a standby. PostgreSQL connects to its upstream only after it has
 // replayed its local WAL, so a standby whose replay is paused, delayed or blocked never regains a lost connection. That
 // is the operator's choice as long as other standbys confirm the commits.
-func (d *planner) mustFinishReplay(name string) bool {
+func (d *assigner) mustFinishReplay(name string) bool {
 	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
 	_, stopped := d.rec.StoppedReplication[name]
 	if stopped || !view.Reachable || !view.Report.Server.Replaying() || !d.isPromotable(name) {
@@ -22,7 +22,7 @@ func (d *planner) mustFinishReplay(name string) bool {
 	return current.FinishReplay || d.commitsAreStuck()
 }
 
-func (d *planner) isPromotable(name string) bool {
+func (d *assigner) isPromotable(name string) bool {
 	if d.rec.Spec == nil {
 		return false
 	}
@@ -31,7 +31,7 @@ func (d *planner) isPromotable(name string) bool {
 }
 
 // commitsAreStuck reports whether the primary has had fewer standbys than a commit needs for commitWaitLimit.
-func (d *planner) commitsAreStuck() bool {
+func (d *assigner) commitsAreStuck() bool {
 	available := 0
 	for _, n := range d.rec.Spec.Nodes {
 		if n.Promotable() && n.Name != d.primary.Name && d.obs.Nodes[n.Name].NotSentWALFor <= commitWaitLimit {

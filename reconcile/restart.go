@@ -19,7 +19,7 @@ import (
 // settingsNeedingRestart returns the names of the settings that differ and that take effect
 // only when the server starts, sorted. For HotStandbyMinimums a missing setting equals
 // PostgreSQL's default.
-func (d *planner) settingsNeedingRestart(from, to map[string]string) []string {
+func (d *cluster) settingsNeedingRestart(from, to map[string]string) []string {
 	return slices.DeleteFunc(pgconf.ChangedSettings(from, to, d.major()), func(name string) bool {
 		known := slices.Contains(pgconf.HotStandbyMinimums, name)
 		return !pgconf.NeedsRestart(name, d.major()) ||
@@ -29,7 +29,7 @@ func (d *planner) settingsNeedingRestart(from, to map[string]string) []string {
 
 // deferRestartSettings returns to, but with the old value, that of from, for each setting that
 // needs a restart.
-func (d *planner) deferRestartSettings(from, to map[string]string) map[string]string {
+func (d *restartPlanner) deferRestartSettings(from, to map[string]string) map[string]string {
 	settings := maps.Clone(to)
 	for _, name := range d.settingsNeedingRestart(from, to) {
 		if v, ok := from[name]; ok {
@@ -44,7 +44,7 @@ func (d *planner) deferRestartSettings(from, to map[string]string) map[string]st
 // restartInProgress reports whether the current assignment requests a restart that is not
 // complete. It is complete when the server has applied the assignment and, on a standby,
 // streams again.
-func (d *planner) restartInProgress(n spec.Node, view state.NodeView, current state.Assignment) bool {
+func (d *cluster) restartInProgress(n spec.Node, view state.NodeView, current state.Assignment) bool {
 	if current.Restart == 0 || current.Restart != current.Serial || !view.Reachable {
 		return false
 	}
@@ -63,7 +63,7 @@ func (d *planner) restartInProgress(n spec.Node, view state.NodeView, current st
 
 // stateInRun returns how far a step of the current run has come. It is empty if the run does not
 // have the step.
-func (d *planner) stateInRun(id string) state.StepState {
+func (d *cluster) stateInRun(id string) state.StepState {
 	if d.rec.Run == nil {
 		return ""
 	}
@@ -75,7 +75,7 @@ func (d *planner) stateInRun(id string) state.StepState {
 
 // planRestart plans a restart of a node's server, when a setting or the port needs one or when an
 // operator requested it. scheduleRestart decides when it may begin.
-func (d *planner) planRestart(n spec.Node, view state.NodeView, current, target state.Assignment) {
+func (d *restartPlanner) planRestart(n spec.Node, view state.NodeView, current, target state.Assignment) {
 	inRestart := d.restartInProgress(n, view, current)
 	if view.Reachable && view.Report.Server.State != pg.ServerRunning && !inRestart {
 		return
@@ -88,7 +88,7 @@ func (d *planner) planRestart(n spec.Node, view state.NodeView, current, target 
 	}
 	needing := d.settingsNeedingRestart(current.Settings, target.Settings)
 	urgent := d.rec.UrgentRestart(n.Name) || d.restartIsRepair(n)
-	if urgent && d.closedWindow() != nil {
+	if urgent && d.out.closedWindow() != nil {
 		// The restart does not wait for settings that are withheld until the window opens.
 		needing = d.settingsNeedingRestart(current.Settings, d.assignableNow(n, d.nextAssignment(n, target)).Settings)
 	}
@@ -99,8 +99,8 @@ func (d *planner) planRestart(n spec.Node, view state.NodeView, current, target 
 	}
 	configure := state.StepConfigure.ID(n.Name)
 	held := slices.Contains(d.heldConfigs, configure)
-	if !held && !d.isDeferred(configure) {
-		s.After = d.planned(configure)
+	if !held && !d.out.isDeferred(configure) {
+		s.After = d.out.planned(configure)
 	}
 	pending := pendingRestart(current, r)
 	switch {
@@ -121,16 +121,16 @@ func (d *planner) planRestart(n spec.Node, view state.NodeView, current, target 
 	case len(needing) > 0 && held && n.Name != d.primary.Name:
 		// The standby can have these settings only after the primary's restart.
 		s.Reason = strings.Join(needing, ", ")
-		s.After = d.planned(configure)
-		d.addStep(s)
+		s.After = d.out.planned(configure)
+		d.out.addStep(s)
 		return
 	case len(needing) > 0:
 		s.Reason = strings.Join(needing, ", ")
-		if s.After = d.planned(configure); len(s.After) == 0 {
+		if s.After = d.out.planned(configure); len(s.After) == 0 {
 			s.WaitingFor = fmt.Sprintf("%s to load its configuration", n.Name)
 		}
 	case len(pending) > 0:
-		d.block(state.CodeRestartIneffective, n.Name, "PostgreSQL on node %s was restarted and still reports settings that need a restart: %s", n.Name, strings.Join(pending, ", "))
+		d.out.block(state.CodeRestartIneffective, n.Name, "PostgreSQL on node %s was restarted and still reports settings that need a restart: %s", n.Name, strings.Join(pending, ", "))
 		return
 	case d.rec.Requests[n.Name].Restart:
 		s.Reason = "an operator requested it"
@@ -140,7 +140,7 @@ func (d *planner) planRestart(n spec.Node, view state.NodeView, current, target 
 	}
 	d.scheduleRestart(n, &s)
 	d.awaitEarlierConfigs(n, &s)
-	d.addStep(s)
+	d.out.addStep(s)
 	if n.Name != d.primary.Name && !d.isGone(n.Name) {
 		d.standbyRestarts = append(d.standbyRestarts, s.ID)
 	}
@@ -163,7 +163,7 @@ func pendingRestart(current state.Assignment, r state.Report) []string {
 // configuration, or has yet to replay WAL before it can. Only afterwards is it known whether
 // that node needs a restart as well, and the restarts have to come in the order that the plan
 // has shown.
-func (d *planner) awaitEarlierConfigs(n spec.Node, s *Step) {
+func (d *restartPlanner) awaitEarlierConfigs(n spec.Node, s *Step) {
 	if s.change == nil || n.Name == d.primary.Name {
 		return
 	}
@@ -174,7 +174,7 @@ func (d *planner) awaitEarlierConfigs(n spec.Node, s *Step) {
 		view := d.obs.Nodes[other.Name]
 		loading := view.Report.LoadedSerial < d.rec.Assignments[other.Name].Serial || slices.Contains(d.awaitingReplay, other.Name)
 		if view.Running() && view.Report.Problem == nil && loading {
-			s.After = append(s.After, d.planned(state.StepConfigure.ID(other.Name))...)
+			s.After = append(s.After, d.out.planned(state.StepConfigure.ID(other.Name))...)
 		}
 	}
 }
@@ -193,7 +193,7 @@ func requestRestart(node string, a state.Assignment) *state.StateChange {
 }
 
 // interruptionBy says how clients that write notice a restart of n. It is empty when they do not.
-func (d *planner) interruptionBy(n spec.Node) string {
+func (d *cluster) interruptionBy(n spec.Node) string {
 	if n.Name == d.primary.Name {
 		const others = "clients of the primary are disconnected, writes stop until it is back"
 		if notice := pooling.ClientsNotice(d.rec.Spec); notice != "" {
@@ -213,7 +213,7 @@ func (d *planner) interruptionBy(n spec.Node) string {
 }
 
 // endedTransaction tells an operator of the oldest transaction on a server, which a restart rolls back, if it has been open for long.
-func (d *planner) endedTransaction(node string) []string {
+func (d *cluster) endedTransaction(node string) []string {
 	t := d.obs.Nodes[node].Report.Server.Transactions
 	if t.PID == 0 || t.Age < failover.LongTransaction {
 		return nil

@@ -11,9 +11,42 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// restartPlanner plans restarts and their order, and withholds the settings that depend on that order (see
+// nextAssignment). Nodes must be planned in the order in which they restart, and then orderSteps must be called.
+type restartPlanner struct {
+	*cluster
+	out     *builder
+	targets *assigner
+	// primaryFirst is set when the primary is restarted before the standbys, not after them.
+	primaryFirst bool
+
+	standbyRestarts []string            // IDs of the standbys' restart steps, in order
+	restartsNow     []string            // IDs of restart steps that begin now; at most one
+	laterRestarts   []Step              // restarts of nodes that have to be cloned first
+	heldConfigs     []string            // IDs of configure steps that wait for a restart of another node
+	held            map[string][]string // IDs of restart steps that wait for a node, by its name
+	awaitingReplay  []string            // standbys whose configure step waits only for WAL that they have yet to replay
+
+	// These lists are nil until they are first needed.
+	unhealthyNodes  []string // nodes with data that are not healthy, by node ID
+	restartingNodes []string // nodes that were told to restart and are not back, by node ID
+}
+
+// holdConfigure records that the configure step of a node waits for the restart of another node or, with
+// awaitsReplay, for the replay of that restart's WAL.
+func (d *restartPlanner) holdConfigure(node string, awaitsReplay bool) {
+	d.heldConfigs = append(d.heldConfigs, state.StepConfigure.ID(node))
+	if awaitsReplay {
+		d.awaitingReplay = append(d.awaitingReplay, node)
+	}
+}
+
+// addAfterClones queues the restart of a node that is cloned first. orderSteps adds it to the plan.
+func (d *restartPlanner) addAfterClones(s Step) { d.laterRestarts = append(d.laterRestarts, s) }
+
 // scheduleRestart makes a restart wait until it may begin: ramd restarts no server while
 // another one is being restarted or is not healthy.
-func (d *planner) scheduleRestart(n spec.Node, s *Step) {
+func (d *restartPlanner) scheduleRestart(n spec.Node, s *Step) {
 	if s.change == nil {
 		s.After = append(s.After, d.restartsBefore(n, *s)...)
 		return
@@ -35,9 +68,9 @@ func (d *planner) scheduleRestart(n spec.Node, s *Step) {
 	case other != "":
 		d.held[other] = append(d.held[other], s.ID)
 		s.WaitingFor, s.change = fmt.Sprintf("node %s to be healthy, because only one server may be down at a time", other), nil
-	case n.Name == d.primary.Name && d.plan.Revision == d.rec.Revision && d.obs.Postponed.Waits(d.obs.Now): // a new spec is tried at once
+	case n.Name == d.primary.Name && !d.out.isPreview() && d.obs.Postponed.Waits(d.obs.Now): // a new spec is tried at once
 		s.WaitingFor, s.change = fmt.Sprintf("%s, when it is tried again, because %s", d.obs.Postponed.Until.UTC().Format(time.RFC3339), d.obs.Postponed.Reason), nil
-	case len(s.After) == 0 && !(s.elective && d.closedWindow() != nil):
+	case len(s.After) == 0 && !(s.elective && d.out.closedWindow() != nil):
 		d.restartsNow = append(d.restartsNow, s.ID)
 	}
 }
@@ -45,9 +78,9 @@ func (d *planner) scheduleRestart(n spec.Node, s *Step) {
 // restartsBefore returns the IDs of the restart steps that come directly before that of n.
 // Standbys are restarted one after the other, the primary after all of them or before all of
 // them. A restart s that is not elective overtakes those that wait for a maintenance window.
-func (d *planner) restartsBefore(n spec.Node, s Step) []string {
+func (d *restartPlanner) restartsBefore(n spec.Node, s Step) []string {
 	relevant := func(ids ...string) []string {
-		return slices.DeleteFunc(d.planned(ids...), func(id string) bool { return !s.elective && d.isDeferred(id) })
+		return slices.DeleteFunc(d.out.planned(ids...), func(id string) bool { return !s.elective && d.out.isDeferred(id) })
 	}
 	standbys := relevant(d.standbyRestarts...)
 	switch {
@@ -61,14 +94,14 @@ func (d *planner) restartsBefore(n spec.Node, s Step) []string {
 
 // healthy reports whether a node's server does its job, as of the last report: the primary
 // runs, a standby streams.
-func (d *planner) healthy(n spec.Node) bool {
+func (d *restartPlanner) healthy(n spec.Node) bool {
 	view := d.obs.Nodes[n.Name]
 	return view.Running() && (n.Name == d.primary.Name || view.Follows(d.rec.Assignments[n.Name]))
 }
 
 // anotherUnhealthy returns the name of an unhealthy node other than the given one, or an empty
 // string.
-func (d *planner) anotherUnhealthy(node string) string {
+func (d *restartPlanner) anotherUnhealthy(node string) string {
 	if d.unhealthyNodes == nil {
 		d.unhealthyNodes = []string{}
 		for _, n := range d.nodes {
@@ -82,20 +115,20 @@ func (d *planner) anotherUnhealthy(node string) string {
 
 // cannotGetFirstCopy reports whether a node fails to get its first copy of the data. Nobody
 // depends on such a node, so restarts do not wait for it.
-func (d *planner) cannotGetFirstCopy(n spec.Node) bool {
+func (d *restartPlanner) cannotGetFirstCopy(n spec.Node) bool {
 	view := d.obs.Nodes[n.Name]
 	return view.Reachable && view.Report.Problem != nil && view.Report.Data.State == pg.DirAbsent && !d.inSyncSet(n.Name)
 }
 
 // inSyncSet reports whether commits may wait for the node: whether it is in any sync set that
 // counts.
-func (d *planner) inSyncSet(name string) bool {
+func (d *cluster) inSyncSet(name string) bool {
 	return slices.ContainsFunc(d.rec.Sync.All(), func(s state.SyncSet) bool { return slices.Contains(s.Members, name) })
 }
 
 // anotherRestarting returns the name of a node other than the given one that was told to
 // restart and is not back, or an empty string.
-func (d *planner) anotherRestarting(node string) string {
+func (d *restartPlanner) anotherRestarting(node string) string {
 	if d.restartingNodes == nil {
 		d.restartingNodes = []string{}
 		for _, n := range d.nodes {
@@ -110,7 +143,7 @@ func (d *planner) anotherRestarting(node string) string {
 
 // firstToAwait returns the first of names for which a restart of the given node has to wait, or an
 // empty string.
-func (d *planner) firstToAwait(names []string, node string) string {
+func (d *restartPlanner) firstToAwait(names []string, node string) string {
 	for _, name := range names {
 		if name != node && !(d.isGone(name) && d.enoughStandbysWithout(node)) {
 			return name
@@ -123,28 +156,28 @@ func (d *planner) firstToAwait(names []string, node string) string {
 // that were planned after them. A restart waits until copies that are in progress are complete,
 // because it might stop the server that they are copied from. A configure step in heldConfigs
 // waits for the restart on which it depends.
-func (d *planner) orderSteps() {
+func (d *restartPlanner) orderSteps() {
 	var copies []string
-	for _, s := range d.plan.Steps {
+	for _, s := range d.out.plan.Steps {
 		if s.Kind == state.StepClone && len(s.After) == 0 && s.WaitingFor == "" {
 			copies = append(copies, s.ID)
 		}
 	}
 	restart := state.StepRestart.ID(d.primary.Name)
 	for _, s := range d.laterRestarts {
-		s.After = append(s.After, d.planned(restart)...)
-		d.addStep(s)
+		s.After = append(s.After, d.out.planned(restart)...)
+		d.out.addStep(s)
 	}
-	for i := range d.plan.Steps {
-		s := &d.plan.Steps[i]
+	for i := range d.out.plan.Steps {
+		s := &d.out.plan.Steps[i]
 		switch {
 		case s.Kind == state.StepRestart && s.change != nil:
 			s.After = append(s.After, copies...)
 		case slices.Contains(d.heldConfigs, s.ID) && s.WaitingFor == "":
 			before := fmt.Sprintf("node %s to apply this change first", d.primary.Name)
-			s.After = d.planned(restart)
+			s.After = d.out.planned(restart)
 			if s.Node == d.primary.Name {
-				s.After, before = d.planned(d.standbyRestarts...), "the standbys to apply this change first"
+				s.After, before = d.out.planned(d.standbyRestarts...), "the standbys to apply this change first"
 			}
 			if len(s.After) == 0 {
 				s.WaitingFor = before

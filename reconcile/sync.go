@@ -13,13 +13,19 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// syncPlanner plans the changes of the sync set.
+type syncPlanner struct {
+	*cluster
+	out *builder
+}
+
 // planSync plans the sync set: the standbys for which commits wait (synchronous_standby_names).
 // A standby enters the set when it streams. It leaves when it is lost and enough others are
 // there.
 //
 // While the set changes, the old and the new one both count, as in Raft's joint consensus: a
 // failover needs standbys of each. The new set counts alone as soon as syncSetInForce is true.
-func (d *planner) planSync() {
+func (d *syncPlanner) planSync() {
 	full := d.fullSyncSet()
 	sets := d.rec.Sync
 	next, ready := d.nextSyncSet(full)
@@ -50,14 +56,14 @@ func (d *planner) planSync() {
 		s.change = &state.StateChange{Sync: &next, Assignments: []state.NodeAssignment{{Node: primary, Assignment: current}}}
 	case !sets.InForceAlone():
 	default:
-		s.After = d.planned(d.standbyStepIDs()...)
+		s.After = d.out.planned(d.standbyStepIDs()...)
 		s.WaitingFor = d.whySyncWaits(full, next, s.After)
 	}
-	d.addStep(s)
+	d.out.addStep(s)
 }
 
 // whySyncWaits says what the new sync set waits for when that is no step of the plan.
-func (d *planner) whySyncWaits(full, next state.SyncSet, after []string) string {
+func (d *syncPlanner) whySyncWaits(full, next state.SyncSet, after []string) string {
 	if len(after) > 0 {
 		return ""
 	}
@@ -70,7 +76,7 @@ func (d *planner) whySyncWaits(full, next state.SyncSet, after []string) string 
 }
 
 // fullSyncSet returns the sync set for the time when all standbys stream whose replication nobody has stopped.
-func (d *planner) fullSyncSet() state.SyncSet {
+func (d *syncPlanner) fullSyncSet() state.SyncSet {
 	set := failover.AllSyncCandidates(d.desired, d.primary.Name)
 	all := len(set.Members)
 	set.Members = slices.DeleteFunc(set.Members, func(name string) bool {
@@ -94,7 +100,7 @@ func (d *planner) fullSyncSet() state.SyncSet {
 //
 // With fewer members than replication.sync_standbys the set stays as it is and commits wait,
 // unless the spec has when_short = "degrade" and no other standby is about to stream.
-func (d *planner) nextSyncSet(full state.SyncSet) (next state.SyncSet, ready bool) {
+func (d *syncPlanner) nextSyncSet(full state.SyncSet) (next state.SyncSet, ready bool) {
 	if full.K == 0 {
 		return full, true
 	}
@@ -132,20 +138,20 @@ func (d *planner) nextSyncSet(full state.SyncSet) (next state.SyncSet, ready boo
 
 // streamsOnTimeline reports whether a standby streams on the primary's timeline. Then it has no WAL that the primary
 // lacks. One that has diverged also streams for a moment, but on the timeline of its own.
-func (d *planner) streamsOnTimeline(name string) bool {
+func (d *cluster) streamsOnTimeline(name string) bool {
 	view := d.obs.Nodes[name]
 	return view.StreamingFrom(d.rec.Assignments[name].Upstream) && view.Report.Server.Receiver.Timeline == d.obs.Nodes[d.primary.Name].Report.Server.Timeline
 }
 
 // isNamed reports whether the primary knows a standby by the name that it has in sync sets. One that was taken over has another
 // name until it connects anew.
-func (d *planner) isNamed(name string) bool {
+func (d *syncPlanner) isNamed(name string) bool {
 	return d.rec.Assignments[name].Adoption == nil || d.obs.Nodes[d.primary.Name].Report.Server.SendsTo(name)
 }
 
 // syncSetWhenShort returns the sync set while there are fewer standbys than commits have to
 // wait for. connecting is set if another one runs and may stream in a moment.
-func (d *planner) syncSetWhenShort(next state.SyncSet, remaining []string, connecting bool) (state.SyncSet, bool) {
+func (d *syncPlanner) syncSetWhenShort(next state.SyncSet, remaining []string, connecting bool) (state.SyncSet, bool) {
 	if d.desired.Replication.WhenShort == spec.WhenShortDegrade {
 		next.K = len(next.Members)
 		return next, !connecting
@@ -162,7 +168,7 @@ func (d *planner) syncSetWhenShort(next state.SyncSet, remaining []string, conne
 // standbyLost reports whether a member of the sync set will not stream soon: it does not
 // answer, reports a problem, gets a new copy, or receives no WAL while it runs or waits for WAL to
 // become consistent. A standby that restarts, or that changes its upstream, is not lost.
-func (d *planner) standbyLost(name string) bool {
+func (d *cluster) standbyLost(name string) bool {
 	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
 	r := view.Report
 	switch {
@@ -180,14 +186,14 @@ func (d *planner) standbyLost(name string) bool {
 // reported since that it runs. Without that, the primary may be lost. Its standbys receive nothing then either, and as long as the sync
 // set stays, their promises prove that they have every commit. Nor is a standby lost because a restart or a failover
 // has left it without a primary.
-func (d *planner) streamLost(name string) bool {
+func (d *cluster) streamLost(name string) bool {
 	standby, primary := d.obs.Nodes[name], d.obs.Nodes[d.primary.Name]
 	lostFor := standby.Report.NotStreamingFor + standby.SinceReport - primary.SinceReport // as of the primary's last report
 	return d.primaryTakesWrites() && !primary.NewlyWritable && standby.Report.NotStreamingFor > 0 && lostFor > state.StreamLossLimit
 }
 
 // standbyStepIDs returns the IDs of all steps that could bring a further standby into the sync set.
-func (d *planner) standbyStepIDs() []string {
+func (d *syncPlanner) standbyStepIDs() []string {
 	var ids []string
 	for _, n := range d.nodes {
 		if n.Promotable() && n.Name != d.primary.Name {
@@ -202,7 +208,7 @@ func (d *planner) standbyStepIDs() []string {
 // members of the set have flushed all WAL up to that moment (SyncEffectiveLSN). Only this set
 // acknowledges what is written later, because a walsender reads its new configuration before it
 // processes replies to WAL that it sent after the reload.
-func (d *planner) syncSetInForce(current state.Assignment, set state.SyncSet) bool {
+func (d *syncPlanner) syncSetInForce(current state.Assignment, set state.SyncSet) bool {
 	view := d.obs.Nodes[d.primary.Name]
 	r, names := view.Report, pgconf.SyncNames(set)
 	runs := view.HasApplied(current) && !r.Server.Recovery && r.SyncEffectiveLSN != 0 &&

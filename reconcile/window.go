@@ -17,7 +17,7 @@ func (p Plan) AwaitsWindow() bool {
 
 // closedWindow returns the wait for the maintenance window, or nil if a restart may begin now. The result is the same
 // for all nodes, so that the window does not change the order of restarts.
-func (d *planner) closedWindow() *state.WindowWait {
+func (d *builder) closedWindow() *state.WindowWait {
 	if !d.windowKnown {
 		windows := d.rec.Windows(d.accepted, d.obs.IgnoreWindows)
 		d.window, d.windowKnown = state.AwaitWindow(windows, d.obs.Now, d.rec.ExpectedRestart()), true
@@ -26,7 +26,7 @@ func (d *planner) closedWindow() *state.WindowWait {
 }
 
 // gate defers a disruptive step while no maintenance window is open. Every step passes through it.
-func (d *planner) gate(s *Step) {
+func (d *builder) gate(s *Step) {
 	if s.Disruption == state.DisruptsNothing || !s.elective || d.closedWindow() == nil {
 		return
 	}
@@ -39,7 +39,7 @@ func (d *planner) gate(s *Step) {
 }
 
 // deferDependents marks the steps that come after a deferred step.
-func (d *planner) deferDependents() {
+func (d *builder) deferDependents() {
 	for changed := d.plan.Window != nil; changed; {
 		changed = false
 		for i, s := range d.plan.Steps {
@@ -50,16 +50,16 @@ func (d *planner) deferDependents() {
 	}
 }
 
-func (d *planner) isDeferred(id string) bool {
+func (d *builder) isDeferred(id string) bool {
 	return d.plan.Window != nil && slices.ContainsFunc(d.plan.Steps, func(s Step) bool { return s.ID == id && s.Deferred })
 }
 
 // assignableNow returns next, the node's next assignment, without the changes that need a restart if that has to wait
 // for a window. Withholding them keeps them out of the configuration files: a server that restarts after a crash
 // does not pick them up, and a later revision can withdraw them without a restart.
-func (d *planner) assignableNow(n spec.Node, next state.Assignment) state.Assignment {
+func (d *restartPlanner) assignableNow(n spec.Node, next state.Assignment) state.Assignment {
 	view, current := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name]
-	if len(d.settingsNeedingRestart(current.Settings, next.Settings)) == 0 || d.closedWindow() == nil {
+	if len(d.settingsNeedingRestart(current.Settings, next.Settings)) == 0 || d.out.closedWindow() == nil {
 		return next
 	}
 	// The new settings may be the remedy for a server that cannot start.
@@ -77,7 +77,7 @@ func (d *planner) assignableNow(n spec.Node, next state.Assignment) state.Assign
 // restartIsRepair reports whether a running server does not work until it is restarted: it does not listen on its
 // node's address, or it is a standby that cannot replay WAL because one of its HotStandbyMinimums is below the
 // primary's. That follows a failover in the middle of a rolling restart.
-func (d *planner) restartIsRepair(n spec.Node) bool {
+func (d *restartPlanner) restartIsRepair(n spec.Node) bool {
 	return d.listensElsewhere(n) || slices.ContainsFunc(pgconf.HotStandbyMinimums, func(name string) bool {
 		least, known := d.runningOnPrimary(name)
 		have, err := strconv.ParseInt(d.obs.Nodes[n.Name].Report.Server.Settings[name], 10, 64)
@@ -86,13 +86,13 @@ func (d *planner) restartIsRepair(n spec.Node) bool {
 }
 
 // listensElsewhere reports whether a node has moved to another address, and its server still listens on the old one.
-func (d *planner) listensElsewhere(n spec.Node) bool {
+func (d *restartPlanner) listensElsewhere(n spec.Node) bool {
 	listens := d.obs.Nodes[n.Name].Report.Server.Settings[pgconf.ListenSetting]
 	return listens != "" && pgconf.ReachableAt(listens, n.Host) != n.Host
 }
 
 // disruptionBy returns the class of a step that stops the server of n.
-func (d *planner) disruptionBy(n spec.Node) state.Disruption {
+func (d *cluster) disruptionBy(n spec.Node) state.Disruption {
 	if d.interruptionBy(n) != "" {
 		return state.DisruptsWrites
 	}

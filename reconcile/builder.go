@@ -1,0 +1,99 @@
+package reconcile
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// builder holds the plan under construction. All passes add their steps through it, so that each step is classified
+// and checked against the maintenance windows.
+type builder struct {
+	*cluster
+	plan Plan
+	ids  map[string]bool // IDs of the plan's steps
+
+	// accepted is the spec as it was passed to Diff. window is valid once windowKnown is set; see closedWindow.
+	accepted    *spec.Cluster
+	window      *state.WindowWait
+	windowKnown bool
+}
+
+// newBuilder returns a builder whose plan has the changes of the spec, and no steps.
+func newBuilder(c *cluster) *builder {
+	plan := Plan{
+		Format: PlanFormat, Cluster: c.desired.Name,
+		Base:     Base{Revision: c.rec.Revision},
+		Revision: c.rec.Revision,
+		Spec:     c.desired.Digest(),
+		Changes:  []Change{}, Steps: []Step{}, Blocked: []Obstacle{}, Warnings: []string{},
+	}
+	if applied := c.rec.Spec; applied == nil || applied != c.desired && applied.Digest() != plan.Spec {
+		plan.Changes = append(plan.Changes, specChanges(applied, c.desired)...)
+		plan.Revision++
+	}
+	return &builder{cluster: c, plan: plan, ids: map[string]bool{}, accepted: c.desired}
+}
+
+// isPreview reports whether the plan is for a spec that has not been accepted yet.
+func (d *builder) isPreview() bool { return d.plan.Revision > d.rec.Revision }
+
+func (d *builder) block(code state.Code, node, format string, args ...any) {
+	d.plan.Blocked = append(d.plan.Blocked, Obstacle{Code: code, Node: node, Reason: fmt.Sprintf(format, args...)})
+}
+
+func (d *builder) addStep(s Step) {
+	classify(&s)
+	d.gate(&s)
+	if s.change != nil {
+		s.change.Revision = d.rec.Revision
+	}
+	switch s.Kind {
+	case state.StepRestart, state.StepAdopt, state.StepRelease:
+		s.Details = append(s.Details, d.endedTransaction(s.Node)...)
+	}
+	d.plan.Steps = append(d.plan.Steps, s)
+	d.ids[s.ID] = true
+}
+
+// planned returns those of ids that are steps of the plan. Step.After is made with it, so
+// that it never names a step that is already done.
+func (d *builder) planned(ids ...string) []string {
+	var found []string
+	for _, id := range ids {
+		if d.ids[id] {
+			found = append(found, id)
+		}
+	}
+	return found
+}
+
+func (d *builder) summary() Summary {
+	s := Summary{Steps: len(d.plan.Steps)}
+	for _, c := range d.plan.Changes {
+		switch c.Action {
+		case ActionCreate:
+			s.Create++
+		case ActionUpdate:
+			s.Update++
+		case ActionDestroy:
+			s.Destroy++
+		}
+		isBackup := strings.HasPrefix(c.Object, "backup ") || strings.HasPrefix(c.Object, "repository ")
+		s.Destructive = s.Destructive || c.Destroys != "" && d.protected(isBackup)
+	}
+	for _, step := range d.plan.Steps {
+		switch step.Kind {
+		case state.StepClone:
+			s.Clones++
+			s.Bytes += step.Bytes
+		case state.StepRestart, state.StepAdopt, state.StepRelease:
+			s.Restarts++
+		}
+		s.WritesInterrupted = s.WritesInterrupted || step.Interrupts != ""
+		s.Destructive = s.Destructive || step.Destroys != "" && d.protected(step.Kind == state.StepPrune)
+	}
+	return s
+}
