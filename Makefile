@@ -75,7 +75,7 @@ packages: ## deb and rpm for $(ARCHITECTURES), in bin/packages
 	done
 
 .PHONY: demo
-demo: prerequisites build ## a cluster on this machine, from nothing to a changed spec (KEEP=1 leaves it running)
+demo: prerequisites build ## a cluster on this machine, changed by git commit (KEEP=1 leaves it running)
 	@bash examples/demo.sh
 
 # The cluster tests take longest, so they start first.
@@ -92,7 +92,8 @@ PURE = $(addprefix ./reconcile,/. /backups /failover /sim /state /status)
 
 .PHONY: integration-clusters integration-race integration-stores integration-faults integration-versions integration-sim
 integration-clusters: integration-prerequisites
-	@$(RUNTESTS) -strict -tests -- $(TESTFLAGS) -parallel 8 -run '$(RUN)' -skip '^TestMainPath' ./testscripts
+	@gitea=$$(.ci/gitea.sh); \
+	  RAM_TEST_GITEA=$$gitea $(RUNTESTS) -strict -tests -- $(TESTFLAGS) -parallel 8 -run '$(RUN)' -skip '^TestMainPath' ./testscripts
 
 integration-race: integration-prerequisites
 	@CGO_ENABLED=1 $(RUNTESTS) -strict -- -race $(TESTFLAGS) -run '$(RUN)' \
@@ -159,7 +160,8 @@ golden: prerequisites ## rewrite golden files; commit only differences that you 
 bench: prerequisites ## benchmarks, clusters included; figures in bin/bench.txt, pictures in bin/images
 	@.ci/prerequisites.sh --integration || echo 'bench: only some benchmarks need these programs; continuing'
 	@mkdir -p bin
-	@go test -run '^$$' -bench '$(BENCH)' -benchtime $(BENCHTIME) -timeout $(TEST_TIMEOUT) -p 1 $(PKG) | tee bin/bench.txt | awk "$$READABLE"
+	@RAM_TEST_GITEA=$$(.ci/gitea.sh || true) \
+	  go test -run '^$$' -bench '$(BENCH)' -benchtime $(BENCHTIME) -timeout $(TEST_TIMEOUT) -p 1 $(PKG) | tee bin/bench.txt | awk "$$READABLE"
 	@go run ./testscripts/plot -out bin/images bin/bench.txt
 
 .PHONY: images
@@ -209,7 +211,7 @@ clean: ## remove what make has built
 	rm -rf bin
 
 .PHONY: prerequisites
-prerequisites: ## PostgreSQL from Debian's packages if it is missing, without a cluster of Debian's own
+prerequisites: ## PostgreSQL and git from Debian's packages if they are missing, without a cluster of Debian's own
 	@.ci/prerequisites.sh
 
 .PHONY: integration-prerequisites

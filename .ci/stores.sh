@@ -15,33 +15,8 @@ readonly nodejs=nodejs=22
 readonly azurite=3.35.0
 readonly npm_before=2026-12-26 # pins the dependencies of Azurite
 readonly fake_gcs_server=v1.56.1
-readonly cache=${XDG_CACHE_HOME:-$HOME/.cache}/ram-test/stores
 
-say() { echo "stores: $*" >&2; }
-
-find_conda() {
-  PATH=$PATH:/usr/local/bin:$HOME/.local/bin:$HOME/bin:/opt/conda/bin type -P "${MAMBA_EXE:-micromamba}" mamba conda | head -n1
-}
-
-# provide NAME COMMAND...: adds the directory NAME of the cache to the PATH. Unless it is complete, it first runs
-# the command with that directory as its first argument.
-provide() {
-  local dir=$cache/$1 installer=$2
-  shift 2
-  if [[ ! -e $dir/.complete ]]; then
-    say "installing ${dir##*/}"
-    rm -rf "$dir"
-    "$installer" "$dir" "$@" >"$cache/install.log" 2>&1 </dev/null || {
-      cat "$cache/install.log" >&2
-      say "cannot install ${dir##*/}; see the output above"
-      exit 1
-    }
-    touch "$dir/.complete"
-  fi
-  PATH=$dir/bin:$PATH
-}
-
-from_conda() { "$conda" create --yes --override-channels --channel conda-forge --prefix "$@"; }
+source "$(dirname "${BASH_SOURCE[0]}")/provide.sh" stores
 
 from_npm() { npm install --global --ignore-scripts --no-audit --no-fund --before "$npm_before" --prefix "$@"; }
 
@@ -63,10 +38,6 @@ provide_npm() {
     install --no-install-recommends nodejs npm >/dev/null </dev/null
 }
 
-mkdir -p "$cache"
-exec 9>"$cache/lock"
-flock 9
-conda=$(find_conda || true)
 if [[ $conda ]]; then
   provide "$(IFS=_ && echo "${s3_servers[*]//=/-}")" from_conda "${s3_servers[@]}"
 else

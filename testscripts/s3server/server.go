@@ -96,7 +96,10 @@ func Run(t testing.TB, command *exec.Cmd) {
 	t.Helper()
 	output := &lockedBuffer{}
 	command.Stdout, command.Stderr = output, output
-	command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	if command.SysProcAttr == nil {
+		command.SysProcAttr = &syscall.SysProcAttr{}
+	}
+	command.SysProcAttr.Pdeathsig = syscall.SIGKILL
 	started, ended := make(chan error, 1), make(chan struct{})
 	go func() {
 		defer close(ended)

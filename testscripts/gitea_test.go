@@ -1,0 +1,135 @@
+package testscripts
+
+import (
+	"encoding/pem"
+	"fmt"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/ramhq/ram/reconcile/gitsync"
+	"github.com/ramhq/ram/spec/gitrepo/gittest"
+	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/s3server"
+)
+
+// giteaStory is the cluster of TestGitea. Its interval is an hour, so only Gitea's webhook starts a fetch.
+type giteaStory struct {
+	*gitCluster
+	gitea *gitea
+	// common holds the attributes of the source block that do not depend on the transport.
+	common string
+}
+
+func TestGitea(t *testing.T) {
+	t.Parallel()
+	repo := gittest.New(t)
+	server := startGitea(t, repo)
+	secret := filepath.Join(t.TempDir(), "webhook.secret")
+	server.must(os.WriteFile(secret, []byte(webhookSecret+"\n"), 0o600))
+	s := cluster.Spec{Nodes: abc, Parameters: `work_mem = "5MB"`}
+	s.Cluster = fmt.Sprintf("notify \"gitea\" {\nformat = \"gitea\"\nurl = %q\ntoken_file = %q\n}\n",
+		server.httpURL+"/api/v1"+giteaRepo, server.token)
+	g := giteaStory{
+		&gitCluster{Cluster: cluster.New(t, ""), repo: repo, spec: s}, server,
+		fmt.Sprintf("branch = \"main\"\ninterval = \"1h\"\nwebhook_secret_file = %q\n", secret),
+	}
+	g.source = server.sshSource() + g.common
+
+	g.Part("empty hosts fetch over SSH with a deploy key", func(t *testing.T) {
+		first := g.push("create the cluster")
+		g.startFromGit(server.sshURL, server.sshFlags()...)
+		g.wait(first)
+		g.awaitCommitStatus(first, "success")
+		mustContain(t, g.CtlOK("notify", "test"), "200")
+	})
+	g.Part("a push is applied after the webhook", g.webhook)
+	g.Part("an invalid commit gets a failure status", g.invalid)
+	g.Part("a merged pull request is pending until it is approved", g.pullRequest)
+	g.Part("a commit switches to HTTPS with an access token", g.https)
+}
+
+// push commits the current spec, pushes it to the branch main, and returns the ID of the commit.
+func (g giteaStory) push(subject string) string {
+	commit := g.commit(subject)
+	g.repo.Git("push", "--quiet", "origin", "main")
+	return commit
+}
+
+// awaitCommitStatus waits until Gitea shows a state for a commit, and returns the description.
+func (g giteaStory) awaitCommitStatus(commit, want string) string {
+	g.T().Helper()
+	var combined struct {
+		Statuses []struct{ Context, Status, Description string }
+	}
+	g.Until("Gitea shows the status "+want, cluster.Patience, func() bool {
+		g.gitea.call("GET", giteaRepo+"/commits/"+commit+"/status", nil, &combined)
+		s := combined.Statuses
+		return len(s) == 1 && s[0].Context == "ram/"+cluster.Name && s[0].Status == want
+	})
+	return combined.Statuses[0].Description
+}
+
+func (g giteaStory) webhook(t *testing.T) {
+	follower := abc[(slices.Index(abc, g.Leader())+1)%len(abc)]
+	g.gitea.copyFile(filepath.Join(g.StateDir(follower), "ca.crt"), "ca.crt")
+	g.gitea.call("POST", giteaRepo+"/hooks", object{
+		"type": "gitea", "active": true, "events": []string{"push"},
+		"config": object{"url": "https://" + g.Addr(follower) + "/api/v1/source/webhook", "content_type": "json", "secret": webhookSecret},
+	}, nil)
+	g.spec.Parameters = `work_mem = "6MB"`
+	commit := g.push("raise work_mem")
+	g.wait(commit)
+	checkShown(t, g.Cluster, "work_mem", everywhere("6MB"))
+	g.awaitCommitStatus(commit, "success")
+}
+
+func (g giteaStory) invalid(t *testing.T) {
+	g.blocks = "nonsense {}\n"
+	bad := g.push("add an unknown block")
+	mustContain(t, g.awaitCommitStatus(bad, "failure"), gitSpecDir+"/cluster.hcl")
+	g.blocks = "slot \"cdc\" {}\n"
+	good := g.push("add a slot instead")
+	g.wait(good)
+	g.awaitCommitStatus(good, "success")
+	g.awaitCommitStatus(bad, "failure")
+}
+
+func (g giteaStory) pullRequest(t *testing.T) {
+	g.blocks = ""
+	g.commit("drop the slot")
+	g.repo.Git("push", "--quiet", "origin", "main:drop-slot")
+	s3server.Await(t, func() error { // Gitea registers the branch in the background
+		return g.gitea.try("POST", giteaRepo+"/pulls", object{"title": "Drop the slot", "head": "drop-slot", "base": "main"}, nil)
+	})
+	s3server.Await(t, func() error { // and checks for conflicts in the background
+		return g.gitea.try("POST", giteaRepo+"/pulls/1/merge", object{"Do": "merge"}, nil)
+	})
+	g.repo.Git("pull", "--quiet", "--ff-only", "origin", "main")
+	merge := g.repo.Git("rev-parse", "HEAD")
+	g.awaitSource(gitsync.AwaitingApproval, "destroys replication slot cdc")
+	mustContain(t, g.awaitCommitStatus(merge, "pending"), "approv")
+	g.CtlOK("source", "approve", merge, "--auto-approve")
+	g.wait(merge)
+	g.awaitCommitStatus(merge, "success")
+	mustContain(t, g.CtlOK("history"), "Drop the slot")
+}
+
+func (g giteaStory) https(t *testing.T) {
+	backend, _ := url.Parse(g.gitea.httpURL)
+	front := httptest.NewTLSServer(httputil.NewSingleHostReverseProxy(backend))
+	g.gitea.t.Cleanup(front.Close)
+	ca := filepath.Join(g.gitea.t.TempDir(), "ca.pem")
+	g.gitea.must(os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: front.Certificate().Raw}), 0o600))
+	g.source = fmt.Sprintf("url = %q\ntoken_file = %q\nca_file = %q\n", front.URL+"/ops/databases.git", g.gitea.token, ca) + g.common
+	g.wait(g.push("fetch over HTTPS"))
+
+	g.gitea.must(os.Remove(g.gitea.deployKey))
+	g.spec.Parameters = `work_mem = "7MB"`
+	g.wait(g.push("raise work_mem again"))
+	checkShown(t, g.Cluster, "work_mem", everywhere("7MB"))
+}
