@@ -1,12 +1,12 @@
 #!/bin/bash
-# make demo: a cluster on this machine, from nothing to a changed spec. It uses a
-# copy of quickstart.hcl, cleans up after itself, and leaves the cluster running
-# with KEEP=1. It wants ramd and ramctrl in bin (make build) and PostgreSQL.
+# make demo: a cluster on this machine that follows a Git repository with a copy of
+# quickstart.hcl. The script removes both at its end, unless KEEP=1 is set. It needs
+# ramd and ramctrl in bin (make build), PostgreSQL and git.
 set -euo pipefail
 
 readonly home=$(cd "$(dirname "$0")/.." && pwd)
 PATH=$home/bin:$PATH
-work=    # directory of the copy
+work=    # the Git repository
 cluster= # its name
 net=     # the first three numbers of its addresses
 trying=  # set while something may run
@@ -55,6 +55,14 @@ apply() {
     awk 'run { print; fflush(); next } { plan = plan $0 "\n" } /^Plan:/ { run = 1; print "(the same plan)" } END { if (!run) printf "%s", plan }'
 }
 
+# commit SUBJECT commits the spec, and waits until the cluster has applied it.
+commit() {
+  run git commit --all --message "$1"
+  run ramctrl source sync
+  show 'ramctrl wait --commit "$(git rev-parse HEAD)" --timeout 2m'
+  ramctrl wait --commit "$(git rev-parse HEAD)" --timeout 2m
+}
+
 # sql runs psql on the primary, or with --node on another, without the blank lines
 # at the end.
 sql() {
@@ -92,23 +100,42 @@ place() {
   fail "no addresses from 127.0.0.11 to 127.0.49.14 are free; see what runs with: ramctrl dev status"
 }
 
-# prepare makes the copy of the quickstart, fitted to this machine.
+# prepare creates the repository, with a copy of the quickstart that is adapted to this
+# machine and has a source block.
 prepare() {
-  local installed version
+  local installed version parent=${TMPDIR:-/tmp}
+  type -P git >/dev/null || fail "git is missing; run make prerequisites"
   type -P ramd ramctrl >/dev/null || fail "ramd and ramctrl are missing; run make build, or make demo"
   installed=$(versions)
   [[ $installed ]] || fail "PostgreSQL is missing; run make prerequisites, or install the server of any version from 13 to 19"
   version=$(sed -nE 's/^ *version *= *([0-9]+).*/\1/p' "$home/examples/quickstart.hcl")
   grep -qx "$version" <<<"$installed" || version=${installed%%$'\n'*}
   place
-  work=$(mktemp -d "${TMPDIR:-/tmp}/ram-demo.XXXXXX")
+  # A ramd that is root runs git as the user nobody, who must be able to read the repository.
+  if ((EUID == 0)); then parent=/tmp; fi
+  work=$(mktemp -d "$parent/ram-demo.XXXXXX")
+  if ((EUID == 0)); then chmod 755 "$work"; fi
   cd "$work"
   sed -E -e "s/^( *version *=) *[0-9]+/\1 $version/" -e "s/cluster \"demo\"/cluster \"$cluster\"/" \
     -e "s/127\.0\.0\.(1[1-4])/$net.\1/" -e '1,/^$/ { /ramctrl dev up/s,examples/,, }' \
     "$home/examples/quickstart.hcl" >quickstart.hcl
+  sed -i '/^cluster /r /dev/stdin' quickstart.hcl <<SOURCE
+  # The cluster applies the commits of this branch.
+  source "git" {
+    url    = "file://$PWD"
+    branch = "main"
+    path   = "quickstart.hcl"
+  }
+
+SOURCE
   say "A copy of examples/quickstart.hcl in $work, for PostgreSQL $version:" "$faint"
   sed -n '/^cluster/,$p' quickstart.hcl
-  say "$plain"
+  printf '%s' "$plain"
+  run git init --quiet --initial-branch=main
+  git config user.name 'Demo User'
+  git config user.email demo@example.org
+  run git add quickstart.hcl
+  run git commit --message 'Create the cluster'
 }
 
 # cleanup runs however the demo ends.
@@ -137,13 +164,14 @@ cleanup() {
 }
 
 kept() {
-  heading 'It goes on running'
-  say 'Look at it, with:' '' \
+  heading 'The cluster keeps running'
+  say 'To use it:' '' \
     "  cd $work && PATH=$home/bin:\$PATH" \
     "  eval \"\$(ramctrl dev env $cluster)\"" \
     '  ramctrl status --watch' \
-    '  ramctrl psql' '' \
-    'and when done:' '' \
+    '  ramctrl psql' \
+    '  $EDITOR quickstart.hcl && git commit --all && ramctrl source sync' '' \
+    'To remove it:' '' \
     "  ramctrl dev down $cluster && rm -r $work"
 }
 
@@ -185,13 +213,14 @@ arrived() {
 
 main() {
   local began=$SECONDS other old pid
-  unset "${!RAM_@}" "${!RAMD_@}" "${!PG@}"
-  export PSQLRC=/dev/null PAGER=cat
+  unset "${!RAM_@}" "${!RAMD_@}" "${!PG@}" "${!GIT_@}"
+  export PSQLRC=/dev/null PAGER=cat GIT_CONFIG_GLOBAL=/dev/null GIT_CONFIG_NOSYSTEM=1
+  umask 022
   trap cleanup EXIT
   trap 'exit 130' INT
   trap 'exit 143' TERM HUP
 
-  heading 'A spec: one file says what the cluster is'
+  heading 'The spec: one file in Git describes the cluster'
   prepare
 
   heading 'Three daemons, which on real hosts are three machines'
@@ -202,25 +231,27 @@ main() {
   show 'eval "$(ramctrl dev env quickstart.hcl)"'
   eval "$(ramctrl dev env quickstart.hcl)"
 
-  heading 'The plan: what would be done, and why'
+  heading 'The plan shows each step and its reason'
   run ramctrl plan quickstart.hcl
 
-  heading 'Apply: the daemons do it'
+  heading 'The first apply creates the cluster, which then follows the branch'
   apply
   run ramctrl status
 
-  heading 'Rows go in at the primary and come out at a standby'
+  heading 'Rows are replicated from the primary to the standbys'
   other=$(standby)
   sql -- -c "create table rams (name text); insert into rams values ('Dolly'), ('Shaun'), ('Timmy')"
   arrived "$other"
   sql --node "$other" -- -c "select name, pg_is_in_recovery() as on_a_standby from rams"
-  say '' 'A standby takes no writes:'
+  say '' 'A standby is read-only:'
   sql --node "$other" -- -c "delete from rams" || true
 
-  heading 'A changed file is a changed cluster'
+  heading 'A commit changes the cluster'
   run sed -i 's/"8MB"/"16MB"/' quickstart.hcl
-  run ramctrl plan quickstart.hcl
-  apply
+  say '' 'This plan needs no cluster, so it also works in a pull request:'
+  run ramctrl plan --base HEAD quickstart.hcl
+  say '' 'The cluster fetches once a minute. A webhook or source sync makes it fetch at once.'
+  commit 'Raise work_mem'
   sql --node "$other" -- -c "show work_mem"
 
   heading 'The primary is killed'
@@ -235,16 +266,19 @@ main() {
   settled
   run ramctrl status
 
-  heading 'A fourth node'
+  heading 'A commit adds a fourth node'
   show "edit quickstart.hcl: node \"d\" { host = \"$net.14\" }"
   sed -i '$d' quickstart.hcl
   printf '\n  node "d" {\n    host = "%s.14"\n  }\n}\n' "$net" >>quickstart.hcl
   run ramctrl dev up quickstart.hcl | sed '/^$/d; /^Next:/,$d'
   run ramctrl plan quickstart.hcl
-  apply
+  commit 'Add node d'
   arrived d 4
   sql --node d -- -c "select count(*) as rams_on_d from rams"
   run ramctrl status
+
+  heading 'The history shows the commits and their authors'
+  run ramctrl history
 
   heading "Done in $((SECONDS - began)) seconds"
 }
