@@ -40,6 +40,18 @@ install_package() {
   rm "$root/usr/sbin/policy-rc.d"
 }
 
+# commit_spec moves the spec into a repository, of which each machine gets a copy, and points the service to it.
+commit_spec() {
+  local git=(git -C "$root/srv/databases" -c user.name=ram -c user.email=ram@example.org -c commit.gpgSign=false)
+  mkdir -p "$root/srv/databases"
+  mv "$root/etc/ram/orders.hcl" "$root/srv/databases/"
+  "${git[@]}" init --quiet --initial-branch=main
+  "${git[@]}" add orders.hcl
+  "${git[@]}" commit --quiet --message 'Create the cluster'
+  chmod -R a+rX "$root/srv/databases"
+  printf 'RAMD_GIT_URL=file:///srv/databases\nRAMD_GIT_PATH=orders.hcl\n' >"$root/etc/ram/orders.env"
+}
+
 # make_machines gives each machine a root directory, which shares what it does not change, and a place in a network.
 make_machines() {
   umount "$root"
@@ -167,6 +179,12 @@ main() {
   install_package >"$work/log" 2>&1 || { cat "$work/log" >&2; fail "the package cannot be installed"; }
   cat >"$root/etc/ram/orders.hcl" <<'SPEC'
 cluster "orders" {
+  source "git" {
+    url    = "file:///srv/databases"
+    branch = "main"
+    path   = "orders.hcl"
+  }
+
   postgres {
     version    = 15
     parameters = { shared_buffers = "16MB" }
@@ -185,6 +203,7 @@ cluster "orders" {
   }
 }
 SPEC
+  commit_spec
   chroot "$root" ramctrl keygen /etc/ram/orders.key
   mkdir -p "$root/etc/systemd/system/ramd@.service.d"
   printf '[Service]\nWatchdogSec=2s\n' >"$root/etc/systemd/system/ramd@.service.d/soon.conf"
@@ -192,8 +211,8 @@ SPEC
   boot a b c || return 0
   for name in a b c; do on "$name" systemctl enable -q --now ramd@orders || fail "the service does not start"; done
   for _ in $(seq 100); do [[ ! -e $work/a/root$data/admin.token ]] || break; sleep 0.1; done
-  on a ramctrl apply --auto-approve /etc/ram/orders.hcl >"$work/log" 2>&1 ||
-    { cat "$work/log" >&2; fail "the spec cannot be applied"; }
+  on a ramctrl wait --commit "$(on a git -C /srv/databases rev-parse HEAD)" --timeout 3m >"$work/log" 2>&1 ||
+    { cat "$work/log" >&2; fail "the commit is not applied; does the unit let ramd run git?"; }
   answers /primary || fail "machine a is not the primary"
   on b curl -s -f -o /dev/null --cacert "${data%/a}/b/ca.crt" https://10.77.2.1:8080/primary || fail "curl does not accept the certificate of machine a"
   # The token stays in a file of curl's, as it should not be an argument.
@@ -250,7 +269,7 @@ SPEC
   on a systemctl start ramd@orders
   on a dpkg --purge ram >"$work/log" 2>&1 || { cat "$work/log" >&2; fail "the package cannot be removed"; }
   [[ ! -e $work/a/root$data/postgres/postmaster.pid ]] || fail "PostgreSQL runs without ram after the removal"
-  [[ -e $work/a/root$data/postgres/PG_VERSION && -e $work/a/root/etc/ram/orders.hcl ]] || fail "the removal has deleted data"
+  [[ -e $work/a/root$data/postgres/PG_VERSION && -e $work/a/root/etc/ram/orders.env ]] || fail "the removal has deleted data"
   say "the removal shut PostgreSQL down and left the data"
 }
 

@@ -15,12 +15,17 @@ description: |-
   ramd runs on every host and makes PostgreSQL match the spec of the cluster:
   replication, failover, backups and settings. ramctrl plans and applies
   changes.
+# For the Git source: git, its SSH and HTTPS transports, and ssh-keygen, which verifies SSH signatures.
+depends:
+  - git
+  - openssh-client
+  - ca-certificates
 recommends:
   - postgresql
   - logrotate
-# For clusters with poolers. Debian's package starts a PgBouncer of its own, which others do not need.
 suggests:
-  - pgbouncer
+  - pgbouncer # for clusters with poolers; Debian's package starts a PgBouncer that other clusters do not need
+  - gnupg # for commits with OpenPGP signatures
 scripts:
   postinstall: cmd/packages/postinstall.sh
   preremove: cmd/packages/preremove.sh
@@ -65,6 +70,13 @@ contents:
   - { src: cmd/packages/needrestart.conf, dst: /etc/needrestart/conf.d/ram.conf, type: config, packager: deb }
 overrides:
   rpm:
+    depends:
+      - git-core
+      - openssh-clients
+      - ca-certificates
+    suggests:
+      - pgbouncer
+      - gnupg2
     recommends:
       - postgresql-server
       - logrotate

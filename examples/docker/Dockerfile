@@ -34,7 +34,7 @@ RUN groupadd --gid 999 postgres \
  && mkdir -p /etc/postgresql-common/createcluster.d \
  && echo 'create_main_cluster = false' >/etc/postgresql-common/createcluster.d/ram.conf \
  && apt-get update \
- && apt-get install -y --no-install-recommends postgresql-17 tini \
+ && apt-get install -y --no-install-recommends postgresql-17 tini git openssh-client ca-certificates \
  && rm -rf /var/lib/apt/lists/* /usr/lib/*/libLLVM* /usr/lib/postgresql/*/lib/llvmjit* \
  && install -d -m 0700 -o postgres -g postgres /var/lib/ram /var/lib/ram-key
 COPY --from=build /out/ /usr/bin/
