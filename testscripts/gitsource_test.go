@@ -112,7 +112,7 @@ type fakeForge struct {
 
 const forgeToken, webhookSecret = "forge-token", "webhook-secret"
 
-func newFakeForge(t *testing.T, repo *gittest.Repo) *fakeForge {
+func newFakeForge(t testing.TB, repo *gittest.Repo) *fakeForge {
 	f, backend := &fakeForge{}, repo.Handler(forgeToken)
 	f.git = httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {

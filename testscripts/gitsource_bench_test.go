@@ -1,0 +1,177 @@
+package testscripts
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ramhq/ram/spec"
+	"github.com/ramhq/ram/spec/gitrepo/gittest"
+	"github.com/ramhq/ram/testscripts/cluster"
+)
+
+// newUnpolledCluster returns a cluster whose interval is so long that only requests start a fetch.
+func newUnpolledCluster(b *testing.B, repo *gittest.Repo, source string) *gitCluster {
+	return &gitCluster{
+		Cluster: cluster.New(b, ""), repo: repo, spec: cluster.Spec{Nodes: abc, Swift: true},
+		source: source + "branch = \"main\"\ninterval = \"1h\"\n",
+	}
+}
+
+// followOverHTTPS starts a cluster that follows a forge.
+func followOverHTTPS(b *testing.B, repo *gittest.Repo, forge *fakeForge) *gitCluster {
+	g := newUnpolledCluster(b, repo, fmt.Sprintf("url = %q\ntoken_file = %q\nca_file = %q\nwebhook_secret_file = %q\n",
+		forge.url(), forge.token, forge.ca, forge.key))
+	first := g.commit("create the cluster")
+	g.startFromGit(forge.url(), "--git-token-file", forge.token, "--git-ca-file", forge.ca)
+	g.wait(first)
+	return g
+}
+
+// BenchmarkPushToApplied compares two ways to apply a commit that needs a reload, in turns on one cluster of three nodes:
+// a webhook and ramctrl wait, and git fetch and ramctrl apply. Both begin when the server has the commit, and fetch over
+// HTTPS. It reports the medians and their ratio. The checkout between git fetch and ramctrl apply is not counted.
+func BenchmarkPushToApplied(b *testing.B) {
+	const turns = 15
+	for b.Loop() {
+		repo, clone := gittest.New(b), gittest.New(b)
+		forge := newFakeForge(b, repo)
+		g := followOverHTTPS(b, repo, forge)
+		b.Setenv("GIT_SSL_CAINFO", forge.ca)
+		clone.Git("remote", "add", "origin", strings.Replace(forge.url(), "://", "://git:"+forgeToken+"@", 1))
+		clone.Git("fetch", "--quiet")
+		var webhook, manual []time.Duration
+		for i := range 2 * turns {
+			value := fmt.Sprintf("%dMB", 10+i)
+			g.spec.Parameters = fmt.Sprintf("work_mem = %q", value)
+			commit := g.commit("set work_mem to " + value)
+			g.AwaitConverged()
+			leader := g.Leader()
+			time.Sleep(time.Second + time.Duration(i)*37*time.Millisecond) // begins at another phase of ramd's timers
+			if i%2 == 0 {
+				webhook = append(webhook, elapsed(func() { sendWebhook(b, g.Addr(leader)); g.wait(commit) }))
+			} else {
+				fetch := elapsed(func() { clone.Git("fetch", "--quiet") })
+				clone.Git("checkout", "--quiet", commit)
+				manual = append(manual, fetch+elapsed(func() { g.CtlOK("apply", filepath.Join(clone.Dir, gitSpecDir), "--auto-approve") }))
+			}
+			for _, node := range abc {
+				if got := g.Query(node, "SHOW work_mem"); !slices.Equal(got, []string{value}) {
+					b.Fatalf("work_mem on %s is %v, want %s", node, got, value)
+				}
+			}
+		}
+		slices.Sort(webhook)
+		slices.Sort(manual)
+		b.ReportMetric(webhook[turns/2].Seconds(), "s-webhook")
+		b.ReportMetric(manual[turns/2].Seconds(), "s-manual")
+		b.ReportMetric(webhook[turns/2].Seconds()/manual[turns/2].Seconds(), "ratio")
+		b.ReportMetric(0, "ns/op")
+	}
+}
+
+func elapsed(f func()) time.Duration {
+	begun := time.Now()
+	f()
+	return time.Since(begun)
+}
+
+func sendWebhook(b *testing.B, address string) {
+	request, _ := http.NewRequestWithContext(b.Context(), http.MethodPost, "http://"+address+"/api/v1/source/webhook", nil)
+	request.Header.Set("X-Gitlab-Token", webhookSecret)
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		b.Fatal(err)
+	}
+	response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		b.Fatalf("the webhook returned %s", response.Status)
+	}
+}
+
+// BenchmarkPolling measures the processor time that a fetch without new commits adds to the leader's ramd, including git
+// and its children. It reports the time per fetch, and its share of a core in percent at the default interval.
+func BenchmarkPolling(b *testing.B) {
+	b.Run("https", func(b *testing.B) {
+		for b.Loop() {
+			repo := gittest.New(b)
+			forge := newFakeForge(b, repo)
+			// Without a ca_file, git loads all CA certificates of the system.
+			system, err := os.ReadFile("/etc/ssl/certs/ca-certificates.crt")
+			if err != nil {
+				b.Skip(err)
+			}
+			own, _ := os.ReadFile(forge.ca)
+			if err := os.WriteFile(forge.ca, append(system, own...), 0o600); err != nil {
+				b.Fatal(err)
+			}
+			reportPolling(b, followOverHTTPS(b, repo, forge))
+		}
+	})
+	b.Run("ssh", func(b *testing.B) {
+		for b.Loop() {
+			repo := gittest.New(b)
+			server := startGitea(b, repo)
+			g := newUnpolledCluster(b, repo, server.sshSource())
+			first := g.commit("create the cluster")
+			repo.Git("push", "--quiet", "origin", "main")
+			g.startFromGit(server.sshURL, server.sshFlags()...)
+			g.wait(first)
+			reportPolling(b, g)
+		}
+	})
+}
+
+// reportPolling alternates between turns with and without a fetch. The request that starts the fetch counts as its cost.
+func reportPolling(b *testing.B, g *gitCluster) {
+	const fetches, turn = 12, time.Second
+	g.AwaitConverged()
+	time.Sleep(5 * time.Second) // the leadership moves away from the primary's host
+	leader := g.Leader()
+	pid := g.FindProcess(leader, "ramd", "start").PID
+	used := func() time.Duration { return cpuOf(b, pid) + cpuOfChildren(b, pid) }
+	var withFetch, without time.Duration
+	measure := func(fetch bool) time.Duration {
+		before, begun := used(), time.Now()
+		if fetch {
+			if err := g.AskAs(g.Token(), leader, http.MethodPost, "/source/sync", struct{}{}, &struct{}{}); err != nil {
+				b.Fatal(err)
+			}
+		}
+		time.Sleep(turn)
+		after := used()
+		if s, err := g.StatusOf(leader); err != nil || s.Source.FetchedAt.After(begun) != fetch || g.Leader() != leader {
+			b.Fatalf("the turn is invalid, perhaps because the machine is busy: fetch %t, source %+v, error %v", fetch, s.Source, err)
+		}
+		return after - before
+	}
+	for range fetches {
+		withFetch += measure(true)
+		without += measure(false)
+	}
+	each := (withFetch - without).Seconds() / fetches
+	b.ReportMetric(each*1000, "ms-cpu/fetch")
+	b.ReportMetric(each/spec.NewSource().Interval.Std().Seconds()*100, "%cpu")
+	b.ReportMetric(0, "ns/op")
+}
+
+// cpuOfChildren returns the processor time of the descendants of a process that have ended and were waited for.
+//
+// See https://man7.org/linux/man-pages/man5/proc_pid_stat.5.html.
+func cpuOfChildren(b *testing.B, pid int) time.Duration {
+	const tick = 10 * time.Millisecond // USER_HZ
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	if err != nil {
+		b.Fatal(err)
+	}
+	fields := strings.Fields(string(text[strings.LastIndexByte(string(text), ')')+1:])) // from field 3
+	user, _ := strconv.Atoi(fields[16-3])
+	system, _ := strconv.Atoi(fields[17-3])
+	return time.Duration(user+system) * tick
+}
