@@ -10,7 +10,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Patroni's synchronous_mode is when_short = "degrade".
+// Patroni's synchronous_mode is on_standby_loss = "degrade".
 func TestDegradingPrimaryStaysSynchronousWhileItHasStandbys(t *testing.T) {
 	for _, lost := range []bool{false, true} {
 		c := newAdoption(t)

@@ -149,8 +149,8 @@ func TestExistingClusterIsTakenOverStandbysFirst(t *testing.T) {
 	}
 	order = slices.DeleteFunc(order, func(s string) bool { return s == "" })
 	want := []string{
-		"take-over/b", "take-over/c", "take-over/a", // one after the other
-		"take-over/a",             // records the system identifier
+		"adopt/b", "adopt/c", "adopt/a", // one after the other
+		"adopt/a",                 // records the system identifier
 		"configure/b configure/c", // replication by ram's own role and slots
 		"configure/a",             // drops the former slots
 		"configure/a",             // forgets them
@@ -196,7 +196,7 @@ func TestNewRunComesWithTheCorrectedSettings(t *testing.T) {
 	corrected := *c.rec.Spec
 	corrected.Postgres.Parameters = map[string]string{"work_mem": "8MB"}
 	c.propose(state.Command{AcceptSpec: &state.AcceptSpec{
-		Base: c.rec.Revision, Spec: &corrected, Trigger: state.TriggerApply, Steps: []state.RunStep{{ID: "take-over/b"}},
+		Base: c.rec.Revision, Spec: &corrected, Trigger: state.TriggerApply, Steps: []state.RunStep{{ID: "adopt/b"}},
 	}})
 	if now := c.rec.Assignments["b"]; !now.Equal(before) {
 		t.Fatalf("the agent heard of the run before the settings: %+v", now.Adoption)
@@ -210,7 +210,7 @@ func TestNewRunComesWithTheCorrectedSettings(t *testing.T) {
 // A reload says nothing of a take-over that has failed. If it counted as another attempt, clients would notice the next failure.
 func TestOnlyAppliedSpecsRepeatATakeOver(t *testing.T) {
 	c := newAdoption(t)
-	steps := []state.RunStep{{ID: "take-over/b"}}
+	steps := []state.RunStep{{ID: "adopt/b"}}
 	c.propose(state.Command{AcceptSpec: &state.AcceptSpec{Base: c.rec.Revision, Spec: c.rec.Spec, Trigger: state.TriggerApply, Steps: steps}})
 	c.lead()
 	applied := c.rec.Assignments["b"].Adoption.Run

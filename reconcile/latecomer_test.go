@@ -44,14 +44,14 @@ func TestStandbyIsTakenOverAfterItsPrimary(t *testing.T) {
 	var order []string
 	for range 20 {
 		order = append(order, c.lead()...)
-		if slices.Contains(order, "take-over/c") && c.obs.Nodes["c"].Report.Data.Generation == 0 {
-			if again := c.lead(); slices.Contains(again, "take-over/c") || slices.Contains(again, "clone/c") {
+		if slices.Contains(order, "adopt/c") && c.obs.Nodes["c"].Report.Data.Generation == 0 {
+			if again := c.lead(); slices.Contains(again, "adopt/c") || slices.Contains(again, "clone/c") {
 				t.Fatalf("the agent gets another assignment before it has done anything: %q", again)
 			}
 		}
 		c.act()
 	}
-	if !slices.Contains(order, "take-over/c") || slices.Contains(order, "clone/c") {
+	if !slices.Contains(order, "adopt/c") || slices.Contains(order, "clone/c") {
 		t.Errorf("steps: %q", order)
 	}
 	if plan := reconcile.Diff(c.rec.Spec, c.rec, c.obs); !plan.Empty() || len(plan.Blocked) > 0 {
@@ -103,7 +103,7 @@ func TestPlanNamesTheTransactionThatATakeOverEnds(t *testing.T) {
 				named = append(named, s.ID)
 			}
 		}
-		if got := slices.Equal(named, []string{"take-over/a"}); got != want || !want && len(named) > 0 {
+		if got := slices.Equal(named, []string{"adopt/a"}); got != want || !want && len(named) > 0 {
 			t.Errorf("after %s, it is named at %q", age, named)
 		}
 	}

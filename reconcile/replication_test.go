@@ -70,7 +70,7 @@ func TestAStandbyWhoseReplicationIsStoppedIsLeftAlone(t *testing.T) {
 }
 
 func TestNothingIsPlannedForCommitsWhenTheOnlyStandbyIsStopped(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b; when_short=degrade")
+	w := reconciletest.SettledWorld(t, "a b; on_standby_loss=degrade")
 	stopped, err := state.Transition(w.Record, state.Command{SetReplication: &state.SetReplication{Node: "b", Stopped: true}})
 	if err != nil {
 		t.Fatal(err)
@@ -91,7 +91,7 @@ func TestWhoseReplicationMayBeStopped(t *testing.T) {
 		{"a b c w(witness)", "", "w", "is a witness"},
 		{"a b c", "b idle", "c", "commits would wait for ever"},
 		{"a b", "", "b", "commits would wait for ever"},
-		{"a b; when_short=degrade", "", "b", ""},
+		{"a b; on_standby_loss=degrade", "", "b", ""},
 		{"a b; async", "", "b", ""},
 		{"a b c; k=2", "", "c", "commits would wait for ever"},
 	} {

@@ -99,7 +99,7 @@ func (d *syncPlanner) fullSyncSet() state.SyncSet {
 // current set stream that commits wait.
 //
 // With fewer members than replication.sync_standbys the set stays as it is and commits wait,
-// unless the spec has when_short = "degrade" and no other standby is about to stream.
+// unless the spec has on_standby_loss = "degrade" and no other standby is about to stream.
 func (d *syncPlanner) nextSyncSet(full state.SyncSet) (next state.SyncSet, ready bool) {
 	if full.K == 0 {
 		return full, true
@@ -260,6 +260,6 @@ func WhyReplicationGoesOn(rec *state.Record, obs state.Observed, node string) st
 	if left >= r.SyncStandbys {
 		return ""
 	}
-	return fmt.Sprintf("commits would wait for ever: replication.sync_standbys is %d, and without node %s there would be %s. Have another standby stream first, or allow that with when_short = \"degrade\" in the spec",
+	return fmt.Sprintf("commits would wait for ever: replication.sync_standbys is %d, and without node %s there would be %s. Have another standby stream first, or allow that with on_standby_loss = \"degrade\" in the spec",
 		r.SyncStandbys, node, state.Count(left, "standby"))
 }

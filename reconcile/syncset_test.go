@@ -13,7 +13,7 @@ import (
 
 // Both standbys had failed, so that commits waited for no standby.
 func TestADegradedSyncSetGrowsWithEachStandbyThatReturns(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c; k=2; when_short=degrade")
+	w := reconciletest.SettledWorld(t, "a b c; k=2; on_standby_loss=degrade")
 	rec := *w.Record
 	rec.Sync = state.SyncState{}
 	for seenText, want := range map[string]*state.SyncSet{
@@ -68,17 +68,17 @@ func TestTheFirstSyncSetIsReplacedAsSoonAsCommitsWait(t *testing.T) {
 			nil,
 		},
 		{
-			"commits wait for no fewer standbys while one is about to stream", "a b c d; k=2; when_short=degrade", "b silent 1m; d idle",
+			"commits wait for no fewer standbys while one is about to stream", "a b c d; k=2; on_standby_loss=degrade", "b silent 1m; d idle",
 			state.SyncSet{K: 2, Members: []string{"b", "c"}},
 			nil,
 		},
 		{
-			"they do when it does not", "a b c d; k=2; when_short=degrade", "b silent 1m; d idle, apart 3s",
+			"they do when it does not", "a b c d; k=2; on_standby_loss=degrade", "b silent 1m; d idle, apart 3s",
 			state.SyncSet{K: 2, Members: []string{"b", "c"}},
 			&state.SyncSet{K: 1, Members: []string{"c"}},
 		},
 		{
-			"they do not go on without any", "a b c; when_short=degrade", "b silent 1m; c idle",
+			"they do not go on without any", "a b c; on_standby_loss=degrade", "b silent 1m; c idle",
 			state.SyncSet{K: 1, Members: []string{"b"}},
 			nil,
 		},
@@ -96,7 +96,7 @@ func TestTheFirstSyncSetIsReplacedAsSoonAsCommitsWait(t *testing.T) {
 
 // A standby that has diverged has to be rewound, which may take long.
 func TestADegradedSyncSetWaitsForNoStandbyThatHasDiverged(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c d; k=2; when_short=degrade")
+	w := reconciletest.SettledWorld(t, "a b c d; k=2; on_standby_loss=degrade")
 	rec, obs := *w.Record, reconciletest.Observe(t, w, "b silent 1m; d idle")
 	rec.Sync = state.SyncState{Current: state.SyncSet{K: 2, Members: []string{"b", "c"}}}
 	a := obs.Nodes["a"]
@@ -109,7 +109,7 @@ func TestADegradedSyncSetWaitsForNoStandbyThatHasDiverged(t *testing.T) {
 
 // With a long detect, the standbys report that they receive nothing before the primary counts as lost.
 func TestTheSyncSetStaysWhileThePrimaryMayBeLost(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c; when_short=degrade")
+	w := reconciletest.SettledWorld(t, "a b c; on_standby_loss=degrade")
 	obs := reconciletest.Observe(t, w, "b idle, apart 4s; c idle, apart 4s")
 	a := obs.Nodes["a"]
 	for since, want := range map[time.Duration]*state.SyncSet{
@@ -126,7 +126,7 @@ func TestTheSyncSetStaysWhileThePrimaryMayBeLost(t *testing.T) {
 
 // The time for which the primary was down is not the fault of its standbys.
 func TestASlowRestartOfThePrimaryDoesNotDegradeTheSyncSet(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c; when_short=degrade")
+	w := reconciletest.SettledWorld(t, "a b c; on_standby_loss=degrade")
 	obs := reconciletest.Observe(t, w, "b idle, apart 30s; c idle, apart 30s")
 	a := obs.Nodes["a"]
 	var senders state.WALSenders

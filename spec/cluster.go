@@ -220,7 +220,7 @@ type Replication struct {
 	// failover may lose acknowledged writes.
 	//
 	// Allowed: "wait", "degrade"
-	WhenShort WhenShort `json:"when_short"`
+	WhenShort WhenShort `json:"on_standby_loss"`
 	// MaxLag is how much WAL a standby may lack and still be promoted automatically in async mode.
 	// This is the most that a failover loses; "0" permits no loss.
 	MaxLag pg.Bytes `json:"max_lag"`

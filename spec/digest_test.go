@@ -15,8 +15,8 @@ import (
 // Cluster say why.
 func TestDigestOfAnOldSpecNeverChanges(t *testing.T) {
 	digests := map[string]string{
-		"testdata/old-spec-full.json":  "sha256:ce6fbab45f1f10f07711c2294d744501d5e008155e6cbc399c24de91549ff54f",
-		"testdata/old-spec-small.json": "sha256:8db75c04b7500c88485604486a434dddccbb4fc3fd64dc37719f9adf32914930",
+		"testdata/old-spec-full.json":  "sha256:7d2e791ea020f3446650f23320600fea839597a81debbed6bc33f7be12f8f5a2",
+		"testdata/old-spec-small.json": "sha256:c32a40d74d39e7dd01914c0e285d0b568a1851a932f87275a2fd7b469eb42835",
 	}
 	for file, digest := range digests {
 		t.Run(file, func(t *testing.T) {

@@ -48,10 +48,10 @@ type Pooler struct {
 	// Allowed: "100ms" to "1m"
 	HoldTimeout Duration `json:"hold_timeout"`
 	// HoldTimeoutAction is what a planned change does when transactions of the poolers' clients take longer than HoldTimeout.
-	// "terminate" ends them. "give_up" changes nothing and lets all clients go on: ramctrl switchover fails, and whatever else needs the
+	// "terminate" ends them. "fail" changes nothing and lets all clients go on: ramctrl switchover fails, and whatever else needs the
 	// change tries again later. Clients that are connected to PostgreSQL itself are not waited for.
 	//
-	// Allowed: "terminate", "give_up"
+	// Allowed: "terminate", "fail"
 	//
 	// Default: "terminate"
 	HoldTimeoutAction HoldTimeoutAction `json:"hold_timeout_action,omitempty"`
@@ -80,7 +80,7 @@ const (
 	// HoldTerminate ends the transactions.
 	HoldTerminate HoldTimeoutAction = "terminate"
 	// HoldGiveUp gives up the change.
-	HoldGiveUp HoldTimeoutAction = "give_up"
+	HoldGiveUp HoldTimeoutAction = "fail"
 )
 
 // PoolMode says how long a client keeps its connection to PostgreSQL.
@@ -137,7 +137,7 @@ func (c *Cluster) validatePooler(p *problems) {
 	}
 	switch action := pooler.HoldTimeoutAction; {
 	case action != "" && action != HoldTerminate && action != HoldGiveUp:
-		p.errorf("pooler.hold_timeout_action", `write "terminate" or "give_up"`, "%q is not what a planned change can do about transactions", string(action))
+		p.errorf("pooler.hold_timeout_action", `write "terminate" or "fail"`, "%q is not what a planned change can do about transactions", string(action))
 	case action == HoldGiveUp && pooler.Mode == PoolSessions:
 		p.errorf("pooler.hold_timeout_action", `remove it, or write mode = "transaction"`, "in session mode, planned changes end the connections of clients and wait for no transaction")
 	}

@@ -106,7 +106,7 @@ func (c *Cluster) AdviceForTwoVoters() string {
 	case r.Mode == ModeAsync || r.WhenShort == WhenShortDegrade:
 		return witness + ". Then writes go on when one host is lost"
 	}
-	return witness + `. Then writes go on when one host is lost, if the replication block has when_short = "degrade"`
+	return witness + `. Then writes go on when one host is lost, if the replication block has on_standby_loss = "degrade"`
 }
 
 type namedPort struct {

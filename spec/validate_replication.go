@@ -13,8 +13,8 @@ func (c *Cluster) validateReplication(p *problems) {
 			"%q is not a replication mode", r.Mode)
 	}
 	if !slices.Contains([]WhenShort{WhenShortWait, WhenShortDegrade}, r.WhenShort) {
-		p.errorf("replication.when_short", `write "wait" to block commits until enough standbys are back, or "degrade" to continue with fewer`,
-			"%q is not a value of when_short", r.WhenShort)
+		p.errorf("replication.on_standby_loss", `write "wait" to block commits until enough standbys are back, or "degrade" to continue with fewer`,
+			"%q is not a value of on_standby_loss", r.WhenShort)
 	}
 	if r.MaxLag < 0 {
 		p.errorf("replication.max_lag", `write "0" to forbid loss`, "max_lag is negative")

@@ -358,8 +358,8 @@ func restoreInPlace(t *testing.T, dir, url string, was history) {
 	owner := ownerOf(t, dir)
 	c := begun(t, backedUp(alone, repositoryAt(url)+"bootstrap {\n  restore {\n    repository = \"main\"\n  }\n}\n"))
 	holds(t, c, was.last)
-	c.CtlFails([]string{"belongs to another cluster", "ramctrl backup takeover"}, "backup", "create")
-	c.CtlOK("backup", "takeover", "--auto-approve")
+	c.CtlFails([]string{"belongs to another cluster", "ramctrl backup claim"}, "backup", "create")
+	c.CtlOK("backup", "claim", "--auto-approve")
 	archived(c)
 	second := backUp(c)
 	var ids []string

@@ -545,5 +545,5 @@ func (g gitStory) rebuild(t *testing.T) {
 	if got := g.Query(primaryOf(g.Cluster), "SELECT word FROM survivor"); !slices.Equal(got, []string{"restored"}) {
 		t.Errorf("the new cluster has %v", got)
 	}
-	g.CtlOK("backup", "takeover", "--auto-approve")
+	g.CtlOK("backup", "claim", "--auto-approve")
 }

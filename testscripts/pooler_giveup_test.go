@@ -12,7 +12,7 @@ import (
 func changesAreGivenUp(c *cluster.Cluster) func(t *testing.T) {
 	return func(t *testing.T) {
 		patient := pooled
-		patient.Cluster = "  pooler {\n    hold_timeout        = \"5s\"\n    hold_timeout_action = \"give_up\"\n  }\n"
+		patient.Cluster = "  pooler {\n    hold_timeout        = \"5s\"\n    hold_timeout_action = \"fail\"\n  }\n"
 		c.Apply(patient.String())
 		defer c.Apply(pooled.String())
 		before := c.AwaitConverged()

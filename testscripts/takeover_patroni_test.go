@@ -42,7 +42,7 @@ func TestClusterUnderPatroniIsTakenOver(t *testing.T) {
 		}
 	})
 	patroni.Pause("a")
-	checkImported(t, c, imported, []string{"synchronous_standby_names"}, `node "a" {`, `node "b" {`, `node "c" {`, "health = 8008", `when_short = "degrade"`)
+	checkImported(t, c, imported, []string{"synchronous_standby_names"}, `node "a" {`, `node "b" {`, `node "c" {`, "health = 8008", `on_standby_loss = "degrade"`)
 	if strings.Contains(imported, "slot ") {
 		t.Error("a slot of Patroni is taken for one of another program")
 	}

@@ -241,7 +241,7 @@ func (p *previewer) checkSyncStandbys(primary string) {
 	}
 	effect := "writes will wait until more do"
 	if r.WhenShort == spec.WhenShortDegrade {
-		effect = "writes will be acknowledged without them (when_short is degrade), and may be lost in another failover"
+		effect = "writes will be acknowledged without them (on_standby_loss is degrade), and may be lost in another failover"
 	}
 	available := "no standby"
 	if standbys > 0 {

@@ -165,10 +165,10 @@ func TestPreviewPredicts(t *testing.T) {
 			},
 		},
 		{
-			name: "writes do not wait if when_short is degrade", spec: "a b", seen: "a silent", ask: "failover", prepare: degradeAllowed,
+			name: "writes do not wait if on_standby_loss is degrade", spec: "a b", seen: "a silent", ask: "failover", prepare: degradeAllowed,
 			want: []string{
 				"a -> b",
-				"warning: sync_standbys is 1, but no standby would replicate from b: writes will be acknowledged without them (when_short is degrade), and may be lost in another failover",
+				"warning: sync_standbys is 1, but no standby would replicate from b: writes will be acknowledged without them (on_standby_loss is degrade), and may be lost in another failover",
 			},
 		},
 		{
@@ -187,7 +187,7 @@ func TestPreviewPredicts(t *testing.T) {
 			},
 		},
 		{
-			name: "with when_short = degrade, writes may be lost", spec: "a b c", seen: "a silent", ask: "failover", prepare: reconciletest.AllowDegraded,
+			name: "with on_standby_loss = degrade, writes may be lost", spec: "a b c", seen: "a silent", ask: "failover", prepare: reconciletest.AllowDegraded,
 			want: []string{
 				"a -> b",
 				"loss: only what a wrote after its last heartbeat, an unknown amount",

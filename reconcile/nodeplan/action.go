@@ -69,7 +69,7 @@ type ActionKind string
 const (
 	ActNone           ActionKind = ""
 	ActInit           ActionKind = "init"            // initdb
-	ActAdopt          ActionKind = "take-over"       // restart a server that somebody else has started, with ramd's configuration
+	ActAdopt          ActionKind = "adopt"           // restart a server that somebody else has started, with ramd's configuration
 	ActGiveBack       ActionKind = "give-back"       // start such a server again as it was, because it did not start
 	ActMakeWay        ActionKind = "make-way"        // leave such a server stopped, for a standby to take its place
 	ActEndManager     ActionKind = "end-manager"     // end the Patroni or repmgrd from which the server was taken over

@@ -6,8 +6,8 @@ const promotedOutside = "fail: PostgreSQL is a primary now, and ram was to take 
 
 func TestNextActionTowardsAServerThatExists(t *testing.T) {
 	checkActions(t, []actionRule{
-		{"to take over a server that exists", "existing", "outside", "take-over"},
-		{"to take over a standby when the primary is ram's already", "taken-over-standby", "outside", "take-over"},
+		{"to take over a server that exists", "existing", "outside", "adopt"},
+		{"to take over a standby when the primary is ram's already", "taken-over-standby", "outside", "adopt"},
 		{"not to replace its data when somebody has stopped it", "taken-over-standby", "outside stopped", "fail: PostgreSQL does not run: start it as you did before, because ramd has to log in to take it over"},
 		{"to go on with a take-over that was interrupted before the stop", "existing", "unguarded", "stop"},
 		{"to go on with a take-over that was interrupted after the stop", "existing", "unwritten stopped", "write"},
@@ -28,7 +28,7 @@ func TestNextActionTowardsAServerThatExists(t *testing.T) {
 		{"nor to rewind it", "existing-standby", "writable was-primary stopped", promotedOutside},
 		{"not to take over as the primary what is a standby now", "existing", "outside recovering", "fail: PostgreSQL is a standby now, and ram was to take it over as the primary: ram leaves it alone. Make it the primary again, as you did before"},
 		{"nor to promote it", "existing", "unguarded recovering", "fail: PostgreSQL is a standby now, and ram was to take it over as the primary: ram leaves it alone. Make it the primary again, as you did before"},
-		{"to stop a primary whose place a standby takes", "making-way", "outside", "take-over"},
+		{"to stop a primary whose place a standby takes", "making-way", "outside", "adopt"},
 		{"also when that was interrupted", "making-way", "unguarded", "stop"},
 		{"to say that it has stopped", "making-way", "unsettled stopped", "make-way"},
 		{"and to leave it so", "making-way", "stopped", ""},

@@ -25,7 +25,7 @@ func PauseRecord(rec *state.Record) { rec.Pause = &state.Pause{By: "ann"} }
 // WithoutSyncQuorum removes the sync sets, so that commits wait for no standby.
 func WithoutSyncQuorum(rec *state.Record) { rec.Sync = state.SyncState{} }
 
-// AllowDegraded sets when_short to degrade and removes the sync sets.
+// AllowDegraded sets on_standby_loss to degrade and removes the sync sets.
 func AllowDegraded(rec *state.Record) {
 	c := *rec.Spec
 	c.Replication.WhenShort = spec.WhenShortDegrade

@@ -106,7 +106,7 @@ func parseClause(c *spec.Cluster, clause string) error {
 		return err
 	case key == "version":
 		c.Postgres.Version, _ = strconv.Atoi(value)
-	case key == "when_short":
+	case key == "on_standby_loss":
 		c.Replication.WhenShort = spec.WhenShort(value)
 	case key == "k":
 		k, err := strconv.Atoi(value)

@@ -24,7 +24,7 @@ type FailoverInput struct {
 	AcceptLoss bool `json:"accept_data_loss,omitempty"`
 
 	Mode      spec.Mode      `json:"mode"`
-	WhenShort spec.WhenShort `json:"when_short"`
+	WhenShort spec.WhenShort `json:"on_standby_loss"`
 	MaxLag    pg.Bytes       `json:"max_lag"`
 	// SyncSets are the sync sets of the old primary's term that count.
 	SyncSets []SyncSet `json:"sync_sets"`

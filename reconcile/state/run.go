@@ -12,7 +12,7 @@ const (
 	StepVoter      StepKind = "voter"      // a member gains or loses its vote
 	StepMove       StepKind = "move"       // a member's address changes
 	StepInit       StepKind = "init"       // initdb on the first primary
-	StepAdopt      StepKind = "take-over"  // a server that runs outside of ram is restarted in place
+	StepAdopt      StepKind = "adopt"      // a server that runs outside of ram is restarted in place
 	StepRelease    StepKind = "release"    // a server is restarted in place, and is not ram's any more
 	StepClone      StepKind = "clone"      // a data directory is copied from the upstream
 	StepConfigure  StepKind = "configure"  // files are written and loaded

@@ -204,7 +204,7 @@ func TestStatusWarns(t *testing.T) {
 		want             string
 	}{
 		{"of writes that wait because of an operator", "a b c", "b silent; c idle; a without-sender b", stopped, "WRITES WAIT: commits need 1 of b, c, and 0 of them replicate: start the others, or see their notes above. An operator has stopped the replication to c, until ramctrl replication start c"},
-		{"of synchronous replication that is off", "a b c", "", reconciletest.AllowDegraded, "SYNCHRONOUS REPLICATION IS OFF: commits wait for no standby (when_short is degrade)"},
+		{"of synchronous replication that is off", "a b c", "", reconciletest.AllowDegraded, "SYNCHRONOUS REPLICATION IS OFF: commits wait for no standby (on_standby_loss is degrade)"},
 		{"of synchronous replication that is not on yet", "a b c", "", reconciletest.WithoutSyncQuorum, "SYNCHRONOUS REPLICATION IS NOT ON YET"},
 		{"of too few synchronous standbys", "a b c", "", two, "SYNCHRONOUS REPLICATION IS REDUCED: commits wait for 1 standby, but sync_standbys is 2"},
 		{"of nothing in async mode", "a b c; async", "", reconciletest.WithoutSyncQuorum, ""},

@@ -148,7 +148,7 @@ func readReplication(b *block, r *spec.Replication) (syncWritten bool) {
 	mode, whenShort := string(r.Mode), string(r.WhenShort)
 	b.text("mode", &mode)
 	syncWritten = b.integer("sync_standbys", &r.SyncStandbys)
-	b.text("when_short", &whenShort)
+	b.text("on_standby_loss", &whenShort)
 	b.size("max_lag", &r.MaxLag)
 	b.boolean("drop_undeclared_slots", &r.DropUndeclaredSlots)
 	r.Mode, r.WhenShort = spec.Mode(mode), spec.WhenShort(whenShort)

@@ -97,7 +97,7 @@ func TestFaultsWitnesses(t *testing.T) {
 		watch.Check()
 	})
 	c.Part("degrade: both standbys lost, writes go on without the guarantee until they are back", func(*testing.T) {
-		s.Cluster = "  replication { when_short = \"degrade\" }\n"
+		s.Cluster = "  replication { on_standby_loss = \"degrade\" }\n"
 		c.UseSpec(s)
 		c.Apply("")
 		primary := c.settled()

@@ -202,7 +202,7 @@ func (r recoveryResult) show(out io.Writer) {
 		"Remove the nodes that will not return from the spec, and run ramctrl apply --allow-destroy.",
 	}
 	if r.record.Spec != nil && len(r.record.Spec.Repositories) > 0 {
-		next = append(next, "Run ramctrl backup takeover. Until then no WAL is archived and no backup is stored, because the repository belongs to the lost cluster.")
+		next = append(next, "Run ramctrl backup claim. Until then no WAL is archived and no backup is stored, because the repository belongs to the lost cluster.")
 	}
 	section(out, "Next:", next)
 }

@@ -301,7 +301,7 @@ func TestRecoveryNamesTheRepositoryThatBelongsToTheLostCluster(t *testing.T) {
 		r.record.Spec = &spec.Cluster{Repositories: repositories}
 		var out bytes.Buffer
 		recoveryResult{recovery: r}.show(&out)
-		if got, want := strings.Contains(out.String(), "Run ramctrl backup takeover"), len(repositories) > 0; got != want {
+		if got, want := strings.Contains(out.String(), "Run ramctrl backup claim"), len(repositories) > 0; got != want {
 			t.Errorf("with %d repositories:\n%s", len(repositories), out.String())
 		}
 	}

@@ -13,7 +13,7 @@ import (
 const walCommand = "wal"
 
 const walUsage = `usage: ramd wal push --socket PATH FILE
-       ramd wal fetch --socket PATH [--must-know] FILE TO`
+       ramd wal fetch --socket PATH [--strict] FILE TO`
 
 // runWAL runs "ramd wal push" and "ramd wal fetch". They are not cobra commands, because PostgreSQL
 // defines their exit codes and because they are started very often.
@@ -26,7 +26,7 @@ func runWAL(args []string, stderr io.Writer) int {
 	flags.SetOutput(stderr)
 	flags.Usage = func() { fmt.Fprintln(stderr, walUsage) }
 	socket := flags.String("socket", "", "socket of the ramd on this node")
-	mustKnow := flags.Bool("must-know", false, "if the archive cannot be reached, stop PostgreSQL instead of reporting that the file does not exist")
+	strict := flags.Bool("strict", false, "if the archive cannot be reached, stop PostgreSQL instead of reporting that the file does not exist")
 	if flags.Parse(args[1:]) != nil {
 		return exitUsage
 	}
@@ -35,7 +35,7 @@ func runWAL(args []string, stderr io.Writer) int {
 	case args[0] == "push" && len(files) == 1:
 		return wal.PushVia(*socket, files[0], stderr)
 	case args[0] == "fetch" && len(files) == 2:
-		return wal.FetchVia(*socket, files[0], files[1], *mustKnow, stderr)
+		return wal.FetchVia(*socket, files[0], files[1], *strict, stderr)
 	}
 	flags.Usage()
 	return exitUsage

@@ -21,7 +21,7 @@ const (
 
 const (
 	dialTimeout = 5 * time.Second
-	// A client with --must-know tries again after each retryInterval, until retryTimeout.
+	// A client with --strict tries again after each retryInterval, until retryTimeout.
 	retryTimeout  = time.Minute
 	retryInterval = 500 * time.Millisecond
 )

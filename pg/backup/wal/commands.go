@@ -72,7 +72,7 @@ func RestoreCommand(ramd, socket, flag string) string {
 // assume the end of the WAL and end recovery before the target. A server that was stopped in this
 // way continues its recovery after the next start.
 func RecoveryCommand(ramd, socket string) string {
-	return "exec " + quote(ramd) + " wal fetch --must-know --socket " + quote(socket) + ` %f "%p"`
+	return "exec " + quote(ramd) + " wal fetch --strict --socket " + quote(socket) + ` %f "%p"`
 }
 
 // quote returns a path as one word for the shell, without placeholders for PostgreSQL.

@@ -49,7 +49,7 @@ func TestMain(m *testing.M) {
 // runClient parses the arguments that ArchiveCommand, RestoreCommand and RecoveryCommand write.
 func runClient(args []string) int {
 	mustKnow := false
-	if args[0] == "fetch" && args[1] == "--must-know" {
+	if args[0] == "fetch" && args[1] == "--strict" {
 		mustKnow = true
 		args = append(args[:1], args[2:]...)
 	}

@@ -73,9 +73,9 @@ func TestExitCodesOfFetch(t *testing.T) {
 		mustKnow bool
 	}{
 		{"fetched", content, 0, "", false},
-		{"fetched with --must-know", content, 0, "", true},
+		{"fetched with --strict", content, 0, "", true},
 		{"missing prints nothing", func(context.Context, string) (*os.File, error) { return nil, ErrNotFound }, 1, "", false},
-		{"missing is a valid answer with --must-know", func(context.Context, string) (*os.File, error) { return nil, ErrNotFound }, 1, "", true},
+		{"missing is a valid answer with --strict", func(context.Context, string) (*os.File, error) { return nil, ErrNotFound }, 1, "", true},
 		{"unknown", func(context.Context, string) (*os.File, error) { return nil, errors.New("no route to host") }, 1, "no route to host", false},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
@@ -249,7 +249,7 @@ func TestCommandsAreQuotedForPostgreSQLAndTheShell(t *testing.T) {
 	const asked = "wal fetch --socket DIR/sock%p " + "000000010000000000000001 pg_wal/RECOVERYXLOG"
 	check(RestoreCommand(ramd, socket, ""), asked, 0)
 	check(RestoreCommand(ramd, socket, flag), asked, 0)
-	check(RecoveryCommand(ramd, socket), "wal fetch --must-know --socket DIR/sock%p 000000010000000000000001 pg_wal/RECOVERYXLOG", 0)
+	check(RecoveryCommand(ramd, socket), "wal fetch --strict --socket DIR/sock%p 000000010000000000000001 pg_wal/RECOVERYXLOG", 0)
 	restoreSwitch := NewRestoreSwitch(sysuser.User{}, flag)
 	for range 2 {
 		if err := restoreSwitch.Disable(); err != nil || !restoreSwitch.Disabled() {

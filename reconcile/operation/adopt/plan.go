@@ -234,7 +234,7 @@ func (d *planner) logicalSlotsWithout(standby string) (names []string) {
 }
 
 // standbysToWaitFor returns Adoption.SyncStandbys of the primary that is taken over. Commits wait as before if the spec wants
-// that too. With when_short = "degrade", they do not wait for standbys that are lost.
+// that too. With on_standby_loss = "degrade", they do not wait for standbys that are lost.
 func (d *planner) standbysToWaitFor(current state.Assignment) int {
 	r, server := d.desired.Replication, d.obs.Nodes[d.primary.Name].Report.Server
 	switch {

@@ -77,7 +77,7 @@ func (d *planner) planRelease() {
 		return
 	}
 	if d.in.Preview && d.desired.Replication.WhenShort == spec.WhenShortDegrade && d.rec.Sync.Target().K > 0 {
-		d.Warnings = append(d.Warnings, `replication.when_short = "degrade" ends with the release: if too few standbys replicate afterwards, commits wait until somebody changes synchronous_standby_names`)
+		d.Warnings = append(d.Warnings, `replication.on_standby_loss = "degrade" ends with the release: if too few standbys replicate afterwards, commits wait until somebody changes synchronous_standby_names`)
 	}
 	var standbys []spec.Node
 	for _, n := range spec.NodesByID(d.desired.Nodes) {

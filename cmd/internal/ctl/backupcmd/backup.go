@@ -37,7 +37,7 @@ name their IDs. If the spec has several repositories, name one with --repository
 	}
 	cmd.AddCommand(
 		a.createCommand(), a.listCommand(), a.showCommand(), a.verifyCommand(), a.restoreCommand(), a.pointCommand(),
-		a.deleteCommand(), a.cancelCommand(), a.jobsCommand(), a.keygenCommand(), a.takeoverCommand(),
+		a.deleteCommand(), a.cancelCommand(), a.jobsCommand(), a.keygenCommand(), a.claimCommand(),
 	)
 	return cmd
 }

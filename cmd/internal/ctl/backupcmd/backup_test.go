@@ -234,7 +234,7 @@ func TestCompletionOfBackupsJobsAndSpecNames(t *testing.T) {
 		"backup create --from ":          {"standby", "primary", "a", "b"},
 		"backup create --schedule ":      {"daily"},
 		"backup verify latest ":          nil,
-		"backup ":                        {"cancel", "create", "delete", "jobs", "keygen", "list", "point", "restore", "show", "takeover", "verify"},
+		"backup ":                        {"cancel", "claim", "create", "delete", "jobs", "keygen", "list", "point", "restore", "show", "verify"},
 	} {
 		words := append([]string{"__complete"}, strings.Split(args, " ")...)
 		got := ctltest.Operator{Cluster: f}.Run(t.Context(), words...)
@@ -271,7 +271,7 @@ func TestTakeoverNeedsConfirmation(t *testing.T) {
 		t.Run(rule.name, func(t *testing.T) {
 			f := newCluster(t)
 			f.Always("POST /backup/takeover", rule.found)
-			got := ctltest.Operator{Cluster: f}.Run(context.Background(), append([]string{"backup", "takeover"}, rule.args...)...)
+			got := ctltest.Operator{Cluster: f}.Run(context.Background(), append([]string{"backup", "claim"}, rule.args...)...)
 			if got.Code != rule.code || !strings.Contains(got.Stdout+got.Stderr, rule.output) {
 				t.Errorf("exit code %d\n%s%s", got.Code, got.Stdout, got.Stderr)
 			}

@@ -98,7 +98,7 @@ func wayToPatroni(c *spec.Cluster, nodes []api.NodeInfo, primary string) string 
 	}
 	text = append(text, "\n4. When the list shows "+ready+", let Patroni act.", on(primary, patronictl+" list"), on(primary, patronictl+" resume"))
 	if synchronous && c.Replication.WhenShort == spec.WhenShortDegrade {
-		text = append(text, "\n5. Until now, commits wait if no standby is left. As when_short = \"degrade\" has it, they no longer do after this:",
+		text = append(text, "\n5. Until now, commits wait if no standby is left. As on_standby_loss = \"degrade\" has it, they no longer do after this:",
 			on(primary, patronictl+" edit-config --force -s synchronous_mode_strict=false"))
 	}
 	text = append(text, "\nThen remove the package ram. Keep /var/lib/ram as long as a data directory is in it.")

@@ -10,22 +10,22 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/names"
 )
 
-func (a app) takeoverCommand() *cobra.Command {
+func (a app) claimCommand() *cobra.Command {
 	var approve bool
 	var repository string
 	cmd := &cobra.Command{
-		Use:   "takeover",
-		Short: "Take over the repository of a cluster that no longer exists",
+		Use:   "claim",
+		Short: "Claim the repository of a cluster that no longer exists",
 		Long: `A repository belongs to one cluster, and only that cluster writes to it. A cluster that
 was created from a backup (bootstrap) has the same origin as the cluster that took the
-backup. It may take over the repository once the other cluster is gone for good. From
+backup. It may claim the repository once the other cluster is gone for good. From
 then on the former owner is refused. If it still runs, it can no longer archive its WAL,
 which then fills its disk.
 
 If a repository was emptied on purpose, ramd takes it for a file system that is not
 mounted. This command lets the cluster use it again.`,
-		Example: `  ramctrl backup takeover
-  ramctrl backup takeover --repository main --auto-approve`,
+		Example: `  ramctrl backup claim
+  ramctrl backup claim --repository main --auto-approve`,
 		Args: cobra.NoArgs,
 	}
 	cmd.Flags().BoolVar(&approve, "auto-approve", false, "do not ask for confirmation")
@@ -43,7 +43,7 @@ mounted. This command lets the cluster use it again.`,
 		if found.Own {
 			return a.showOwner(found, "already belongs to this cluster")
 		}
-		question := fmt.Sprintf("Repository %s belongs to cluster %q (id %q) since %s.\nIs that cluster gone for good, and should this one take over the repository?",
+		question := fmt.Sprintf("Repository %s belongs to cluster %q (id %q) since %s.\nIs that cluster gone for good, and should this one claim the repository?",
 			found.Repository, found.Cluster, found.ClusterID, found.Since.Local().Format("2006-01-02 15:04:05"))
 		if found.ClusterID == "" {
 			question = fmt.Sprintf("Repository %s is empty and belongs to no cluster.\nShould this cluster use it again?", found.Repository)
