@@ -102,7 +102,7 @@ func BenchmarkPolling(b *testing.B) {
 		for b.Loop() {
 			repo := gittest.New(b)
 			forge := newFakeForge(b, repo)
-			// Without a ca_file, git loads all CA certificates of the system.
+			// Without a ca_file, git loads this file for every fetch.
 			system, err := os.ReadFile("/etc/ssl/certs/ca-certificates.crt")
 			if err != nil {
 				b.Skip(err)

@@ -111,10 +111,7 @@ func (m *Mirror) fetch(ctx context.Context, remote Remote) error {
 		return err
 	}
 	defer os.RemoveAll(home)
-	repo := m.with("HOME="+home, "GIT_SSH_COMMAND="+remote.sshCommand())
-	if len(remote.CA) > 0 {
-		repo = repo.with("GIT_SSL_CAINFO=" + filepath.Join(home, "ca.pem"))
-	}
+	repo := m.with(append(remote.caEnv(home), "HOME="+home, "GIT_SSH_COMMAND="+remote.sshCommand())...)
 	before, _ := m.scan()
 	err = m.limitSize(ctx, cmp.Or(remote.MaxBytes, DefaultMaxBytes), func(ctx context.Context) error {
 		_, err := repo.git(ctx, args...)
@@ -207,6 +204,26 @@ func (r Remote) files() map[string][]byte {
 		".gitconfig": []byte(config), "ca.pem": r.CA, "known_hosts": r.KnownHosts,
 		"key": append(slices.Clip(bytes.TrimSpace(r.SSHKey)), '\n'), // ssh rejects a key without the final newline
 	}
+}
+
+// systemCAFile has all CA certificates of the system on Debian and its derivatives.
+const systemCAFile = "/etc/ssl/certs/ca-certificates.crt"
+
+// caEnv returns the environment that makes git trust one file of CA certificates, or nil to keep its defaults.
+//
+// libcurl trusts a file and a directory, and setting one keeps the default of the other. Debian's default directory would
+// add the system's certificates to CA, and loading its three copies of each would be most of the cost of a fetch.
+//
+// See https://curl.se/libcurl/c/CURLOPT_CAPATH.html.
+func (r Remote) caEnv(home string) []string {
+	file := filepath.Join(home, "ca.pem")
+	if len(r.CA) == 0 {
+		if _, err := os.Stat(systemCAFile); err != nil {
+			return nil
+		}
+		file = systemCAFile
+	}
+	return []string{"GIT_SSL_CAINFO=" + file, "GIT_SSL_CAPATH=" + filepath.Join(home, emptyDir)}
 }
 
 // sshCommand returns a shell command that contains nothing from the Remote.

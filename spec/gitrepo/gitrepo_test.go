@@ -1,7 +1,10 @@
 package gitrepo
 
 import (
+	"crypto/ed25519"
 	"crypto/rand"
+	"crypto/x509"
+	"crypto/x509/pkix"
 	"encoding/pem"
 	"errors"
 	"io/fs"
@@ -127,6 +130,28 @@ func TestFetchOverHTTPS(t *testing.T) {
 	if left, _ := os.ReadDir(m.tmp); len(left) > 0 {
 		t.Errorf("credentials were left in %v", left)
 	}
+}
+
+func TestCAReplacesTheDirectoryOfTheSystem(t *testing.T) {
+	origin, m := gittest.New(t), newMirror(t)
+	origin.Commit("first")
+	server := httptest.NewTLSServer(origin.Handler(""))
+	defer server.Close()
+	encode := func(der []byte) []byte { return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}) }
+	system := gittest.TempDir(t) // stands in for the default that is compiled into libcurl
+	must(t, os.WriteFile(filepath.Join(system, "server.pem"), encode(server.Certificate().Raw), 0o644))
+	m.env = append(m.env, "GIT_SSL_CAPATH="+system)
+
+	public, private, err := ed25519.GenerateKey(nil)
+	must(t, err)
+	template := &x509.Certificate{IsCA: true, BasicConstraintsValid: true, Subject: pkix.Name{CommonName: "another CA"}}
+	other, err := x509.CreateCertificate(rand.Reader, template, template, public, private)
+	must(t, err)
+	_, _, err = m.Fetch(t.Context(), Remote{URL: server.URL + "/.git", CA: encode(other)})
+	if err == nil || !strings.Contains(err.Error(), "certificate") {
+		t.Errorf("got error %v, want one about the server's certificate", err)
+	}
+	fetch(t, m, Remote{URL: server.URL + "/.git", CA: encode(server.Certificate().Raw)})
 }
 
 func TestFetchRecovers(t *testing.T) {

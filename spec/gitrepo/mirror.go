@@ -98,11 +98,16 @@ func (m *Mirror) own(path string) error {
 	return os.Lchown(path, int(m.user.Uid), int(m.user.Gid))
 }
 
+// emptyDir is the name of an empty directory in each home directory.
+const emptyDir = "empty"
+
 // home creates a home directory with the given files for one command. Only the user of git can read it.
 func (m *Mirror) home(files map[string][]byte) (dir string, err error) {
 	if dir, err = m.TempDir(); err != nil {
 		return "", err
 	}
+	empty := filepath.Join(dir, emptyDir)
+	err = errors.Join(os.Mkdir(empty, 0o700), m.own(empty))
 	for name, content := range files {
 		path := filepath.Join(dir, name)
 		err = errors.Join(err, os.WriteFile(path, content, 0o600), m.own(path))
