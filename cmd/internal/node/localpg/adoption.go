@@ -24,11 +24,11 @@ type adoptionHost struct {
 }
 
 func (h adoptionHost) CheckRestart(ctx context.Context, a state.Assignment) string {
-	return h.m.whyNotRestart(ctx, h.inst, a)
+	return h.m.control.whyNotRestart(ctx, h.inst, a)
 }
 
 func (h adoptionHost) CheckLease(term uint64) error {
-	_, err := h.m.remainingLease(term)
+	_, err := h.m.Lease.remaining(term)
 	return err
 }
 
@@ -41,23 +41,21 @@ func (h adoptionHost) CreateRoles(ctx context.Context) error {
 }
 
 func (h adoptionHost) WriteSecretFiles(a state.Assignment) error {
-	return h.m.writeSecretFiles(h.inst, a)
+	return h.m.control.writeSecretFiles(h.inst, a)
 }
 
 func (h adoptionHost) WriteConfig(a state.Assignment) error {
-	h.m.mu.Lock()
-	observed := h.m.lastObserved
-	h.m.mu.Unlock()
+	observed := h.m.latest.observation()
 	observed.Server = pg.Server{State: pg.ServerStopped}
-	return h.inst.Data.WriteConfig(pgconf.FilesFor(a, h.m.configPaths(h.inst, a, observed)))
+	return h.inst.Data.WriteConfig(pgconf.FilesFor(a, h.m.control.configPaths(h.inst, a, observed)))
 }
 
 func (h adoptionHost) Start(ctx context.Context, a state.Assignment, holdsClients bool) error {
-	return h.m.start(ctx, h.inst, a, holdsClients)
+	return h.m.control.start(ctx, h.inst, a, holdsClients)
 }
 
 // tryAdoption finds out whether a running server can be taken over, and what that changes there.
-func (h *hostCheck) tryAdoption(ctx context.Context, m *Manager, c *spec.Cluster, as program.User, dir *datadir.Dir) {
+func (h *hostCheck) tryAdoption(ctx context.Context, ck *Checker, c *spec.Cluster, as program.User, dir *datadir.Dir) {
 	existing := state.ExistingData(c)
 	if existing == nil || h.Data.State != pg.DirCluster || h.Data.SystemID != existing.SystemID {
 		return
@@ -67,7 +65,7 @@ func (h *hostCheck) tryAdoption(ctx context.Context, m *Manager, c *spec.Cluster
 	switch {
 	case runs && server.SocketDir == dir.SocketDir(), !runs && h.Data.Generation > 0:
 		return // it is ram's already
-	case !runs && h.Data.BackupLabel && m.repositories.Record().SystemID != 0:
+	case !runs && h.Data.BackupLabel && ck.repositories.Record().SystemID != 0:
 		return // a base backup for a new standby
 	case !runs:
 		h.add(fmt.Errorf("PostgreSQL does not run on %s: start it as you did before, because ram takes over running servers", dir.Path), object, attribute)
@@ -93,7 +91,7 @@ func (h *hostCheck) tryAdoption(ctx context.Context, m *Manager, c *spec.Cluster
 		found.Manager = manager.String()
 	}
 	if server.ReadCommand(dir.Path, found.Setting("config_file")) == nil && found.Setting("logging_collector") != "on" {
-		found.Log, found.NextLog = server.Log, instance.LogFileIn(m.stateDir)
+		found.Log, found.NextLog = server.Log, instance.LogFileIn(ck.stateDir)
 	}
 	found.Environment = server.Variables()
 	if h.Data.Standby {

@@ -14,6 +14,7 @@ import (
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/sysuser"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec/hostfile"
 )
 
 // refusals are the attributes of a server that this host does not allow.
@@ -29,39 +30,45 @@ func (r refusals) any() error {
 // notAllowedError is returned for a server that this host does not allow. Nothing of it exists.
 type notAllowedError struct{ error }
 
+// hostPolicy checks a server against the host file.
+type hostPolicy struct {
+	environment
+	allowed hostfile.Host
+}
+
 // usedFile names what this host has allowed last, so that it stays allowed when the disk with the data is lost. Only
 // ramd can write it.
-func (m *Manager) usedFile() string { return filepath.Join(m.stateDir, "allowed.json") }
+func (p *hostPolicy) usedFile() string { return filepath.Join(p.stateDir, "allowed.json") }
 
 // used returns the programs, user and data directory that this host has allowed last.
-func (m *Manager) used() (server state.Server) {
-	if text, err := os.ReadFile(m.usedFile()); err == nil {
+func (p *hostPolicy) used() (server state.Server) {
+	if text, err := os.ReadFile(p.usedFile()); err == nil {
 		_ = json.Unmarshal(text, &server)
 	}
 	return server
 }
 
-func (m *Manager) rememberUsed(server state.Server) {
+func (p *hostPolicy) rememberUsed(server state.Server) {
 	server = state.Server{BinDir: server.BinDir, User: server.User, DataDir: server.DataDir}
-	if m.allowed.Unrestricted || m.used() == server {
+	if p.allowed.Unrestricted || p.used() == server {
 		return
 	}
 	text, err := json.Marshal(server)
 	if err == nil {
-		err = renameio.WriteFile(m.usedFile(), append(text, '\n'), 0o600)
+		err = renameio.WriteFile(p.usedFile(), append(text, '\n'), 0o600)
 	}
 	if err != nil {
-		m.log.Warn().Err(err).Msg("could not note what this host allows PostgreSQL; if its disk is lost, the host's administrator may have to allow it again")
+		p.log.Warn().Err(err).Msg("could not note what this host allows PostgreSQL; if its disk is lost, the host's administrator may have to allow it again")
 	}
 }
 
 // refusedOf returns what this host does not allow of a server. What PostgreSQL uses already stays allowed: the
 // administrator has set it up before there was a file for this.
-func (m *Manager) refusedOf(server state.Server) (r refusals) {
-	if m.allowed.Unrestricted {
+func (p *hostPolicy) refusedOf(server state.Server) (r refusals) {
+	if p.allowed.Unrestricted {
 		return r
 	}
-	path, err := datadir.Resolve(m.dataDirOf(server))
+	path, err := datadir.Resolve(p.dataDirOf(server))
 	if err != nil {
 		return r // opening the server explains it
 	}
@@ -69,11 +76,11 @@ func (m *Manager) refusedOf(server state.Server) (r refusals) {
 	if err != nil {
 		return r
 	}
-	before, owned := m.used(), isOwned(path, as.UID)
-	r.user = m.allowed.CheckUser(server.User, server.User == before.User || owned && m.isOwn(as, path))
+	before, owned := p.used(), isOwned(path, as.UID)
+	r.user = p.allowed.CheckUser(server.User, server.User == before.User || owned && p.isOwn(as, path))
 	if r.user == nil {
-		r.programs = m.allowed.CheckPrograms(server.BinDir, as.UID, server.BinDir == before.BinDir || owned && ranFrom(as, path, server.BinDir))
-		r.dataDir = m.allowed.CheckDataDir(path, server.DataDir == before.DataDir || owned)
+		r.programs = p.allowed.CheckPrograms(server.BinDir, as.UID, server.BinDir == before.BinDir || owned && ranFrom(as, path, server.BinDir))
+		r.dataDir = p.allowed.CheckDataDir(path, server.DataDir == before.DataDir || owned)
 	}
 	return r
 }
@@ -102,9 +109,9 @@ func escapeGlob(path string) string {
 }
 
 // isOwn reports whether a directory has data of this node.
-func (m *Manager) isOwn(as sysuser.User, path string) bool {
+func (p *hostPolicy) isOwn(as sysuser.User, path string) bool {
 	marker, marked, err := datadir.ReadMarker(as, path)
-	return err == nil && marked && marker.Cluster == m.cluster && marker.Node == m.node
+	return err == nil && marked && marker.Cluster == p.cluster && marker.Node == p.node
 }
 
 // ranFrom reports whether the server of a data directory was started last with the programs of a directory.

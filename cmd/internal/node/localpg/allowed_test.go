@@ -19,7 +19,10 @@ func TestWhatPostgresUsesStaysAllowed(t *testing.T) {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	m := &Manager{cluster: "demo", node: "a", stateDir: filepath.Join(dir, "state"), allowed: hostfile.New(filepath.Join(dir, "none.hcl"), filepath.Join(dir, "state"))}
+	m := &hostPolicy{
+		environment: environment{cluster: "demo", node: "a", stateDir: filepath.Join(dir, "state")},
+		allowed:     hostfile.New(filepath.Join(dir, "none.hcl"), filepath.Join(dir, "state")),
+	}
 	server := state.Server{DataDir: filepath.Join(dir, "data"), BinDir: filepath.Join(dir, "bin")}
 	check := func(claim string, programs, dataDir bool) {
 		t.Helper()

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"os"
 	"path/filepath"
+	"sync"
 
 	"github.com/google/renameio/v2"
 
@@ -28,53 +29,79 @@ type savedAppliedSerial struct {
 // the primary then applies its assignment again.
 const needsVersion = 1
 
-func (m *Manager) appliedSerialFile() string { return filepath.Join(m.stateDir, "settled.json") }
+// appliedSerials stores which assignment has been applied. It is safe for concurrent use.
+type appliedSerials struct {
+	environment
+
+	mu sync.Mutex // guards what follows
+	// appliedSerial is the assignment for which the replication role and the slots are in place.
+	// appliedSerialRead is set once the file of an earlier ramd has been read.
+	appliedSerial     uint64
+	appliedSerialRead bool
+	serverPID         int
+}
+
+func (s *appliedSerials) appliedSerialFile() string { return filepath.Join(s.stateDir, "settled.json") }
 
 // setApplied has the leader hear that the assignment is applied. A server that was taken over stays ram's from then on.
-func (m *Manager) setApplied(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
+func (s *appliedSerials) setApplied(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
 	if err := adopt.Confirm(ctx, inst, a); err != nil {
 		return err
 	}
-	m.setAppliedSerial(a)
+	s.setAppliedSerial(a)
 	return nil
 }
 
 // setAppliedSerial records that the server is as the assignment describes it. The file only
 // saves work, so it is not synced to disk. The serial of an assignment that detaches the server
 // is not saved: each ramd has to detach it itself before it promises anything.
-func (m *Manager) setAppliedSerial(a state.Assignment) {
-	m.mu.Lock()
-	m.appliedSerial = a.Serial
-	saved := savedAppliedSerial{a.Serial, m.serverPID, needsVersion}
-	m.mu.Unlock()
+func (s *appliedSerials) setAppliedSerial(a state.Assignment) {
+	s.mu.Lock()
+	s.appliedSerial = a.Serial
+	saved := savedAppliedSerial{a.Serial, s.serverPID, needsVersion}
+	s.mu.Unlock()
 	if a.Detached() {
 		saved = savedAppliedSerial{}
 	}
 	text, err := json.Marshal(saved)
 	if err == nil {
-		err = renameio.WriteFile(m.appliedSerialFile(), append(text, '\n'), 0o600)
+		err = renameio.WriteFile(s.appliedSerialFile(), append(text, '\n'), 0o600)
 	}
 	if err != nil {
-		m.log.Debug().Err(err).Msg("could not save which assignment is applied; the next ramd applies it again")
+		s.log.Debug().Err(err).Msg("could not save which assignment is applied; the next ramd applies it again")
 	}
 }
 
 // restoreAppliedSerial reads the file of an earlier ramd once. The file counts if the same
 // server still runs with the same configuration.
-func (m *Manager) restoreAppliedSerial(observed nodeplan.HostState) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.serverPID = observed.Server.PID
-	if m.appliedSerialRead {
+func (s *appliedSerials) restoreAppliedSerial(observed nodeplan.HostState) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.serverPID = observed.Server.PID
+	if s.appliedSerialRead {
 		return
 	}
-	m.appliedSerialRead = true
+	s.appliedSerialRead = true
 	var saved savedAppliedSerial
-	text, err := os.ReadFile(m.appliedSerialFile())
+	text, err := os.ReadFile(s.appliedSerialFile())
 	if err != nil || json.Unmarshal(text, &saved) != nil || saved.Needs < needsVersion && !observed.Server.Recovery {
 		return
 	}
-	if m.appliedSerial == 0 && saved.PID == observed.Server.PID && saved.PID != 0 && saved.Serial == observed.LoadedSerial {
-		m.appliedSerial = saved.Serial
+	if s.appliedSerial == 0 && saved.PID == observed.Server.PID && saved.PID != 0 && saved.Serial == observed.LoadedSerial {
+		s.appliedSerial = saved.Serial
 	}
+}
+
+// serial returns the serial of the assignment that was applied last.
+func (s *appliedSerials) serial() uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.appliedSerial
+}
+
+// pid returns the PID of the postmaster in the latest complete observation, or zero.
+func (s *appliedSerials) pid() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.serverPID
 }

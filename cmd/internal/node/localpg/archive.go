@@ -1,16 +1,16 @@
 package localpg
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/rs/zerolog"
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
@@ -18,7 +18,6 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/pg/clock"
-	"github.com/ramhq/ram/pg/sysuser"
 	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
@@ -32,98 +31,82 @@ const (
 	recoverySocket  = "recover.sock" // of a recoverySource
 )
 
-// runDir is the directory for sockets. Only ramd and PostgreSQL's user may enter it.
-func (m *Manager) runDir() string { return filepath.Join(m.stateDir, "run") }
+// Archive runs the WAL service of the local server. It is safe for concurrent use.
+type Archive struct {
+	environment
+	archiveLog zerolog.Logger
+	server     *Server
+	latest     *latest
+	lease      *Lease
 
-func (m *Manager) walDir() string { return filepath.Join(m.dataDir(), "pg_wal") }
-
-// program returns the path of this ramd, which PostgreSQL calls in its archive_command and
-// restore_command.
-func (m *Manager) program() string {
-	if len(m.guardCommand) > 0 {
-		return m.guardCommand[0]
-	}
-	path, err := os.Executable()
-	if err != nil {
-		return "ramd" // to be found in PATH
-	}
-	return path
+	mu sync.Mutex // guards what follows
+	// walService is nil until Serve has started one.
+	walService *walService
+	// lastStreaming is when the server was last seen to receive WAL, or was no running standby.
+	lastStreaming time.Time
 }
 
-// postgresUser returns the system user that runs PostgreSQL.
-func (m *Manager) postgresUser() (sysuser.User, error) {
-	m.mu.Lock()
-	inst := m.inst
-	m.mu.Unlock()
-	if inst != nil {
-		return inst.SystemUser(), nil
-	}
-	return sysuser.LookUp(m.configuredServer().User)
-}
-
-// ServeArchive moves WAL between PostgreSQL and the repository until ctx ends. It waits until
+// Serve moves WAL between PostgreSQL and the repository until ctx ends. It waits until
 // the directory for its socket can be made, for which the system user of PostgreSQL has to
 // exist.
-func (m *Manager) ServeArchive(ctx context.Context) error {
+func (ar *Archive) Serve(ctx context.Context) error {
 	for ctx.Err() == nil {
-		err := m.runWALService(ctx)
+		err := ar.runWALService(ctx)
 		if ctx.Err() != nil {
 			return nil
 		}
 		if errors.Is(err, errRepositoryChanged) {
 			continue
 		}
-		m.log.Warn().Err(err).Msg("PostgreSQL can neither archive WAL nor restore it from the repository; trying again in 5 s")
+		ar.log.Warn().Err(err).Msg("PostgreSQL can neither archive WAL nor restore it from the repository; trying again in 5 s")
 		clock.Sleep(ctx, 5*time.Second)
 	}
 	return nil
 }
 
-func (m *Manager) runWALService(ctx context.Context) error {
-	inst, err := m.instance(ctx, state.Server{})
+func (ar *Archive) runWALService(ctx context.Context) error {
+	inst, err := ar.server.instance(ctx, state.Server{})
 	if err != nil {
 		return err
 	}
 	if err := inst.PrepareStateDir(); err != nil {
 		return err
 	}
-	service, err := newWALService(m, inst.SystemUser())
+	service, err := newWALService(ar, inst.SystemUser())
 	if err != nil {
 		return err
 	}
-	m.mu.Lock()
-	m.walService = service
-	m.mu.Unlock()
+	ar.mu.Lock()
+	ar.walService = service
+	ar.mu.Unlock()
 	return service.run(ctx)
 }
 
-// updateWALService tells the WAL service in which state the server is.
-func (m *Manager) updateWALService(a state.Assignment, observed nodeplan.HostState) {
+// update tells the WAL service in which state the server is.
+func (ar *Archive) update(a state.Assignment, observed nodeplan.HostState) {
 	now := time.Now()
-	m.mu.Lock()
-	m.assignment = a
+	ar.latest.setAssignment(a)
+	ar.mu.Lock()
 	if !nodeplan.LacksStream(a, observed.Server) {
-		m.lastStreaming = now
+		ar.lastStreaming = now
 	}
-	notStreamingFor, service := now.Sub(m.lastStreaming), m.walService
-	m.mu.Unlock()
+	notStreamingFor, service := now.Sub(ar.lastStreaming), ar.walService
+	ar.mu.Unlock()
 	if service != nil {
 		service.update(a, observed, notStreamingFor)
 	}
 }
 
-// archiveRole returns what the local server may do in the archive. It is called often.
-func (m *Manager) archiveRole() wal.Role {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	a := m.assignment
+// role returns what the local server may do in the archive. It is called often.
+func (ar *Archive) role() wal.Role {
+	a, stopping := ar.latest.activity()
 	// Before a restore replaces a primary, its last WAL still has to be archived.
 	restoring := a.KeepOldCopy
-	hasLease := m.confirmedLease.term == a.Term && time.Now().Before(m.confirmedLease.expires)
+	hasLease := ar.lease.holds(a.Term)
 	switch {
 	case pgconf.ArchivedByOther(a): // what waits in pg_wal is not for ramd
 		return wal.NoRole
-	case m.stopping && !restoring, a.Role == state.RoleRetired, a.Detached() && !restoring:
+	case stopping && !restoring, a.Role == state.RoleRetired, a.Detached() && !restoring:
 		return wal.Stopping
 	case a.Role == state.RolePrimary && !hasLease && !restoring:
 		return wal.NoRole
@@ -133,28 +116,6 @@ func (m *Manager) archiveRole() wal.Role {
 		return wal.Standby
 	}
 	return wal.NoRole
-}
-
-// AddToReport adds to a report the state of the archive, backups that cannot be restored, the disk space, what is kept on disk, the
-// superuser role for people, and what a removed node leaves.
-func (m *Manager) AddToReport(r *state.Report) {
-	m.mu.Lock()
-	service := m.walService
-	r.SuperuserRole, r.FileSystems, r.SlotProblem = m.needs.peoplesRole, m.disks, m.logicalSlots.problem
-	r.TLSVerified, r.TLSProblem = m.certificate.proved, m.certificate.problem
-	r.UnusableBackups, r.Diagnostics = m.unusableBackups, m.reportedDiagnostics(r.Server)
-	r.CertificateProblem = cmp.Or(r.CertificateProblem, m.certificate.endsSoon)
-	r.Certificates = slices.Concat(r.Certificates, m.certificate.inUse)
-	m.mu.Unlock()
-	if service != nil {
-		r.Archive = service.report(r)
-		r.SinceArchiveFetch = service.sinceFetch()
-	}
-	r.FreeSpace, r.Kept = freeSpace(m.dataDir()), m.kept()
-	if r.Retired {
-		remains := m.Remains()
-		r.Remains = &remains
-	}
 }
 
 // freeSpace returns the free space of the file system of a directory. If the directory does not
@@ -171,22 +132,33 @@ func freeSpace(dir string) pg.Bytes {
 	}
 }
 
+// service returns the WAL service, or nil if none has started.
+func (ar *Archive) service() *walService {
+	ar.mu.Lock()
+	defer ar.mu.Unlock()
+	return ar.walService
+}
+
+func (ar *Archive) addToReport(r *state.Report) {
+	if service := ar.service(); service != nil {
+		r.Archive, r.SinceArchiveFetch = service.report(r), service.sinceFetch()
+	}
+}
+
 // enableRestoreCommand lets pg_rewind get WAL from the repository until disable is called. It
 // returns false if there is no archive.
-func (m *Manager) enableRestoreCommand() (enabled bool, disable func()) {
-	m.mu.Lock()
-	service := m.walService
-	m.mu.Unlock()
+func (ar *Archive) enableRestoreCommand() (enabled bool, disable func()) {
+	service := ar.service()
 	if service == nil || service.repository() == "" {
 		return false, func() {}
 	}
 	if err := service.restore.Enable(); err != nil {
-		m.log.Warn().Err(err).Msg("could not enable the restore_command of PostgreSQL; pg_rewind has to do without WAL from the repository")
+		ar.log.Warn().Err(err).Msg("could not enable the restore_command of PostgreSQL; pg_rewind has to do without WAL from the repository")
 		return false, func() {}
 	}
 	return true, func() {
 		if err := service.restore.Disable(); err != nil {
-			m.log.Warn().Err(err).Msg("could not disable the restore_command of PostgreSQL; trying again")
+			ar.log.Warn().Err(err).Msg("could not disable the restore_command of PostgreSQL; trying again")
 		}
 	}
 }
@@ -211,34 +183,34 @@ func (s *recoverySource) explain(err error) error {
 // newRecoverySource starts a recoverySource. The caller closes it. needed says whether the recovery must have a segment
 // from the archive. Any other one counts as missing if it is damaged or not authentic: the backup has a copy of it, or
 // it lies behind the target or the end of the archive.
-func (m *Manager) newRecoverySource(ctx context.Context, repository string, needed func(pg.WALFile) bool) (*recoverySource, error) {
-	socket := filepath.Join(m.runDir(), recoverySocket)
+func (pr *provisioner) newRecoverySource(ctx context.Context, repository string, needed func(pg.WALFile) bool) (*recoverySource, error) {
+	socket := filepath.Join(pr.runDir(), recoverySocket)
 	fetcher, err := wal.NewFetcher(wal.FetcherConfig{
-		Open:  func(ctx context.Context) (*backup.Repository, error) { return m.repositories.Open(ctx, repository) },
-		Spool: filepath.Join(m.stateDir, "recover-spool"), Logger: m.log,
+		Open:  func(ctx context.Context) (*backup.Repository, error) { return pr.repositories.Open(ctx, repository) },
+		Spool: filepath.Join(pr.stateDir, "recover-spool"), Logger: pr.log,
 	})
 	if err != nil {
 		return nil, err
 	}
-	user, err := m.postgresUser()
+	user, err := pr.server.postgresUser()
 	if err != nil {
 		return nil, err
 	}
-	s := &recoverySource{restoreCommand: wal.RecoveryCommand(m.program(), socket), done: make(chan struct{})}
+	s := &recoverySource{restoreCommand: wal.RecoveryCommand(pr.program(), socket), done: make(chan struct{})}
 	fetch := func(ctx context.Context, name string) (*os.File, error) {
 		file, err := fetcher.Open(ctx, name)
 		if !errors.Is(err, backup.ErrUnauthenticated) && !errors.Is(err, backup.ErrKey) && !errors.Is(err, backup.ErrDamaged) {
 			return file, err
 		}
 		if segment, _ := pg.ParseWALFile(name); segment.Kind == pg.WALSegment && !needed(segment) {
-			m.log.Warn().Err(err).Msg("the recovery does without a file in the archive")
+			pr.log.Warn().Err(err).Msg("the recovery does without a file in the archive")
 			return nil, wal.ErrNotFound
 		}
 		s.refused.Store(&err)
 		return nil, err
 	}
 	service, err := wal.Listen(wal.ServiceConfig{
-		Socket: socket, User: user, Fetch: fetch, Logger: m.log,
+		Socket: socket, User: user, Fetch: fetch, Logger: pr.log,
 		Push: func(context.Context, string) error { return wal.ErrNoRole },
 	})
 	if err != nil {
@@ -251,7 +223,7 @@ func (m *Manager) newRecoverySource(ctx context.Context, repository string, need
 		group.Go(func() error { return service.Serve(ctx) })
 		group.Go(func() error { return fetcher.Run(ctx) })
 		if err := group.Wait(); err != nil {
-			m.log.Warn().Err(err).Msg("PostgreSQL gets no more WAL from the repository for its recovery, which may fail now")
+			pr.log.Warn().Err(err).Msg("PostgreSQL gets no more WAL from the repository for its recovery, which may fail now")
 		}
 	}()
 	return s, nil
@@ -260,4 +232,15 @@ func (m *Manager) newRecoverySource(ctx context.Context, repository string, need
 func (s *recoverySource) close() {
 	s.cancel()
 	<-s.done
+}
+
+// awaitBacklog waits until the WAL files that are complete now have been archived, or returns why they are not.
+func (ar *Archive) awaitBacklog(ctx context.Context) error {
+	service := ar.service()
+	if service == nil {
+		return errors.New("WAL archiving has not started")
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, pointArchiveTimeout, errors.New("WAL archiving is too slow"))
+	defer cancel()
+	return service.archiver.AwaitBacklog(ctx)
 }

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/base/transport"
@@ -66,18 +67,24 @@ const (
 
 const withoutOpenSSL = `PostgreSQL is built without OpenSSL, so it cannot use TLS: install another build, or write tls = "off" in the postgres block`
 
-func (m *Manager) authoritiesFile() string {
-	return filepath.Join(m.stateDir, transport.AuthoritiesFile)
+// certificateKeeper issues, renews and verifies the server's certificate.
+type certificateKeeper struct {
+	environment
+	latest          *latest
+	certificateFile certificateFile // used only by the agent's goroutine
+
+	mu          sync.Mutex // guards what follows
+	certificate certificate
 }
 
-// updateCertificate renews the certificate of a running server when that is due, and finds out whether the server shows it.
-func (m *Manager) updateCertificate(inst *instance.Instance, rec *state.Record, a state.Assignment, observed nodeplan.HostState) {
+// update renews the certificate of a running server when that is due, and finds out whether the server shows it.
+func (k *certificateKeeper) update(inst *instance.Instance, rec *state.Record, a state.Assignment, observed nodeplan.HostState) {
 	running := observed.Server.State == pg.ServerRunning
 	if a.TLS == state.TLSOff || !running {
 		unable := a.TLS == state.TLSOff && !inst.SupportsTLS()
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		c := &m.certificate
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		c := &k.certificate
 		c.version, c.proved, c.inUse = rec.Rotation.Version, false, nil
 		if unable {
 			c.problem = withoutOpenSSL
@@ -86,33 +93,33 @@ func (m *Manager) updateCertificate(inst *instance.Instance, rec *state.Record, 
 		}
 		return
 	}
-	current, replaced, err := m.ensureCertificate(inst, a, false)
+	current, replaced, err := k.ensureCertificate(inst, a, false)
 	if err == nil && replaced {
 		err = inst.Process.Reload()
 	}
 	if err != nil {
-		if text := err.Error(); text != m.certificateFile.logged { // it may be for want of disk space
-			m.certificateFile.logged = text
-			m.log.Warn().Err(err).Msg("could not renew the certificate of PostgreSQL; trying again")
+		if text := err.Error(); text != k.certificateFile.logged { // it may be for want of disk space
+			k.certificateFile.logged = text
+			k.log.Warn().Err(err).Msg("could not renew the certificate of PostgreSQL; trying again")
 		}
 		return
 	}
 	if observed.LoadedSerial != a.Serial {
 		return // it may have yet to hear of TLS
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	c := &m.certificate
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	c := &k.certificate
 	shown := shownCertificate{observed.Server.PID, string(current.PEM)}
 	if a.TLSCAFile != "" { // the certificate does not depend on the cluster's secrets
 		c.version = rec.Rotation.Version
 	}
-	c.endsSoon = m.certificateFile.endsSoon
+	c.endsSoon = k.certificateFile.endsSoon
 	if ends := current.Ends(); !ends.IsZero() {
-		c.inUse = []state.Certificate{state.NewCertificate(state.ForPostgres, m.certificateFile.own, ends, time.Now())}
+		c.inUse = []state.Certificate{state.NewCertificate(state.ForPostgres, k.certificateFile.own, ends, time.Now())}
 	}
-	if m.certificateFile.problem != "" { // perhaps it has expired since it was proved
-		c.problem, c.proved, c.provedBy = m.certificateFile.problem, false, shownCertificate{}
+	if k.certificateFile.problem != "" { // perhaps it has expired since it was proved
+		c.problem, c.proved, c.provedBy = k.certificateFile.problem, false, shownCertificate{}
 		return
 	}
 	if c.provedBy == shown {
@@ -122,24 +129,39 @@ func (m *Manager) updateCertificate(inst *instance.Instance, rec *state.Record, 
 	c.proved = false
 	if !c.checking && time.Now().After(c.checkAt) {
 		c.checking = true
-		go m.checkCertificate(inst, a, current, shown)
+		go k.checkCertificate(inst, a, current, shown)
 	}
 }
 
+// version returns the version of the secrets whose CA has signed the server's certificate.
+func (k *certificateKeeper) version() uint64 {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.certificate.version
+}
+
+func (k *certificateKeeper) addToReport(r *state.Report) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	r.TLSVerified, r.TLSProblem = k.certificate.proved, k.certificate.problem
+	r.CertificateProblem = cmp.Or(r.CertificateProblem, k.certificate.endsSoon)
+	r.Certificates = slices.Concat(r.Certificates, k.certificate.inUse)
+}
+
 // checkCertificate connects to the local server as another node would.
-func (m *Manager) checkCertificate(inst *instance.Instance, a state.Assignment, want transport.ServerCertificate, shown shownCertificate) {
-	ctx, cancel := m.untilClosed(certificateTimeout)
+func (k *certificateKeeper) checkCertificate(inst *instance.Instance, a state.Assignment, want transport.ServerCertificate, shown shownCertificate) {
+	ctx, cancel := k.untilClosed(certificateTimeout)
 	defer cancel()
-	authorities, err := readLinked(inst.SystemUser(), cmp.Or(a.TLSCAFile, m.authoritiesFile()))
+	authorities, err := readLinked(inst.SystemUser(), cmp.Or(a.TLSCAFile, k.authoritiesFile()))
 	if err == nil {
 		err = transport.VerifyPostgres(ctx, a.Server.Host, a.Server.Port, want, authorities)
 	}
 	if errors.Is(err, transport.ErrOtherCertificate) {
 		err = errors.Join(err, inst.Process.Reload())
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	c := &m.certificate
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	c := &k.certificate
 	c.checking = false
 	if err == nil {
 		c.provedBy, c.proved, c.problem, c.failures = shown, true, "", 0
@@ -154,12 +176,12 @@ func (m *Manager) checkCertificate(inst *instance.Instance, a state.Assignment, 
 
 // ensureCertificate makes sure that the server has a certificate of the cluster's authority for its addresses, and returns
 // it. It reports whether it has replaced the one that was there. With look, it also looks whether the file is as it was.
-func (m *Manager) ensureCertificate(inst *instance.Instance, a state.Assignment, look bool) (current transport.ServerCertificate, replaced bool, err error) {
+func (k *certificateKeeper) ensureCertificate(inst *instance.Instance, a state.Assignment, look bool) (current transport.ServerCertificate, replaced bool, err error) {
 	if a.TLSCAFile != "" {
-		return m.ownCertificate(inst, a)
+		return k.ownCertificate(inst, a)
 	}
-	now, rec, f := time.Now(), m.repositories.Record(), &m.certificateFile
-	purpose := func() string { return strings.Join(append(m.certificateNames(a), rec.Secrets.PeerToken), "\n") }
+	now, rec, f := time.Now(), k.repositories.Record(), &k.certificateFile
+	purpose := func() string { return strings.Join(append(k.certificateNames(a), rec.Secrets.PeerToken), "\n") }
 	known := f.purpose == purpose() && now.Sub(f.lookedAt) < certificateInterval
 	if known && !look {
 		return f.current, false, nil
@@ -184,7 +206,7 @@ func (m *Manager) ensureCertificate(inst *instance.Instance, a state.Assignment,
 		}
 	}
 	f.names = f.current.NamesSignedBy(authority, before.Authority)
-	names := m.certificateNames(a)
+	names := k.certificateNames(a)
 	if !f.current.Serves(authority, names, now) {
 		next, err := authority.IssueServer(names, now, before)
 		if err != nil {
@@ -200,12 +222,12 @@ func (m *Manager) ensureCertificate(inst *instance.Instance, a state.Assignment,
 }
 
 // ownCertificate returns the certificate that an operator has given to the server, and whether it has changed.
-func (m *Manager) ownCertificate(inst *instance.Instance, a state.Assignment) (current transport.ServerCertificate, replaced bool, err error) {
+func (k *certificateKeeper) ownCertificate(inst *instance.Instance, a state.Assignment) (current transport.ServerCertificate, replaced bool, err error) {
 	path := a.Settings["ssl_cert_file"]
 	if !filepath.IsAbs(path) {
 		path = filepath.Join(inst.DataDir(), path)
 	}
-	f, purpose, now := &m.certificateFile, path+"\n"+a.TLSCAFile, time.Now()
+	f, purpose, now := &k.certificateFile, path+"\n"+a.TLSCAFile, time.Now()
 	if f.purpose == purpose && now.Sub(f.lookedAt) < certificateInterval {
 		return f.current, false, nil
 	}
@@ -215,7 +237,7 @@ func (m *Manager) ownCertificate(inst *instance.Instance, a state.Assignment) (c
 		problem = "other nodes cannot replicate from it with its certificate: " + err.Error()
 	}
 	if problem != "" && problem != f.problem {
-		m.log.Warn().Err(err).Msg("other nodes cannot replicate from PostgreSQL on this node with its certificate")
+		k.log.Warn().Err(err).Msg("other nodes cannot replicate from PostgreSQL on this node with its certificate")
 	}
 	replaced = f.purpose == purpose && !bytes.Equal(current.PEM, f.current.PEM)
 	f.current, f.purpose, f.lookedAt, f.problem, f.endsSoon, f.own = current, purpose, now, problem, "", path
@@ -263,34 +285,13 @@ func readLinked(as sysuser.User, path string) (text []byte, err error) {
 // certificateNames returns the names by which others reach the server. While a node moves, that is also its former address,
 // which the server's certificate has already. That the server says where it listens is not enough: a superuser in SQL could have
 // it name another node, and be given a certificate with which to pass for that one.
-func (m *Manager) certificateNames(a state.Assignment) []string {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+func (k *certificateKeeper) certificateNames(a state.Assignment) []string {
 	names := []string{a.Server.Host}
-	if m.node != a.Server.Host {
-		names = append(names, m.node)
+	if k.node != a.Server.Host {
+		names = append(names, k.node)
 	}
-	if listens := pgconf.ReachableAt(m.lastObserved.Server.Settings[pgconf.ListenSetting], a.Server.Host); !slices.Contains(names, listens) && slices.Contains(m.certificateFile.names, listens) {
+	if listens := pgconf.ReachableAt(k.latest.observation().Server.Settings[pgconf.ListenSetting], a.Server.Host); !slices.Contains(names, listens) && slices.Contains(k.certificateFile.names, listens) {
 		names = append(names, listens)
 	}
 	return names
-}
-
-// writeSecretFiles writes the files that the configuration of an assignment names, which are not in the data directory
-// and may be older or missing: the password for the upstream, and the server's certificate.
-func (m *Manager) writeSecretFiles(inst *instance.Instance, a state.Assignment) error {
-	secrets, ok := m.secrets()
-	if !ok {
-		return errNoSecrets
-	}
-	err := writePasswordFile(inst, secrets)
-	if err != nil || a.TLS == state.TLSOff {
-		return err
-	}
-	current, _, err := m.ensureCertificate(inst, a, true)
-	if err != nil && len(current.PEM) > 0 { // a failover must not fail because a certificate cannot be renewed
-		m.log.Warn().Err(err).Msg("could not renew the certificate of PostgreSQL; it keeps the one that it has")
-		return nil
-	}
-	return err
 }

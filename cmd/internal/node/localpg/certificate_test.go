@@ -41,7 +41,8 @@ func TestSuperusersDoNotChooseTheNamesInACertificate(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		m := &Manager{node: "a", lastObserved: nodeplan.HostState{Server: pg.Server{Settings: map[string]string{pgconf.ListenSetting: c.listens}}}}
+		observed := nodeplan.HostState{Server: pg.Server{Settings: map[string]string{pgconf.ListenSetting: c.listens}}}
+		m := &certificateKeeper{environment: environment{node: "a"}, latest: &latest{lastObserved: observed}}
 		m.certificateFile.names = current.NamesSignedBy(ours, before)
 		if diff := cmp.Diff(c.want, m.certificateNames(state.Assignment{Server: state.Server{Host: "10.0.0.1"}})); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", c.rule, diff)

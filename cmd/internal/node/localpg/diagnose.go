@@ -2,8 +2,14 @@ package localpg
 
 import (
 	"context"
+	"errors"
 	"slices"
+	"strings"
+	"sync"
 	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance"
@@ -37,30 +43,40 @@ type diagnostics struct {
 	generation  uint64
 }
 
+// diagnoser runs the periodic checks of the server. It is safe for concurrent use.
+type diagnoser struct {
+	log zerolog.Logger
+
+	mu          sync.Mutex // guards what follows
+	diagnostics diagnostics
+	// writeError is pg.Diagnostics.WriteError, from the latest write probe.
+	writeError string
+}
+
 // diagnose checks a running server if that is due. It skips a standby without an upstream, which may be about to be
 // promoted; that one keeps its previous results.
-func (m *Manager) diagnose(ctx context.Context, inst *instance.Instance, c *spec.Cluster, observed nodeplan.HostState) {
+func (dg *diagnoser) diagnose(ctx context.Context, inst *instance.Instance, c *spec.Cluster, observed nodeplan.HostState) {
 	server, now := observed.Server, time.Now()
 	if c == nil || server.State != pg.ServerRunning || server.Recovery && !server.Receiver.Streaming() {
 		return
 	}
-	m.mu.Lock()
-	d := m.diagnostics
-	m.mu.Unlock()
+	dg.mu.Lock()
+	d := dg.diagnostics
+	dg.mu.Unlock()
 	if d.pid != server.PID {
 		d.pid, d.latest, d.due, d.succeededAt = server.PID, nil, now.Add(shortInterval), now
 	} else if !now.Before(d.due) {
 		d.readLog(inst, observed.Data.Generation, now)
 		if err := d.check(ctx, inst, c, now); err != nil {
-			m.log.Debug().Err(err).Msg("could not check the local PostgreSQL; retrying")
+			dg.log.Debug().Err(err).Msg("could not check the local PostgreSQL; retrying")
 		}
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.diagnostics.pid != d.pid {
-		m.writeError = ""
+	dg.mu.Lock()
+	defer dg.mu.Unlock()
+	if dg.diagnostics.pid != d.pid {
+		dg.writeError = ""
 	}
-	m.diagnostics = d
+	dg.diagnostics = d
 }
 
 func (d *diagnostics) readLog(inst *instance.Instance, generation uint64, now time.Time) {
@@ -97,14 +113,16 @@ func (d *diagnostics) check(ctx context.Context, inst *instance.Instance, c *spe
 	return err
 }
 
-// reportedDiagnostics returns Report.Diagnostics for a server, with secrets masked. The caller holds mu.
-func (m *Manager) reportedDiagnostics(server pg.Server) *pg.Diagnostics {
-	if m.diagnostics.latest == nil || m.diagnostics.pid != server.PID {
+// report returns Report.Diagnostics for a server, with secrets masked.
+func (dg *diagnoser) report(server pg.Server) *pg.Diagnostics {
+	dg.mu.Lock()
+	defer dg.mu.Unlock()
+	if dg.diagnostics.latest == nil || dg.diagnostics.pid != server.PID {
 		return nil
 	}
-	d := *m.diagnostics.latest
+	d := *dg.diagnostics.latest
 	if !server.Recovery {
-		d.WriteError = m.writeError
+		d.WriteError = dg.writeError
 	}
 	d.RoleSettings = slices.Clone(d.RoleSettings)
 	for i, s := range d.RoleSettings {
@@ -116,10 +134,10 @@ func (m *Manager) reportedDiagnostics(server pg.Server) *pg.Diagnostics {
 }
 
 // overrides returns the role settings of the latest check that matter for a spec.
-func (m *Manager) overrides(c *spec.Cluster) []pgconf.Override {
-	m.mu.Lock()
-	latest := m.diagnostics.latest
-	m.mu.Unlock()
+func (dg *diagnoser) overrides(c *spec.Cluster) []pgconf.Override {
+	dg.mu.Lock()
+	latest := dg.diagnostics.latest
+	dg.mu.Unlock()
 	if c == nil || latest == nil {
 		return nil
 	}
@@ -127,11 +145,11 @@ func (m *Manager) overrides(c *spec.Cluster) []pgconf.Override {
 }
 
 // addOverrideDrift adds the role settings that are drift to the observation of a primary.
-func (m *Manager) addOverrideDrift(c *spec.Cluster, a state.Assignment, observed *nodeplan.HostState) {
+func (dg *diagnoser) addOverrideDrift(c *spec.Cluster, a state.Assignment, observed *nodeplan.HostState) {
 	if s := observed.Server; a.Role != state.RolePrimary || s.State != pg.ServerRunning || s.Recovery {
 		return
 	}
-	for _, o := range m.overrides(c) {
+	for _, o := range dg.overrides(c) {
 		switch {
 		case o.Revert:
 			observed.Drift = append(observed.Drift, o.Drift())
@@ -142,17 +160,34 @@ func (m *Manager) addOverrideDrift(c *spec.Cluster, a state.Assignment, observed
 }
 
 // resetOverrides resets the role settings that are to be reverted, and makes the next observation check the server.
-func (m *Manager) resetOverrides(ctx context.Context, inst *instance.Instance, c *spec.Cluster) error {
-	for _, o := range m.overrides(c) {
+func (dg *diagnoser) resetOverrides(ctx context.Context, inst *instance.Instance, c *spec.Cluster) error {
+	for _, o := range dg.overrides(c) {
 		if !o.Revert {
 			continue
 		}
-		m.mu.Lock()
-		m.diagnostics.due = time.Time{}
-		m.mu.Unlock()
+		dg.mu.Lock()
+		dg.diagnostics.due = time.Time{}
+		dg.mu.Unlock()
 		if err := inst.Monitor.ResetRoleSetting(ctx, o.RoleSetting); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// recordWriteProbe stores the result of the latest write probe.
+func (dg *diagnoser) recordWriteProbe(err error) {
+	dg.mu.Lock()
+	defer dg.mu.Unlock()
+	dg.writeError = writeError(err)
+}
+
+// writeError returns PostgreSQL's message if it has rejected the transaction of a write probe. A rejected login and a
+// shutdown (FATAL) or a cancellation (class 57) do not show that writes fail.
+func writeError(err error) string {
+	var rejected *pgconn.PgError
+	if !errors.As(err, &rejected) || rejected.SeverityUnlocalized != "ERROR" || strings.HasPrefix(rejected.Code, "57") {
+		return ""
+	}
+	return rejected.Message
 }

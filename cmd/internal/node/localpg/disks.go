@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -24,14 +25,23 @@ const (
 	idleDiskInterval = 3 * time.Second
 )
 
-// WatchDisks looks at the disk space of the node until ctx ends, and gives up what it has reserved when
+// Disks measures the node's disk space and manages its reserve. It is safe for concurrent use.
+type Disks struct {
+	environment
+	server *Server
+
+	mu    sync.Mutex // guards what follows
+	disks []state.FileSystem
+}
+
+// Watch looks at the disk space of the node until ctx ends, and gives up what it has reserved when
 // PostgreSQL needs it. It does so apart from the reports and from the actions of the agent, because a disk
 // may hang, and because PostgreSQL needs space while it is being started.
-func (m *Manager) WatchDisks(ctx context.Context) error {
+func (d *Disks) Watch(ctx context.Context) error {
 	for {
-		found := m.fileSystems()
+		found := d.fileSystems()
 		for i := range found {
-			m.keepReserve(&found[i])
+			d.keepReserve(&found[i])
 		}
 		interval := idleDiskInterval
 		disks := make([]state.FileSystem, len(found))
@@ -41,19 +51,36 @@ func (m *Manager) WatchDisks(ctx context.Context) error {
 				interval = diskInterval
 			}
 		}
-		m.mu.Lock()
-		m.disks = disks
-		m.mu.Unlock()
+		d.mu.Lock()
+		d.disks = disks
+		d.mu.Unlock()
 		if !clock.Sleep(ctx, interval) {
 			return nil
 		}
 	}
 }
 
+// latest returns the latest measurement, which must not be modified.
+func (d *Disks) latest() []state.FileSystem {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.disks
+}
+
+// full returns the name of a file system on which PostgreSQL has no space, or an empty string.
+func (d *Disks) full() string {
+	for _, f := range d.latest() {
+		if f.ForPostgres() && f.HasNoSpace() {
+			return f.Name()
+		}
+	}
+	return ""
+}
+
 // keepReserve makes the reserve of a file system, or gives it up.
-func (m *Manager) keepReserve(f *fileSystem) {
+func (d *Disks) keepReserve(f *fileSystem) {
 	want := f.WantedReserve()
-	log := m.log.With().Str("disk", f.String()).Stringer("size", max(want, f.Reserve)).Logger()
+	log := d.log.With().Str("disk", f.String()).Stringer("size", max(want, f.Reserve)).Logger()
 	switch {
 	case f.reserve.Path == "" || want == f.Reserve:
 	case want == 0:
@@ -81,21 +108,21 @@ type diskPlace struct {
 
 // diskPlaces returns what the node has on disks, in the order of state.DiskUse. A directory that does not
 // exist is left out.
-func (m *Manager) diskPlaces(as sysuser.User) []diskPlace {
-	data := m.dataDir()
-	places := []diskPlace{{state.UseData, data}, {state.UseWAL, m.walDir()}}
+func (d *Disks) diskPlaces(as sysuser.User) []diskPlace {
+	data := d.server.dataDir()
+	places := []diskPlace{{state.UseData, data}, {state.UseWAL, d.server.walDir()}}
 	tablespaces, _ := datadir.TablespaceLinks(as, data)
 	for _, path := range slices.Sorted(maps.Values(tablespaces)) {
 		places = append(places, diskPlace{state.UseTablespaces, path})
 	}
-	if c := m.repositories.Record().Spec; c != nil {
+	if c := d.repositories.Record().Spec; c != nil {
 		for _, r := range c.Repositories {
 			if u, err := url.Parse(r.URL); err == nil && u.Scheme == "file" {
 				places = append(places, diskPlace{state.UseBackups, u.Path})
 			}
 		}
 	}
-	return append(places, diskPlace{state.UseRamd, m.stateDir})
+	return append(places, diskPlace{state.UseRamd, d.stateDir})
 }
 
 // fileSystem is a file system with the place of its reserve, which is empty if it has none.
@@ -105,14 +132,14 @@ type fileSystem struct {
 }
 
 // fileSystems returns the space of every file system that the node uses, by what it holds.
-func (m *Manager) fileSystems() []fileSystem {
+func (d *Disks) fileSystems() []fileSystem {
 	var list []fileSystem
 	index := map[uint64]int{} // by device
-	as, err := m.postgresUser()
+	as, err := d.server.postgresUser()
 	if err != nil {
 		return nil // there is no PostgreSQL without its user
 	}
-	for _, place := range m.diskPlaces(as) {
+	for _, place := range d.diskPlaces(as) {
 		var stat unix.Stat_t
 		if unix.Stat(place.path, &stat) != nil {
 			continue
@@ -138,15 +165,15 @@ func (m *Manager) fileSystems() []fileSystem {
 		}
 	}
 	var minFree pg.Bytes
-	if c := m.repositories.Record().Spec; c != nil {
-		n, _ := c.Node(m.node)
+	if c := d.repositories.Record().Spec; c != nil {
+		n, _ := c.Node(d.node)
 		minFree = n.MinFreeSpace
 	}
 	for i := range list {
 		f := &list[i]
 		f.MinFree = minFree
 		if slices.Contains(f.Holds, state.UseData) && f.Free < f.WarnBelow() {
-			f.Copies, _ = filepath.Glob(m.dataDir() + ".ram-*-*")
+			f.Copies, _ = filepath.Glob(d.server.dataDir() + ".ram-*-*")
 		}
 	}
 	return list

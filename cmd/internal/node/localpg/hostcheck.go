@@ -23,21 +23,28 @@ import (
 // repositoryTrialTimeout is how long a repository may take in a host check.
 const repositoryTrialTimeout = 4 * time.Second
 
+// Checker tests whether a spec or a restore would work on this host. It is safe for concurrent use.
+type Checker struct {
+	environment
+	server *Server
+	policy *hostPolicy
+}
+
 // CheckHost tries on this host what a spec asks for: the system user, PostgreSQL's programs, the place of
 // the data directory, the port, the files that the spec names, and access to the repositories. It leaves
 // nothing behind.
-func (m *Manager) CheckHost(ctx context.Context, c *spec.Cluster) state.HostCheck {
-	n, known := c.Node(m.node)
+func (ck *Checker) CheckHost(ctx context.Context, c *spec.Cluster) state.HostCheck {
+	n, known := c.Node(ck.node)
 	if !known || n.Witness {
 		return state.HostCheck{}
 	}
 	repositories, keys := make([][]state.HostFinding, len(c.Repositories)), make([][]string, len(c.Repositories))
 	var trials sync.WaitGroup
 	for i, r := range c.Repositories {
-		trials.Go(func() { repositories[i], keys[i] = m.tryRepository(ctx, c, r) })
+		trials.Go(func() { repositories[i], keys[i] = ck.tryRepository(ctx, c, r) })
 	}
 	var found hostCheck
-	found.tryServer(ctx, m, c, n)
+	found.tryServer(ctx, ck, c, n)
 	trials.Wait()
 	found.Findings = append(found.Findings, slices.Concat(repositories...)...)
 	found.Keys = map[string][]string{}
@@ -59,7 +66,7 @@ func (h *hostCheck) add(err error, object string, attributes ...string) {
 	}
 }
 
-func (h *hostCheck) tryServer(ctx context.Context, m *Manager, c *spec.Cluster, n spec.Node) {
+func (h *hostCheck) tryServer(ctx context.Context, ck *Checker, c *spec.Cluster, n spec.Node) {
 	node := "node " + n.Name
 	var programs program.Runner
 	var err error
@@ -67,14 +74,14 @@ func (h *hostCheck) tryServer(ctx context.Context, m *Manager, c *spec.Cluster, 
 		h.add(err, "postgres", "user")
 		return
 	}
-	refused := m.refusedOf(state.ServerOf(c, n))
+	refused := ck.policy.refusedOf(state.ServerOf(c, n))
 	h.add(refused.user, "postgres", "user")
 	h.add(refused.programs, "postgres", "bin_dir")
 	h.add(refused.dataDir, node, "data_dir")
 	if refused.any() != nil {
 		return
 	}
-	programs.Binaries, err = m.findPrograms(state.ServerOf(c, n), programs.User)
+	programs.Binaries, err = ck.findPrograms(state.ServerOf(c, n), programs.User)
 	h.add(err, "postgres", "bin_dir", "version")
 	h.add(tryFiles(c, n, programs.User), "postgres", fileAttributes()...)
 	if authorities := c.Postgres.TLSCAFile; authorities != "" && c.ManagesTLS() {
@@ -82,36 +89,33 @@ func (h *hostCheck) tryServer(ctx context.Context, m *Manager, c *spec.Cluster, 
 		h.add(err, "postgres", "tls_ca_file", "parameters.ssl_cert_file")
 	}
 
-	h.DataDir = m.dataDirOf(state.ServerOf(c, n))
+	h.DataDir = ck.dataDirOf(state.ServerOf(c, n))
 	path, err := datadir.Resolve(h.DataDir)
 	if err != nil {
 		h.add(err, node, "data_dir")
 		return
 	}
-	dir := datadir.New(datadir.Config{Cluster: c.Name, Node: n.Name, Path: path, StateDir: m.stateDir, Major: c.Postgres.Version, Runner: programs})
+	dir := datadir.New(datadir.Config{Cluster: c.Name, Node: n.Name, Path: path, StateDir: ck.stateDir, Major: c.Postgres.Version, Runner: programs})
 	h.add(dir.CheckStatePlace(), "postgres", "user")
 	if h.Data, err = dir.Read(ctx); err != nil {
 		h.add(err, node, "data_dir")
 		return
 	}
 	h.FreeSpace = freeSpace(path)
-	if rec := m.repositories.Record(); rec.SystemID == 0 || rec.Assignments[n.Name].Role == "" { // afterwards the server is ram's, and the spec may still say that it exists
-		h.tryAdoption(ctx, m, c, programs.User, dir)
+	if rec := ck.repositories.Record(); rec.SystemID == 0 || rec.Assignments[n.Name].Role == "" { // afterwards the server is ram's, and the spec may still say that it exists
+		h.tryAdoption(ctx, ck, c, programs.User, dir)
 	}
 	if h.Data.State == pg.DirAbsent {
 		h.add(dir.TryPlace(), node, "data_dir")
 	}
-	if !instance.KeepsPort(m.stateDir) {
-		h.add(instance.CheckPort(n.Host, n.Ports.Postgres, m.dataDir(), path), node, "ports.postgres", "host")
+	if !instance.KeepsPort(ck.stateDir) {
+		h.add(instance.CheckPort(n.Host, n.Ports.Postgres, ck.server.dataDir(), path), node, "ports.postgres", "host")
 	}
 }
 
 // findPrograms is program.Find. Every plan asks for it, so programs that are in use already are not run again.
-func (m *Manager) findPrograms(want state.Server, as program.User) (program.Binaries, error) {
-	m.mu.Lock()
-	inst, opened := m.inst, m.instServer
-	m.mu.Unlock()
-	if inst != nil && opened == want && inst.Binaries().CheckFiles() == nil {
+func (ck *Checker) findPrograms(want state.Server, as program.User) (program.Binaries, error) {
+	if inst := ck.server.openedFor(want); inst != nil && inst.Binaries().CheckFiles() == nil {
 		return inst.Binaries(), nil
 	}
 	return program.Find(want.BinDir, want.Version, as)
@@ -150,7 +154,7 @@ func tryFiles(c *spec.Cluster, n spec.Node, as program.User) error {
 
 // tryRepository reads the key file of a repository, and writes to it unless it belongs to another cluster. keys are
 // those of HostCheck.
-func (m *Manager) tryRepository(ctx context.Context, c *spec.Cluster, r spec.Repository) (findings []state.HostFinding, keys []string) {
+func (ck *Checker) tryRepository(ctx context.Context, c *spec.Cluster, r spec.Repository) (findings []state.HostFinding, keys []string) {
 	ctx, cancel := context.WithTimeoutCause(ctx, repositoryTrialTimeout, fmt.Errorf("no answer within %s", repositoryTrialTimeout))
 	defer cancel()
 	var h hostCheck
@@ -174,11 +178,11 @@ func (m *Manager) tryRepository(ctx context.Context, c *spec.Cluster, r spec.Rep
 		return h.Findings, keys
 	}
 	switch owner, err := repository.Owner(ctx); {
-	case errors.Is(err, backup.ErrNotFound) && m.allowed.CheckRepository(r) != nil:
-		h.add(fmt.Errorf("repository %s: %w", r.Name, m.allowed.CheckRepository(r)), object, "url", "encryption.key_file")
+	case errors.Is(err, backup.ErrNotFound) && ck.policy.allowed.CheckRepository(r) != nil:
+		h.add(fmt.Errorf("repository %s: %w", r.Name, ck.policy.allowed.CheckRepository(r)), object, "url", "encryption.key_file")
 	case err != nil && !errors.Is(err, backup.ErrNotFound):
 		h.add(err, object, "url", "encryption.key_file")
-	case err != nil || owner.ClusterID == m.repositories.Owner().ClusterID:
+	case err != nil || owner.ClusterID == ck.repositories.Owner().ClusterID:
 		h.add(repository.TryWrite(ctx), object, "url")
 	}
 	return h.Findings, keys

@@ -21,13 +21,18 @@ import (
 // JobRunner runs the backup jobs that the leader gives to this node. It implements
 // agent.JobRunner. There is one job at a time in the whole cluster.
 type JobRunner struct {
-	manager      *Manager
-	repositories repositories.Set
+	environment
+	server    *Server
+	latest    *latest
+	passwords *passwordKeeper
+	archive   *Archive
 }
 
 // NewJobRunner returns a JobRunner that uses the given PostgreSQL server and repositories.
 func NewJobRunner(m *Manager, r repositories.Set) JobRunner {
-	return JobRunner{manager: m, repositories: r}
+	env := m.environment
+	env.repositories = r
+	return JobRunner{environment: env, server: m.Server, latest: m.latest, passwords: m.passwords, archive: m.Archive}
 }
 
 // jobProgress tells what a job does at the moment, and how much of it is done. A total of zero
@@ -49,7 +54,7 @@ func (r JobRunner) RunJob(ctx context.Context, job state.Job, progress func(phas
 	// A job needs much more memory than ramd needs otherwise.
 	defer debug.FreeOSMemory()
 	r.repositories.Retry = backup.Retry{For: outageLimit, Notify: func(err error) {
-		r.manager.log.Warn().Err(err).Str("repository", job.Repository).Msg("the repository is unavailable; retrying")
+		r.log.Warn().Err(err).Str("repository", job.Repository).Msg("the repository is unavailable; retrying")
 		progress(phaseWaiting, 0, 0)
 	}}
 	switch job.Kind {
@@ -67,7 +72,7 @@ func (r JobRunner) RunJob(ctx context.Context, job state.Job, progress func(phas
 
 func (r JobRunner) backUp(ctx context.Context, job state.Job, progress jobProgress) (state.JobResult, error) {
 	var result state.JobResult
-	secrets, ok := r.manager.secrets()
+	secrets, ok := r.passwords.secrets()
 	if !ok {
 		return result, errNoSecrets
 	}
@@ -83,11 +88,11 @@ func (r JobRunner) backUp(ctx context.Context, job state.Job, progress jobProgre
 	if err != nil {
 		return result, err
 	}
-	user, err := r.manager.postgresUser()
+	user, err := r.server.postgresUser()
 	if err != nil {
 		return result, err
 	}
-	if err := wal.AuthenticateHistories(ctx, repository, user, r.manager.walDir()); err != nil {
+	if err := wal.AuthenticateHistories(ctx, repository, user, r.server.walDir()); err != nil {
 		return result, fmt.Errorf("timeline history files in the repository: %w", err)
 	}
 	entry, exists := backupOfJob(backups, job)
@@ -101,7 +106,7 @@ func (r JobRunner) backUp(ctx context.Context, job state.Job, progress jobProgre
 		return result, err
 	}
 	if err := wal.ReencryptHistories(ctx, repository); err != nil {
-		r.manager.log.Warn().Err(err).Str("repository", job.Repository).
+		r.log.Warn().Err(err).Str("repository", job.Repository).
 			Msg("could not re-encrypt the timeline history files of the repository with the new key; keep the old key file, because restores need it")
 	}
 	result = state.JobResult{
@@ -130,43 +135,40 @@ func (r JobRunner) takeBackup(ctx context.Context, repository *backup.Repository
 	if err != nil {
 		return backup.Entry{}, err
 	}
-	if err := r.manager.awaitRestartpoint(ctx); err != nil {
+	if err := r.awaitRestartpoint(ctx); err != nil {
 		return backup.Entry{}, fmt.Errorf("prepare the server for a backup: %w", err)
 	}
-	source := r.manager.backupSource()
+	source := r.backupSource()
 	source["application_name"] = "ramd backup"
 	rec := r.repositories.Record()
 	return take.Take(ctx, take.Options{
-		Repository: repository, ID: id, Cluster: rec.Cluster, Node: r.manager.node, By: job.By, Job: job.ID, SystemID: rec.SystemID,
+		Repository: repository, ID: id, Cluster: rec.Cluster, Node: r.node, By: job.By, Job: job.ID, SystemID: rec.SystemID,
 		Conninfo: source, Password: secrets.Replication, MaxRate: job.MaxRate,
 		Progress: progress.in("backing up"),
-		Logger:   r.manager.log, Now: time.Now,
+		Logger:   r.log, Now: time.Now,
 	})
 }
 
 // awaitRestartpoint makes sure that a backup of a standby begins on the timeline on which it ends.
-func (m *Manager) awaitRestartpoint(ctx context.Context) error {
-	m.mu.Lock()
-	a := m.assignment
-	m.mu.Unlock()
+func (r JobRunner) awaitRestartpoint(ctx context.Context) error {
+	a := r.latest.currentAssignment()
 	if a.Role != state.RoleStandby || a.Upstream == nil {
 		return nil
 	}
-	inst, err := m.instance(ctx, state.Server{})
+	inst, err := r.server.instance(ctx, state.Server{})
 	if err != nil {
 		return err
 	}
-	return inst.Replication.AwaitRestartpoint(ctx, m.primaryConninfo(a))
+	return inst.Replication.AwaitRestartpoint(ctx, r.primaryConninfo(a))
 }
 
 // backupSource returns how to connect to the local server for a backup. If other hosts need TLS, the socket is open to the
 // replication role, and saves the work of encryption.
-func (m *Manager) backupSource() pg.Conninfo {
-	server := m.server()
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.inst != nil && m.assignment.TLS >= state.TLSRequired && m.lastObserved.LoadedSerial == m.assignment.Serial {
-		server.Host = m.inst.SocketDir()
+func (r JobRunner) backupSource() pg.Conninfo {
+	server := r.server.address()
+	inst, a := r.server.opened(), r.latest.currentAssignment()
+	if inst != nil && a.TLS >= state.TLSRequired && r.latest.observation().LoadedSerial == a.Serial {
+		server.Host = inst.SocketDir()
 	}
 	return pg.NodeConninfo(server.Host, server.Port, state.ReplicationRole)
 }
@@ -195,7 +197,7 @@ func (r JobRunner) deleteIncomplete(ctx context.Context, repository *backup.Repo
 		return err
 	}
 	for _, id := range incomplete {
-		r.manager.log.Info().Str("backup", id).Msg("deleting an incomplete backup")
+		r.log.Info().Str("backup", id).Msg("deleting an incomplete backup")
 		if err := repository.DeleteBackup(ctx, id); err != nil {
 			return err
 		}

@@ -104,9 +104,7 @@ func (k *keptFiles) forget() {
 
 // kept returns what this host keeps of PostgreSQL's data and does not use.
 func (m *Manager) kept() []pg.KeptFiles {
-	m.mu.Lock()
-	inst := m.inst
-	m.mu.Unlock()
+	inst := m.Server.opened()
 	if inst == nil {
 		return nil
 	}
@@ -115,7 +113,7 @@ func (m *Manager) kept() []pg.KeptFiles {
 
 // RemoveKept deletes what this host keeps, as far as it is among the given paths.
 func (m *Manager) RemoveKept(ctx context.Context, paths []string) error {
-	inst, err := m.instance(ctx, state.Server{})
+	inst, err := m.Server.instance(ctx, state.Server{})
 	if err != nil {
 		return err
 	}
@@ -125,8 +123,8 @@ func (m *Manager) RemoveKept(ctx context.Context, paths []string) error {
 
 // Remains returns what this node leaves on its host after it was removed from the cluster.
 func (m *Manager) Remains() state.Remains {
-	wal, _ := filepath.Glob(m.dataDir() + ".ram-wal-*")
-	data, _ := filepath.Glob(m.dataDir() + ".ram-removed-*") // their names end in the time
+	wal, _ := filepath.Glob(m.Server.dataDir() + ".ram-wal-*")
+	data, _ := filepath.Glob(m.Server.dataDir() + ".ram-removed-*") // their names end in the time
 	slices.Sort(data)
 	return state.Remains{RamdDir: m.stateDir, Data: append(wal, data...)}
 }

@@ -14,20 +14,20 @@ import (
 
 func TestTimeSpentWaitingCountsAgainstTheLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &Manager{}
+		m := &Manager{Server: &Server{}, Lease: &Lease{}}
 		expires := time.Now().Add(time.Second)
 		time.Sleep(900 * time.Millisecond) // a slow disk or another action delayed the renewal
 		if err := m.RenewLease(t.Context(), 3, expires); err != nil {
 			t.Fatal(err)
 		}
-		if remaining, err := m.remainingLease(3); remaining != 100*time.Millisecond || err != nil {
+		if remaining, err := m.Lease.remaining(3); remaining != 100*time.Millisecond || err != nil {
 			t.Errorf("%s of the lease remain, %v; want 100ms", remaining, err)
 		}
-		if _, err := m.remainingLease(4); err == nil {
+		if _, err := m.Lease.remaining(4); err == nil {
 			t.Error("the lease of term 3 counts for term 4")
 		}
 		time.Sleep(100 * time.Millisecond)
-		if _, err := m.remainingLease(3); err == nil {
+		if _, err := m.Lease.remaining(3); err == nil {
 			t.Error("a server could start with an expired lease")
 		}
 	})
@@ -60,7 +60,8 @@ func TestGuardIsOnlyToldOfLeasesThatChangeMuch(t *testing.T) {
 
 func TestARestartDoesNotHoldAStandbyThatConnectsFromAnotherAddress(t *testing.T) {
 	rec := &state.Record{Spec: &spec.Cluster{Nodes: []spec.Node{{Name: "a", Host: "10.0.0.1"}, {Name: "b", Host: "10.0.0.2"}}}}
-	m := &Manager{repositories: repositories.New(func() *state.Record { return rec }, t.TempDir())}
+	m := &clientHolder{}
+	m.repositories = repositories.New(func() *state.Record { return rec }, t.TempDir())
 	m.recordSenderAddrs([]pg.WALSender{
 		{Application: pg.ApplicationName("b"), ClientAddr: "192.168.0.2"},
 		{Application: "barman", ClientAddr: "192.168.0.9"},

@@ -2,7 +2,10 @@ package localpg
 
 import (
 	"context"
+	"sync"
 	"time"
+
+	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance"
@@ -53,16 +56,24 @@ func neededRoles(inst *instance.Instance, secrets state.Secrets) []session.Role 
 	return []session.Role{inst.Roles.OwnSuperuser(), {Name: state.ReplicationRole, Password: secrets.Replication}}
 }
 
-// needsDrift reports what somebody dropped or changed on the primary of what ram needs in the databases,
+// needsChecker detects drift of the roles and the database that ram requires. It is safe for concurrent use.
+type needsChecker struct {
+	log zerolog.Logger
+
+	mu    sync.Mutex // guards what follows
+	needs needs
+}
+
+// drift reports what somebody dropped or changed on the primary of what ram needs in the databases,
 // after the assignment was applied.
-func (m *Manager) needsDrift(ctx context.Context, inst *instance.Instance, secrets state.Secrets, a state.Assignment, observed nodeplan.HostState) []state.Drift {
+func (nc *needsChecker) drift(ctx context.Context, inst *instance.Instance, secrets state.Secrets, a state.Assignment, observed nodeplan.HostState) []state.Drift {
 	if a.Role != state.RolePrimary || observed.Server.State != pg.ServerRunning || observed.Server.Recovery {
-		m.setNeeds(needs{})
+		nc.setNeeds(needs{})
 		return nil
 	}
-	m.mu.Lock()
-	seen := m.needs
-	m.mu.Unlock()
+	nc.mu.Lock()
+	seen := nc.needs
+	nc.mu.Unlock()
 	if observed.AppliedSerial < a.Serial {
 		return nil
 	}
@@ -71,10 +82,10 @@ func (m *Manager) needsDrift(ctx context.Context, inst *instance.Instance, secre
 	}
 	seen, err := checkNeeds(ctx, inst, secrets)
 	if err != nil {
-		m.log.Debug().Err(err).Msg("could not check the roles and the database that ram needs; trying again")
+		nc.log.Debug().Err(err).Msg("could not check the roles and the database that ram needs; trying again")
 		return nil
 	}
-	m.setNeeds(seen)
+	nc.setNeeds(seen)
 	return seen.drift
 }
 
@@ -103,8 +114,22 @@ func checkNeeds(ctx context.Context, inst *instance.Instance, secrets state.Secr
 	return seen, err
 }
 
-func (m *Manager) setNeeds(seen needs) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.needs = seen
+func (nc *needsChecker) setNeeds(seen needs) {
+	nc.mu.Lock()
+	defer nc.mu.Unlock()
+	nc.needs = seen
+}
+
+// invalidate discards the drift, and makes the next observation check again.
+func (nc *needsChecker) invalidate() {
+	nc.mu.Lock()
+	defer nc.mu.Unlock()
+	nc.needs.drift, nc.needs.checkedAt = nil, time.Time{}
+}
+
+// superuserRole returns Report.SuperuserRole.
+func (nc *needsChecker) superuserRole() string {
+	nc.mu.Lock()
+	defer nc.mu.Unlock()
+	return nc.needs.peoplesRole
 }

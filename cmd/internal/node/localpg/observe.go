@@ -2,15 +2,19 @@ package localpg
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strconv"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/cmd/internal/node/adopt"
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/reconcile/agent"
 	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
@@ -24,23 +28,16 @@ func (m *Manager) Observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	if err != nil {
 		observed = observed.Partial(err)
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.lastObserved = observed
-	m.recordSenderAddrs(observed.Server.Senders)
-	if m.inst != nil {
-		m.watchExit()
-	}
-	if s := observed.Server; s.State == pg.ServerRunning && !s.Recovery {
-		m.watchCrash()
-	}
+	m.latest.setObservation(observed)
+	m.clients.recordSenderAddrs(observed.Server.Senders)
+	m.Server.watch(observed.Server)
 	return observed, err
 }
 
 // observe does the work of Observe. With an error it returns what it has found so far.
 func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.HostState, error) {
 	var observed nodeplan.HostState
-	inst, err := m.instance(ctx, a.Server)
+	inst, err := m.Server.instance(ctx, a.Server)
 	if err != nil {
 		return observed, err
 	}
@@ -65,36 +62,29 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	if err != nil || observed.Refusal != "" {
 		return observed, err
 	}
-	observed.SyncEffectiveLSN = m.syncEffectiveLSN(ctx, inst, observed.Server)
+	observed.SyncEffectiveLSN = m.sync.syncEffectiveLSN(ctx, inst, observed.Server)
 	// The PID alone proves nothing: after a reboot another server may have the same one.
 	observed.Promoting = observed.Server.Recovery && observed.Server.PID == promotedPID && observed.StartedSerial <= observed.UsedStartPermit
-	observed.PromotedByHand = m.promotedByHand(ctx, inst, a, observed)
-	m.restoreAppliedSerial(observed)
-	observed.HasReplacedCopy = inst.Data.HasReplaced() || m.hasFormerData(a)
-	m.mu.Lock()
-	observed.AppliedSerial = m.appliedSerial
-	if i := slices.IndexFunc(m.disks, func(f state.FileSystem) bool { return f.ForPostgres() && f.HasNoSpace() }); i >= 0 {
-		observed.NoSpace = m.disks[i].Name()
-	}
-	m.mu.Unlock()
-	m.advanceSlots(ctx, inst, a, observed)
+	observed.PromotedByHand = m.promotions.promotedByHand(ctx, inst, a, observed)
+	m.applied.restoreAppliedSerial(observed)
+	observed.HasReplacedCopy = inst.Data.HasReplaced() || m.data.hasFormerData(a)
+	observed.AppliedSerial, observed.NoSpace = m.applied.serial(), m.Disks.full()
+	m.PrimaryWAL.advanceSlots(ctx, inst, a, observed)
 	m.createLogicalSlots(inst, a, observed)
 	rec := m.repositories.Record()
-	m.updatePasswords(ctx, inst, rec, a, observed)
-	m.updateCertificate(inst, rec, a, observed)
-	observed.Drift = append(observed.Drift, m.needsDrift(ctx, inst, rec.Secrets, a, observed)...)
-	m.diagnose(ctx, inst, rec.Spec, observed)
-	m.addOverrideDrift(rec.Spec, a, &observed)
-	m.updateWALService(a, observed)
-	m.learnStartSettings(a, observed)
+	m.passwords.update(ctx, inst, rec, a, observed)
+	m.certificates.update(inst, rec, a, observed)
+	observed.Drift = append(observed.Drift, m.needs.drift(ctx, inst, rec.Secrets, a, observed)...)
+	m.diagnoser.diagnose(ctx, inst, rec.Spec, observed)
+	m.diagnoser.addOverrideDrift(rec.Spec, a, &observed)
+	m.Archive.update(a, observed)
+	m.settings.learnStartSettings(a, observed)
 	return observed, nil
 }
 
 // Ping implements agent.Host.
 func (m *Manager) Ping(ctx context.Context) pg.ServerState {
-	m.mu.Lock()
-	inst := m.inst
-	m.mu.Unlock()
+	inst := m.Server.opened()
 	if inst == nil {
 		return pg.ServerUnknown
 	}
@@ -104,7 +94,7 @@ func (m *Manager) Ping(ctx context.Context) pg.ServerState {
 // PrimaryOnly returns what the local server, which is the primary, has and its standbys have not. It
 // may be called at any time.
 func (m *Manager) PrimaryOnly(ctx context.Context) pg.PrimaryOnly {
-	inst, err := m.instance(ctx, state.Server{})
+	inst, err := m.Server.instance(ctx, state.Server{})
 	if err != nil {
 		return pg.PrimaryOnly{Problem: err.Error()}
 	}
@@ -117,9 +107,7 @@ func (m *Manager) PrimaryOnly(ctx context.Context) pg.PrimaryOnly {
 
 // Statistics returns what the local server counts; nothing while it has more urgent things to do. It may be called at any time.
 func (m *Manager) Statistics(ctx context.Context) []instance.Statistic {
-	m.mu.Lock()
-	inst, server := m.inst, m.lastObserved.Server
-	m.mu.Unlock()
+	inst, server := m.Server.opened(), m.latest.observation().Server
 	// A standby without an upstream may be about to be promoted.
 	if inst == nil || server.State != pg.ServerRunning || server.Recovery && !server.Receiver.Streaming() {
 		return nil
@@ -155,11 +143,11 @@ func (m *Manager) observeFiles(ctx context.Context, inst *instance.Instance, a s
 	// A configuration that the server has loaded was once written: if the files do not show its
 	// serial, somebody changed them.
 	if a.Serial > 0 && (observed.WrittenSerial == a.Serial || observed.LoadedSerial == a.Serial) {
-		paths := m.configPaths(inst, a, *observed)
+		paths := m.control.configPaths(inst, a, *observed)
 		observed.Drift, observed.KeptDrift = pgconf.FindDrift(a, paths, observed.Files)
 		observed.OlderFormat = pgconf.WrittenByOlderRamd(a, paths, observed.Files)
 	}
-	observed.Rejected = m.startSettings().Rejected.Report(a)
+	observed.Rejected = m.settings.startSettings().Rejected.Report(a)
 	if a.Adoption != nil {
 		return promotedPID, adopt.Observe(inst, a, observed)
 	}
@@ -178,41 +166,6 @@ func startedSerialOnDisk(inst *instance.Instance) uint64 {
 	}
 	n, _ := strconv.ParseUint(string(match[1]), 10, 64)
 	return n
-}
-
-// configPaths returns the parts of the configuration that only this host knows, for a server in
-// the observed state.
-func (m *Manager) configPaths(inst *instance.Instance, a state.Assignment, observed nodeplan.HostState) pgconf.HostValues {
-	runsAsPrimary := observed.Server.State == pg.ServerRunning && observed.Refusal == "" && !observed.Server.Recovery
-	wasPromoted := runsAsPrimary || observed.Data.WasPrimary()
-	paths := m.fixedConfigPaths(inst)
-	paths.Found = observed.Files
-	known := m.startSettings()
-	paths.Rejected, paths.UnusableSocketDirs = known.Rejected, known.UnusableSocketDirs
-	if a.FollowsAsBefore() {
-		former, _, err := adopt.ReadFormer(inst)
-		if err != nil {
-			m.log.Warn().Err(err).Msg("it is not known how this standby replicated before it was taken over")
-		}
-		paths.FormerConninfo, paths.FormerSlot = former.Conninfo, former.Slot
-	}
-	paths.AwaitingPromotion = a.Role == state.RolePrimary && observed.Data.Standby && !wasPromoted
-	return paths
-}
-
-// fixedConfigPaths returns the part of configPaths that does not depend on the state of the server.
-func (m *Manager) fixedConfigPaths(inst *instance.Instance) pgconf.HostValues {
-	socket := filepath.Join(m.runDir(), walSocket)
-	return pgconf.HostValues{
-		SocketDir:      inst.SocketDir(),
-		Passfile:       inst.PasswordFile(),
-		Certificate:    inst.CertificateFile(),
-		Authorities:    m.authoritiesFile(),
-		RequireSCRAM:   inst.RequiresSCRAM(),
-		PeerAuthUsers:  inst.PeerAuthUsers(),
-		ArchiveCommand: wal.ArchiveCommand(m.program(), socket, filepath.Join(m.runDir(), archivedMarkers)),
-		RestoreCommand: wal.RestoreCommand(m.program(), socket, filepath.Join(m.runDir(), restoreSwitch)),
-	}
 }
 
 // serialIn returns the assignment number that a setting of the server holds, or zero.
@@ -234,15 +187,19 @@ type syncNames struct {
 	effectiveLSN pg.LSN
 }
 
+// syncWatcher detects when synchronous_standby_names takes effect. Only Observe calls it.
+type syncWatcher struct {
+	log       zerolog.Logger
+	syncNames syncNames
+}
+
 // syncEffectiveLSN returns the end of WAL at the time when a new session first showed the
 // current synchronous_standby_names of a primary, or zero. By then every walsender uses that
 // value, so commits beyond that position have waited for these standbys.
-func (m *Manager) syncEffectiveLSN(ctx context.Context, inst *instance.Instance, server pg.Server) pg.LSN {
+func (w *syncWatcher) syncEffectiveLSN(ctx context.Context, inst *instance.Instance, server pg.Server) pg.LSN {
 	names := server.Settings[syncNamesSetting]
 	isPrimary := server.State == pg.ServerRunning && !server.Recovery
-	m.mu.Lock()
-	last := m.syncNames
-	m.mu.Unlock()
+	last := w.syncNames
 	if isPrimary && last.value == names && last.effectiveLSN != 0 {
 		return last.effectiveLSN
 	}
@@ -251,20 +208,52 @@ func (m *Manager) syncEffectiveLSN(ctx context.Context, inst *instance.Instance,
 		firstNames := last.observed && last.value == "" && names != ""
 		shown, end, err := inst.Replication.EffectiveSyncNames(ctx, firstNames)
 		if err != nil {
-			m.log.Debug().Err(err).Msg("could not see whether synchronous_standby_names is in force; trying again")
+			w.log.Debug().Err(err).Msg("could not see whether synchronous_standby_names is in force; trying again")
 		}
 		if err == nil && shown == names {
 			effective = end
 		}
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
 	if server.State != pg.ServerRunning {
 		names = "" // a server that starts begins to wait for standbys anew
 	}
-	m.syncNames.observed = true
+	w.syncNames.observed = true
 	if effective != 0 || !isPrimary {
-		m.syncNames.value, m.syncNames.effectiveLSN = names, effective
+		w.syncNames.value, w.syncNames.effectiveLSN = names, effective
 	}
 	return effective
+}
+
+// AddToReport adds to a report the state of the archive, backups that cannot be restored, the disk space, what is kept on disk, the
+// superuser role for people, and what a removed node leaves.
+func (m *Manager) AddToReport(r *state.Report) {
+	m.mu.Lock()
+	r.SlotProblem = m.logicalSlots.problem
+	m.mu.Unlock()
+	r.SuperuserRole, r.FileSystems, r.UnusableBackups = m.needs.superuserRole(), m.Disks.latest(), m.Backups.unusable()
+	r.Diagnostics = m.diagnoser.report(r.Server)
+	m.certificates.addToReport(r)
+	m.Archive.addToReport(r)
+	r.FreeSpace, r.Kept = freeSpace(m.Server.dataDir()), m.kept()
+	if r.Retired {
+		remains := m.Remains()
+		r.Remains = &remains
+	}
+}
+
+// Probe implements agent.Host. A server that refuses the write has answered.
+func (m *Manager) Probe(ctx context.Context) error {
+	inst := m.Server.opened()
+	if inst == nil {
+		return nil
+	}
+	err := inst.Monitor.WriteProbe(ctx)
+	m.diagnoser.recordWriteProbe(err)
+	switch {
+	case ctx.Err() != nil:
+		return err
+	case err == nil, errors.As(err, new(*pgconn.PgError)):
+		return nil
+	}
+	return fmt.Errorf("%w: %w", agent.ErrNoConnection, err)
 }

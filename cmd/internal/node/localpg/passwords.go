@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"sync"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -30,13 +31,21 @@ type passwords struct {
 	looked uint64
 }
 
+// passwordKeeper takes the server through a rotation of the cluster's passwords. It is safe for concurrent use.
+type passwordKeeper struct {
+	environment
+
+	mu        sync.Mutex // guards what follows
+	passwords passwords
+}
+
 // secrets returns the secrets with which the upstream lets this node in; false while this node has no
 // record.
-func (m *Manager) secrets() (state.Secrets, bool) {
-	rec := m.repositories.Record()
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.passwords.secretsIn(rec), rec.Formed()
+func (k *passwordKeeper) secrets() (state.Secrets, bool) {
+	rec := k.repositories.Record()
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.passwords.secretsIn(rec), rec.Formed()
 }
 
 func (p passwords) secretsIn(rec *state.Record) state.Secrets {
@@ -49,29 +58,27 @@ func (p passwords) secretsIn(rec *state.Record) state.Secrets {
 // SecretsVersion returns the version of the cluster's secrets that the local server has taken over: their passwords, and a
 // certificate of their authority.
 func (m *Manager) SecretsVersion() uint64 {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return min(m.passwords.version, m.certificate.version)
+	return min(m.passwords.version(), m.certificates.version())
 }
 
-func (m *Manager) passwordsVersion() uint64 {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.passwords.version
+func (k *passwordKeeper) version() uint64 {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.passwords.version
 }
 
-// updatePasswords has the local server take over the latest passwords of the cluster.
-func (m *Manager) updatePasswords(ctx context.Context, inst *instance.Instance, rec *state.Record, a state.Assignment, observed nodeplan.HostState) {
+// update has the local server take over the latest passwords of the cluster.
+func (k *passwordKeeper) update(ctx context.Context, inst *instance.Instance, rec *state.Record, a state.Assignment, observed nodeplan.HostState) {
 	previous, running := rec.Rotation.Previous, observed.Server.State == pg.ServerRunning
 	if running {
-		m.restorePasswordFile(inst)
+		k.restorePasswordFile(inst)
 	}
 	replacing := previous != nil && rec.SystemID != 0 && a.Role != state.RoleRetired
 	if replacing && !running {
 		return // it may start as the primary, with roles that have the previous passwords
 	}
 	isPrimary := replacing && !observed.Server.Recovery
-	if m.passwordsVersion() == rec.Rotation.Version && !isPrimary {
+	if k.version() == rec.Rotation.Version && !isPrimary {
 		return
 	}
 	next := passwords{version: rec.Rotation.Version}
@@ -80,32 +87,32 @@ func (m *Manager) updatePasswords(ctx context.Context, inst *instance.Instance, 
 	case isPrimary: // also when this version was taken over: it may have been promoted since
 		err = replacePasswords(ctx, inst, *previous, rec.Secrets)
 	case replacing:
-		next, err = m.replicatedPasswords(ctx, inst, rec, a, observed)
+		next, err = k.replicatedPasswords(ctx, inst, rec, a, observed)
 	}
 	if err != nil {
-		m.log.Debug().Err(err).Msg("could not change to the new passwords of the cluster yet; trying again")
+		k.log.Debug().Err(err).Msg("could not change to the new passwords of the cluster yet; trying again")
 		return
 	}
-	m.mu.Lock()
-	m.passwords = next
-	m.mu.Unlock()
-	if secrets, ok := m.secrets(); ok && running {
+	k.mu.Lock()
+	k.passwords = next
+	k.mu.Unlock()
+	if secrets, ok := k.secrets(); ok && running {
 		if err := writePasswordFile(inst, secrets); err != nil {
-			m.log.Warn().Err(err).Msg("could not give PostgreSQL its new password for replication; trying again")
-			m.mu.Lock()
-			m.passwords.version = 0
-			m.mu.Unlock()
+			k.log.Warn().Err(err).Msg("could not give PostgreSQL its new password for replication; trying again")
+			k.mu.Lock()
+			k.passwords.version = 0
+			k.mu.Unlock()
 		}
 	}
 }
 
 // restorePasswordFile writes the password file again if somebody has deleted it. PostgreSQL needs it for its next connection
 // to the upstream.
-func (m *Manager) restorePasswordFile(inst *instance.Instance) {
+func (k *passwordKeeper) restorePasswordFile(inst *instance.Instance) {
 	if _, err := os.Lstat(inst.PasswordFile()); !errors.Is(err, fs.ErrNotExist) {
 		return
 	}
-	if secrets, ok := m.secrets(); ok {
+	if secrets, ok := k.secrets(); ok {
 		_ = writePasswordFile(inst, secrets) // tried again with the next observation
 	}
 }
@@ -114,14 +121,14 @@ func (m *Manager) restorePasswordFile(inst *instance.Instance) {
 const upstreamTimeout = time.Second
 
 // replicatedPasswords finds out which passwords a running standby needs.
-func (m *Manager) replicatedPasswords(ctx context.Context, inst *instance.Instance, rec *state.Record, a state.Assignment, observed nodeplan.HostState) (passwords, error) {
+func (k *passwordKeeper) replicatedPasswords(ctx context.Context, inst *instance.Instance, rec *state.Record, a state.Assignment, observed nodeplan.HostState) (passwords, error) {
 	have, err := inst.Roles.RoleState(ctx, session.Role{Name: state.ReplicationRole, Password: rec.Secrets.Replication})
 	if err != nil || have == session.RoleValid {
 		return passwords{version: rec.Rotation.Version}, err
 	}
-	m.mu.Lock()
-	before := m.passwords
-	m.mu.Unlock()
+	k.mu.Lock()
+	before := k.passwords
+	k.mu.Unlock()
 	next := passwords{version: before.version, old: true, looked: rec.Rotation.Version}
 	first, streaming := before.looked != next.looked, observed.Server.Receiver.Streaming()
 	switch {
@@ -132,7 +139,7 @@ func (m *Manager) replicatedPasswords(ctx context.Context, inst *instance.Instan
 	}
 	ctx, cancel := context.WithTimeout(ctx, upstreamTimeout)
 	defer cancel()
-	source := pgconf.UpstreamConninfo(a, state.ReplicationRole, m.authoritiesFile())
+	source := pgconf.UpstreamConninfo(a, state.ReplicationRole, k.authoritiesFile())
 	source["application_name"] = "ramd"
 	accepted, err := standby.AcceptsPassword(ctx, source, rec.Secrets.Replication)
 	next.old = !accepted

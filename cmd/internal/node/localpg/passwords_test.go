@@ -10,11 +10,11 @@ import (
 
 // After all nodes were killed, the cluster would otherwise forget the old passwords before a primary has replaced them.
 func TestAStoppedServerHasNotTakenOverNewPasswords(t *testing.T) {
-	m, stopped := &Manager{}, nodeplan.HostState{Server: pg.Server{State: pg.ServerStopped}}
+	m, stopped := &passwordKeeper{}, nodeplan.HostState{Server: pg.Server{State: pg.ServerStopped}}
 	rec := &state.Record{SystemID: 7, Rotation: state.Rotation{Version: 2, Previous: &state.Secrets{}}}
 	for _, role := range []state.Role{state.RolePrimary, state.RoleStandby, ""} {
-		m.updatePasswords(t.Context(), nil, rec, state.Assignment{Role: role}, stopped)
-		if version := m.SecretsVersion(); version != 0 {
+		m.update(t.Context(), nil, rec, state.Assignment{Role: role}, stopped)
+		if version := m.version(); version != 0 {
 			t.Errorf("role %q: it reports version %d", role, version)
 		}
 	}

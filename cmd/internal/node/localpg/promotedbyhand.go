@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/pg/instance"
@@ -27,9 +29,15 @@ type writtenByHand struct {
 	pid int
 }
 
+// promotionWatcher detects a manual promotion. Only Observe calls it.
+type promotionWatcher struct {
+	log           zerolog.Logger
+	writtenByHand writtenByHand
+}
+
 // promotedByHand returns what a server has written since somebody promoted it, which ramd did not do. It
 // is nil if there is no such server, or if it has committed nothing. Only Observe calls it.
-func (m *Manager) promotedByHand(ctx context.Context, inst *instance.Instance, a state.Assignment, observed nodeplan.HostState) *pg.DivergedWAL {
+func (pw *promotionWatcher) promotedByHand(ctx context.Context, inst *instance.Instance, a state.Assignment, observed nodeplan.HostState) *pg.DivergedWAL {
 	server := observed.Server
 	isStandby := server.State == pg.ServerRunning && server.Recovery
 	switch {
@@ -37,7 +45,7 @@ func (m *Manager) promotedByHand(ctx context.Context, inst *instance.Instance, a
 		return nil
 	case isStandby && !observed.Promoting && server.Timeline != 0:
 		if err := inst.History.RecordStandby(server.Timeline); err != nil {
-			m.log.Warn().Err(err).Msg("could not record that PostgreSQL runs as a standby; if somebody promotes it by hand, its data may be rewound")
+			pw.log.Warn().Err(err).Msg("could not record that PostgreSQL runs as a standby; if somebody promotes it by hand, its data may be rewound")
 		}
 		return nil
 	case isStandby, !observed.Data.WasPrimary():
@@ -47,7 +55,7 @@ func (m *Manager) promotedByHand(ctx context.Context, inst *instance.Instance, a
 	if err != nil || !byHand {
 		return nil
 	}
-	w := &m.writtenByHand
+	w := &pw.writtenByHand
 	if w.dump.Timeline != history.Timeline || w.dump.From != history.Begin() {
 		*w = writtenByHand{dump: pg.WALDump{DivergedWAL: pg.DivergedWAL{Timeline: history.Timeline, From: history.Begin()}}}
 	}
@@ -69,12 +77,10 @@ func (m *Manager) promotedByHand(ctx context.Context, inst *instance.Instance, a
 
 // whyRetain returns why the data directory is kept for good when a new one replaces it, and the WAL in it that
 // the cluster lacks. The reason is empty if it is not.
-func (m *Manager) whyRetain(a state.Assignment) (why string, diverged *pg.DivergedWAL) {
-	m.mu.Lock()
-	diverged = m.lastObserved.PromotedByHand
-	unreadable := m.lastObserved.Failure != ""   // it may have writes that no other node has
-	halfRewound := m.lastObserved.Data.Rewinding // with the primary's ram.json, so that it looks like a copy that somebody has made
-	m.mu.Unlock()
+func (pr *provisioner) whyRetain(a state.Assignment) (why string, diverged *pg.DivergedWAL) {
+	diverged = pr.latest.observation().PromotedByHand
+	unreadable := pr.latest.observation().Failure != ""   // it may have writes that no other node has
+	halfRewound := pr.latest.observation().Data.Rewinding // with the primary's ram.json, so that it looks like a copy that somebody has made
 	switch {
 	case diverged != nil:
 		why = "it was promoted by hand, and then replaced by a new copy"
@@ -90,11 +96,9 @@ func (m *Manager) whyRetain(a state.Assignment) (why string, diverged *pg.Diverg
 
 // walToKeep says which WAL of a replaced data directory is kept. What an operator has left behind with a
 // restore of the cluster is not.
-func (m *Manager) walToKeep(ctx context.Context, a state.Assignment) datadir.KeepWAL {
-	m.mu.Lock()
-	server := m.lastObserved.Server
-	m.mu.Unlock()
-	keep := datadir.KeepWAL{Why: m.whyKeepWAL(ctx, a), Timeline: server.Timeline, MinGeneration: m.repositories.Record().MinGeneration}
+func (pr *provisioner) walToKeep(ctx context.Context, a state.Assignment) datadir.KeepWAL {
+	server := pr.latest.observation().Server
+	keep := datadir.KeepWAL{Why: pr.whyKeepWAL(ctx, a), Timeline: server.Timeline, MinGeneration: pr.repositories.Record().MinGeneration}
 	if server.Receiver != nil {
 		keep.Timeline = max(keep.Timeline, server.Receiver.Timeline)
 	}
@@ -106,14 +110,14 @@ const recordTimeout = 10 * time.Second
 
 // whyKeepWAL returns why transactions are kept that this node has and its new primary lacks. It is empty if
 // nobody was told that they were committed, which the record says once it has the choice of that primary.
-func (m *Manager) whyKeepWAL(ctx context.Context, a state.Assignment) string {
+func (pr *provisioner) whyKeepWAL(ctx context.Context, a state.Assignment) string {
 	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
 	defer cancel()
-	rec := m.repositories.Record()
-	for rec.Assignments[m.node].Serial < a.Serial && clock.Sleep(ctx, 50*time.Millisecond) {
-		rec = m.repositories.Record()
+	rec := pr.repositories.Record()
+	for rec.Assignments[pr.node].Serial < a.Serial && clock.Sleep(ctx, 50*time.Millisecond) {
+		rec = pr.repositories.Record()
 	}
-	if rec.Assignments[m.node].Serial >= a.Serial && !failover.MayHaveLost(rec, m.node) {
+	if rec.Assignments[pr.node].Serial >= a.Serial && !failover.MayHaveLost(rec, pr.node) {
 		return ""
 	}
 	primary := "the primary"

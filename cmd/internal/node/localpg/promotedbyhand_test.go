@@ -37,12 +37,12 @@ func TestAReturningNodeKeepsWALByTheLatestFailover(t *testing.T) {
 		t.Run(c.rule, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				started := time.Now()
-				m := &Manager{node: "a", repositories: repositories.New(func() *state.Record {
+				m := &provisioner{environment: environment{node: "a", repositories: repositories.New(func() *state.Record {
 					if time.Since(started) < time.Second {
 						return c.first
 					}
 					return c.then
-				}, "")}
+				}, "")}}
 				a := state.Assignment{Role: state.RoleStandby, Term: 3, Serial: 9, Upstream: &state.Upstream{Node: "b"}}
 				if got := m.whyKeepWAL(t.Context(), a); got != c.want {
 					t.Errorf("the reason to keep WAL is %q, want %q", got, c.want)

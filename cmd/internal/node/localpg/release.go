@@ -60,9 +60,18 @@ func (r released) runsAs() string {
 	return strings.Join(r.Server.Args, " ")
 }
 
-func (m *Manager) readReleased(inst *instance.Instance) (r released, known bool, err error) {
+// releaser hands the server over to the host or to Patroni.
+type releaser struct {
+	environment
+	latest    *latest
+	lease     *Lease
+	passwords *passwordKeeper
+	control   *controller
+}
+
+func (rl *releaser) readReleased(inst *instance.Instance) (r released, known bool, err error) {
 	known, err = inst.Data.ReadState(releasedName, &r)
-	if r.Cluster != m.repositories.Record().ClusterID {
+	if r.Cluster != rl.repositories.Record().ClusterID {
 		return released{}, false, err
 	}
 	return r, known, err
@@ -70,7 +79,7 @@ func (m *Manager) readReleased(inst *instance.Instance) (r released, known bool,
 
 // observeReleased adds to the state of a server what is known of one that ram releases.
 func (m *Manager) observeReleased(ctx context.Context, inst *instance.Instance, a state.Assignment, observed *nodeplan.HostState) (err error) {
-	r, known, err := m.readReleased(inst)
+	r, known, err := m.releaser.readReleased(inst)
 	if err != nil {
 		return err
 	}
@@ -79,11 +88,11 @@ func (m *Manager) observeReleased(ctx context.Context, inst *instance.Instance, 
 		observed.Data, err = inst.Data.Inspect(ctx)
 	} else {
 		_, err = m.observeFiles(ctx, inst, a, observed)
-		m.updateWALService(a, *observed) // it archives until it is restarted without ram
+		m.Archive.update(a, *observed) // it archives until it is restarted without ram
 		// That may take days if its release has failed.
 		if observed.Server.Guarded {
-			m.advanceSlots(ctx, inst, a, *observed)
-			m.updateCertificate(inst, m.repositories.Record(), a, *observed)
+			m.PrimaryWAL.advanceSlots(ctx, inst, a, *observed)
+			m.certificates.update(inst, m.repositories.Record(), a, *observed)
 		}
 	}
 	observed.ReleasePrepared = known && r.Failed == ""
@@ -95,25 +104,25 @@ func (m *Manager) observeReleased(ctx context.Context, inst *instance.Instance, 
 
 // release restarts the server without a guard, with a configuration that needs no ramd, and removes what is ram's from it. It can
 // be interrupted anywhere, and goes on from there.
-func (m *Manager) release(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
-	r, known, err := m.readReleased(inst)
+func (rl *releaser) release(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
+	r, known, err := rl.readReleased(inst)
 	if err != nil {
 		return err
 	}
 	if !known || r.Failed != "" {
-		if r, err = m.prepareRelease(ctx, inst, a); err != nil {
+		if r, err = rl.prepareRelease(ctx, inst, a); err != nil {
 			return fmt.Errorf("PostgreSQL was not stopped: %w", err)
 		}
 		if err = inst.Data.WriteState(releasedName, r); err != nil {
 			return err
 		}
 	}
-	conn, err := m.startReleased(ctx, inst, a, &r)
+	conn, err := rl.startReleased(ctx, inst, a, &r)
 	if err != nil {
 		return err
 	}
 	defer conn.Close(context.WithoutCancel(ctx))
-	if err := removeOwn(ctx, conn, a, m.repositories.Record().Spec); err != nil {
+	if err := removeOwn(ctx, conn, a, rl.repositories.Record().Spec); err != nil {
 		return err
 	}
 	if r.Patroni != "" && a.Role == state.RolePrimary {
@@ -132,10 +141,10 @@ func (m *Manager) release(ctx context.Context, inst *instance.Instance, a state.
 const releasedStartTimeout = time.Minute
 
 // startReleased restarts the server without ram, unless that is done, and opens a session. If it does not start, it is ram's again.
-func (m *Manager) startReleased(ctx context.Context, inst *instance.Instance, a state.Assignment, r *released) (conn *pgx.Conn, err error) {
+func (rl *releaser) startReleased(ctx context.Context, inst *instance.Instance, a state.Assignment, r *released) (conn *pgx.Conn, err error) {
 	if _, is := inst.Sessions.Outside(); !is {
 		if a.Role == state.RolePrimary {
-			if _, err := m.remainingLease(a.Term); err != nil {
+			if _, err := rl.lease.remaining(a.Term); err != nil {
 				return nil, err
 			}
 			if err := inst.History.RecordStart(a.Serial, a.Timeline); err != nil {
@@ -146,7 +155,7 @@ func (m *Manager) startReleased(ctx context.Context, inst *instance.Instance, a 
 		if err := inst.Process.Stop(ctx, guard.Fast, stopTimeout); err != nil && !errors.Is(err, guard.ErrNotRunning) {
 			return nil, err
 		}
-		m.log.Info().Str("as", r.runsAs()).Msg("PostgreSQL is no longer ram's: starting it as the host does")
+		rl.log.Info().Str("as", r.runsAs()).Msg("PostgreSQL is no longer ram's: starting it as the host does")
 		err = r.start(ctx, inst)
 	}
 	var server outside.Server
@@ -161,7 +170,7 @@ func (m *Manager) startReleased(ctx context.Context, inst *instance.Instance, a 
 	}
 	refused := new(pgconn.PgError)
 	if _, runs := inst.Sessions.Outside(); !runs {
-		return nil, errors.Join(err, m.keepUnreleased(ctx, inst, a, *r, err))
+		return nil, errors.Join(err, rl.keepUnreleased(ctx, inst, a, *r, err))
 	} else if errors.As(err, &refused) && strings.HasPrefix(refused.Code, "28") { // of pg_hba.conf, or of the role
 		return nil, fmt.Errorf("PostgreSQL runs without ram, and does not let role %s in on its Unix socket: %w", a.Release.Superuser, err)
 	}
@@ -183,29 +192,29 @@ func (r *released) start(ctx context.Context, inst *instance.Instance) error {
 }
 
 // keepUnreleased starts the server with ramd's configuration again, because it did not start without ram.
-func (m *Manager) keepUnreleased(ctx context.Context, inst *instance.Instance, a state.Assignment, r released, failure error) error {
+func (rl *releaser) keepUnreleased(ctx context.Context, inst *instance.Instance, a state.Assignment, r released, failure error) error {
 	if ctx.Err() != nil {
 		return nil // ramd ends, or somebody has paused the cluster: the release goes on afterwards
 	}
-	m.log.Error().Err(failure).Msg("PostgreSQL does not start without ram: starting it again as before")
+	rl.log.Error().Err(failure).Msg("PostgreSQL does not start without ram: starting it again as before")
 	if r.Debian != (outside.DebianCluster{}) {
 		if err := r.Debian.Disable(inst.SystemUser()); err != nil {
-			m.log.Error().Err(err).Msg("the host may start PostgreSQL at the next boot, outside of ram: set start.conf to disabled")
+			rl.log.Error().Err(err).Msg("the host may start PostgreSQL at the next boot, outside of ram: set start.conf to disabled")
 		}
 	}
 	for _, file := range r.Files { // those in the data directory are written again below
 		if err := file.PutBack(inst.SystemUser()); err != nil {
-			m.log.Error().Err(err).Str("path", file.Path).Msg("this file of yours could not be put back")
+			rl.log.Error().Err(err).Str("path", file.Path).Msg("this file of yours could not be put back")
 		}
 	}
 	r.Failed, r.Run = strings.Join(strings.Fields(failure.Error()), " "), a.Release.Run
 	if err := inst.Data.WriteState(releasedName, r); err != nil {
 		return err
 	}
-	if err := inst.Data.WriteConfig(pgconf.FilesFor(a, m.fixedConfigPaths(inst))); err != nil {
+	if err := inst.Data.WriteConfig(pgconf.FilesFor(a, rl.fixedConfigPaths(inst))); err != nil {
 		return err
 	}
-	return m.start(ctx, inst, a, false)
+	return rl.control.start(ctx, inst, a, false)
 }
 
 // removeOthers removes the configuration files from the data directory that the server does not use. What the user has written stays.
@@ -246,10 +255,10 @@ func (r released) removeOthers(inst *instance.Instance) error {
 }
 
 // prepareRelease finds out how the server goes on without ram, while it runs.
-func (m *Manager) prepareRelease(ctx context.Context, inst *instance.Instance, a state.Assignment) (r released, err error) {
-	r.Cluster = m.repositories.Record().ClusterID
-	c := m.repositories.Record().Spec
-	secrets, ok := m.secrets()
+func (rl *releaser) prepareRelease(ctx context.Context, inst *instance.Instance, a state.Assignment) (r released, err error) {
+	r.Cluster = rl.repositories.Record().ClusterID
+	c := rl.repositories.Record().Spec
+	secrets, ok := rl.passwords.secrets()
 	if !ok {
 		return r, errNoSecrets
 	}
@@ -270,7 +279,7 @@ func (m *Manager) prepareRelease(ctx context.Context, inst *instance.Instance, a
 	r.Server.Args, r.Server.Log = []string{r.Server.Args[0], "-D", inst.DataDir()}, inst.LogFile() // for what it says before logging_collector begins
 	var former *adopt.Former
 	if c.ReleaseTo == spec.ReleaseToPatroni { // which has all settings in its own configuration
-		host.Patroni, err = m.patroniHost(ctx, inst, a, secrets.Replication)
+		host.Patroni, err = rl.patroniHost(ctx, inst, a, secrets.Replication)
 	} else {
 		former, err = r.useFormer(inst)
 	}
@@ -338,17 +347,15 @@ func keepBeside(as sysuser.User, path string) error {
 
 // patroniHost returns what Patroni needs to know of the server. It has the primary create the role with which Patroni replicates: one
 // without standbys lacks it.
-func (m *Manager) patroniHost(ctx context.Context, inst *instance.Instance, a state.Assignment, password string) (pgconf.PatroniHost, error) {
+func (rl *releaser) patroniHost(ctx context.Context, inst *instance.Instance, a state.Assignment, password string) (pgconf.PatroniHost, error) {
 	host := pgconf.PatroniHost{DataDir: inst.DataDir(), BinDir: inst.Runner().Binaries.Dir, Password: password}
-	m.mu.Lock()
-	for _, slot := range a.UndeclaredSlots(m.lastObserved.Server) {
+	for _, slot := range a.UndeclaredSlots(rl.latest.observation().Server) {
 		host.Slots = append(host.Slots, slot.Name)
 	}
-	m.mu.Unlock()
 	if a.Role != state.RolePrimary {
 		return host, nil
 	}
-	return host, ensureNeeds(ctx, inst, m.repositories.Record())
+	return host, ensureNeeds(ctx, inst, rl.repositories.Record())
 }
 
 // allowRewind is what PostgreSQL's documentation of pg_rewind has a role be granted that is no superuser.

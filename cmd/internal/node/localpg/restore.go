@@ -22,22 +22,22 @@ import (
 )
 
 // restore makes the data directory from a backup and recovers it to the target of the assignment.
-func (m *Manager) restore(ctx context.Context, inst *instance.Instance, a state.Assignment, progress func(done, total pg.Bytes)) error {
-	secrets, ok := m.secrets()
+func (pr *provisioner) restore(ctx context.Context, inst *instance.Instance, a state.Assignment, progress func(done, total pg.Bytes)) error {
+	secrets, ok := pr.passwords.secrets()
 	if !ok {
 		return errNoSecrets
 	}
 	if err := writePasswordFile(inst, secrets); err != nil {
 		return err
 	}
-	repository, err := m.repositories.Open(ctx, a.Restore.Repository)
+	repository, err := pr.repositories.Open(ctx, a.Restore.Repository)
 	if err != nil {
 		return err
 	}
 	defer repository.Close()
 	if a.Restore.IfExists && a.SystemID == 0 && hasNoBackup(ctx, repository) {
-		m.log.Info().Str("repository", a.Restore.Repository).Msg("the repository has no backup; initializing an empty cluster")
-		return inst.Init(ctx, datadir.InitOptions{Generation: a.Generation, Files: m.initialConfig(inst, a)})
+		pr.log.Info().Str("repository", a.Restore.Repository).Msg("the repository has no backup; initializing an empty cluster")
+		return inst.Init(ctx, datadir.InitOptions{Generation: a.Generation, Files: pr.initialConfig(inst, a)})
 	}
 	entry, err := chooseBackup(ctx, repository, a)
 	if err != nil {
@@ -46,40 +46,40 @@ func (m *Manager) restore(ctx context.Context, inst *instance.Instance, a state.
 	if err := awaitArchivedWAL(ctx, repository, entry, *a.Restore); err != nil {
 		return err
 	}
-	target, window, err := m.recoveryTarget(ctx, repository, entry, *a.Restore)
+	target, window, err := pr.recoveryTarget(ctx, repository, entry, *a.Restore)
 	if err != nil {
 		return err
 	}
 	attempt := restoreAttempt{serial: a.Serial, backup: entry.ID, walEnd: window.To}
-	if m.lastFailedRestore.restoreAttempt == attempt && time.Since(m.lastFailedRestore.at) < retryRestoreAfter {
-		m.log.Info().Msg("did not repeat the restore: it cannot reach its target, because the repository has no more WAL than at the last try")
-		return m.lastFailedRestore.err
+	if pr.lastFailedRestore.restoreAttempt == attempt && time.Since(pr.lastFailedRestore.at) < retryRestoreAfter {
+		pr.log.Info().Msg("did not repeat the restore: it cannot reach its target, because the repository has no more WAL than at the last try")
+		return pr.lastFailedRestore.err
 	}
-	source, err := m.newRecoverySource(ctx, a.Restore.Repository, neededSegments(ctx, repository, entry, window, target))
+	source, err := pr.newRecoverySource(ctx, a.Restore.Repository, neededSegments(ctx, repository, entry, window, target))
 	if err != nil {
 		return err
 	}
 	defer source.close()
-	retain, diverged := m.whyRetain(a)
+	retain, diverged := pr.whyRetain(a)
 	recovered, err := inst.Recovery.Restore(ctx, recovery.RestoreOptions{
-		Generation: a.Generation, SystemID: a.SystemID, Standby: a.Role == state.RoleStandby, Files: m.initialConfig(inst, a), Retain: retain, Diverged: diverged,
-		Fetch: m.fetchBackup(inst, repository, entry, tablespacesFor(inst, a.Generation), progress),
+		Generation: a.Generation, SystemID: a.SystemID, Standby: a.Role == state.RoleStandby, Files: pr.initialConfig(inst, a), Retain: retain, Diverged: diverged,
+		Fetch: pr.fetchBackup(inst, repository, entry, tablespacesFor(inst, a.Generation), progress),
 		RecoveryOptions: recovery.RecoveryOptions{
 			Target: target, RestoreCommand: source.restoreCommand, MinTimeline: a.Timeline, BackupEnded: entry.Finished,
 			AtLeast: minRecoveredLSN(target, entry, window),
 			Progress: func(p recovery.RecoveryProgress) {
-				m.log.Debug().Str("phase", p.Phase).Stringer("lsn", p.LSN).Msg("restoring PostgreSQL from a backup")
+				pr.log.Debug().Str("phase", p.Phase).Stringer("lsn", p.LSN).Msg("restoring PostgreSQL from a backup")
 			},
 		},
 	})
 	err = source.explain(err)
 	if errors.Is(err, recovery.ErrTarget) {
-		m.lastFailedRestore = failedRestore{attempt, time.Now(), err}
+		pr.lastFailedRestore = failedRestore{attempt, time.Now(), err}
 	}
 	if err != nil {
 		return err
 	}
-	m.log.Info().Str("backup", entry.ID).Stringer("lsn", recovered.LSN).Uint32("timeline", uint32(recovered.Timeline)).
+	pr.log.Info().Str("backup", entry.ID).Stringer("lsn", recovered.LSN).Uint32("timeline", uint32(recovered.Timeline)).
 		Time("last_commit", recovered.Time).Msg("restored PostgreSQL from a backup")
 	return nil
 }
@@ -182,7 +182,7 @@ func awaitArchivedWAL(ctx context.Context, repository *backup.Repository, entry 
 // it. The timeline is the one of the restore source, or the latest that descends from the
 // backup. PostgreSQL cannot find the latest one itself: it stops at the first missing number,
 // and numbers that were reserved but not used are missing.
-func (m *Manager) recoveryTarget(ctx context.Context, repository *backup.Repository, entry backup.Entry, source state.RestoreSource) (recovery.Target, wal.RecoveryWindow, error) {
+func (pr *provisioner) recoveryTarget(ctx context.Context, repository *backup.Repository, entry backup.Entry, source state.RestoreSource) (recovery.Target, wal.RecoveryWindow, error) {
 	target := targetOf(source.Target)
 	if source.Target.Immediate {
 		return target, wal.RecoveryWindow{}, nil
@@ -191,12 +191,12 @@ func (m *Manager) recoveryTarget(ctx context.Context, repository *backup.Reposit
 	if err != nil {
 		return target, window, fmt.Errorf("find out how far the WAL in the repository reaches: %w", err)
 	}
-	if point, known := m.repositories.Record().FindRestorePoint(source.Target.RestorePoint); known {
+	if point, known := pr.repositories.Record().FindRestorePoint(source.Target.RestorePoint); known {
 		// Given the name, PostgreSQL would stop at the first restore point of that name.
 		target = recovery.Target{Kind: recovery.TargetLSN, LSN: point.LSN}
 	}
 	target.Timeline = window.Timeline
-	m.log.Info().Stringer("to", window.To).Uint32("timeline", uint32(window.Timeline)).Msg("found the end of the WAL in the repository")
+	pr.log.Info().Stringer("to", window.To).Uint32("timeline", uint32(window.Timeline)).Msg("found the end of the WAL in the repository")
 	return target, window, nil
 }
 
@@ -244,27 +244,27 @@ func scratchTablespaces(dataDir string) func(backup.Tablespace) string {
 }
 
 // fetchBackup returns a function that writes the files of a backup into a directory.
-func (m *Manager) fetchBackup(inst *instance.Instance, r *backup.Repository, e backup.Entry, tablespaces placeTablespaces, progress func(done, total pg.Bytes)) func(context.Context, string, int, int) error {
+func (env *environment) fetchBackup(inst *instance.Instance, r *backup.Repository, e backup.Entry, tablespaces placeTablespaces, progress func(done, total pg.Bytes)) func(context.Context, string, int, int) error {
 	return func(ctx context.Context, dir string, _, _ int) error {
 		return restore.Fetch(ctx, restore.Options{
 			Repository: r, Entry: e, Dir: dir, User: inst.SystemUser(), Tablespace: tablespaces(dir), MakeTablespace: inst.Data.MakeTablespace,
-			Progress: progress, Logger: m.log,
+			Progress: progress, Logger: env.log,
 		})
 	}
 }
 
 // CheckRestore returns the reason why this node could not restore its data from the backup that an assignment
 // names, or an empty string. It changes nothing, so that a server is stopped only for a backup that can be used.
-func (m *Manager) CheckRestore(ctx context.Context, a state.Assignment) (whyNot string) {
-	err := m.checkRestore(ctx, a)
+func (ck *Checker) CheckRestore(ctx context.Context, a state.Assignment) (whyNot string) {
+	err := ck.checkRestore(ctx, a)
 	if err == nil || ctx.Err() != nil {
 		return "" // it is not known that the restore would fail
 	}
 	return err.Error()
 }
 
-func (m *Manager) checkRestore(ctx context.Context, a state.Assignment) error {
-	repository, err := m.repositories.Open(ctx, a.Restore.Repository)
+func (ck *Checker) checkRestore(ctx context.Context, a state.Assignment) error {
+	repository, err := ck.repositories.Open(ctx, a.Restore.Repository)
 	if err != nil {
 		return err
 	}
@@ -279,7 +279,7 @@ func (m *Manager) checkRestore(ctx context.Context, a state.Assignment) error {
 	if err := restore.Check(ctx, repository, entry); err != nil {
 		return err
 	}
-	needed, dir := restore.DataDirSize(entry), m.dataDirOf(a.Server)
+	needed, dir := restore.DataDirSize(entry), ck.dataDirOf(a.Server)
 	if free := freeSpace(dir); needed > free {
 		return fmt.Errorf("backup %s needs %s beside the present data in %s, and %s are free: free some space", entry.ID, needed.Human(), dir, free.Human())
 	}

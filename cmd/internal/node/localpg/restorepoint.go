@@ -24,7 +24,7 @@ const (
 // createRestorePoint writes a named restore point into the WAL of the primary. The result has a warning if the cluster
 // cannot be restored to it: operators rely on it for what they do next.
 func (r JobRunner) createRestorePoint(ctx context.Context, job state.Job) (state.JobResult, error) {
-	inst, err := r.manager.instance(ctx, state.Server{})
+	inst, err := r.server.instance(ctx, state.Server{})
 	if err != nil {
 		return state.JobResult{}, err
 	}
@@ -33,7 +33,7 @@ func (r JobRunner) createRestorePoint(ctx context.Context, job state.Job) (state
 		return state.JobResult{}, err
 	}
 	result := state.JobResult{LSN: lsn, Text: "LSN " + lsn.String()}
-	archiveErr := r.manager.awaitArchiveBacklog(ctx)
+	archiveErr := r.archive.awaitBacklog(ctx)
 	if err := r.checkRecoveryTo(ctx, job.Repository, lsn); err != nil {
 		result.Warning = "the cluster cannot be restored to this point at present: " + err.Error()
 		if archiveErr != nil {
@@ -41,19 +41,6 @@ func (r JobRunner) createRestorePoint(ctx context.Context, job state.Job) (state
 		}
 	}
 	return result, nil
-}
-
-// awaitArchiveBacklog waits until the WAL files that are complete now have been archived, or returns why they are not.
-func (m *Manager) awaitArchiveBacklog(ctx context.Context) error {
-	m.mu.Lock()
-	service := m.walService
-	m.mu.Unlock()
-	if service == nil {
-		return errors.New("WAL archiving has not started")
-	}
-	ctx, cancel := context.WithTimeoutCause(ctx, pointArchiveTimeout, errors.New("WAL archiving is too slow"))
-	defer cancel()
-	return service.archiver.AwaitBacklog(ctx)
 }
 
 // checkRecoveryTo returns an error unless a repository has a backup and the WAL from there to a position.

@@ -4,7 +4,10 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"time"
+
+	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/clock"
@@ -78,19 +81,6 @@ func (m *Manager) createLogicalSlots(inst *instance.Instance, a state.Assignment
 	}()
 }
 
-// untilClosed returns a context that ends after a time, and when the manager is closed.
-func (m *Manager) untilClosed(limit time.Duration) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithTimeout(context.Background(), limit)
-	go func() {
-		select {
-		case <-m.closed:
-			cancel()
-		case <-ctx.Done():
-		}
-	}()
-	return ctx, cancel
-}
-
 func slotProblem(err error) string {
 	if errors.Is(err, context.DeadlineExceeded) {
 		return err.Error() + ": it waits for a transaction that has run for longer than a minute; end that transaction"
@@ -114,14 +104,28 @@ func dropSlot(ctx context.Context, inst *instance.Instance, name string) error {
 	return inst.Slots.DropSlot(ctx, name)
 }
 
-// SetPrimaryWAL stores from where on the primary keeps WAL for each slot, and the end of its WAL, or
+// PrimaryWAL holds the primary's WAL positions as reported by the leader, and advances the slots of a standby to them.
+// It is safe for concurrent use.
+type PrimaryWAL struct {
+	log zerolog.Logger
+
+	mu sync.Mutex // guards what follows
+	// primarySlots are the positions from which the primary keeps WAL, by slot. primaryLSN is
+	// the last known end of the primary's WAL, and primaryLSNAt when this node received it.
+	primarySlots    map[string]pg.LSN
+	primaryLSN      pg.LSN
+	primaryLSNAt    time.Time
+	slotsAdvancedAt time.Time
+}
+
+// Set stores from where on the primary keeps WAL for each slot, and the end of its WAL, or
 // zero if that is not known.
-func (m *Manager) SetPrimaryWAL(slots map[string]pg.LSN, end pg.LSN) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.primarySlots = slots
+func (p *PrimaryWAL) Set(slots map[string]pg.LSN, end pg.LSN) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.primarySlots = slots
 	if end != 0 {
-		m.primaryLSN, m.primaryLSNAt = end, time.Now()
+		p.primaryLSN, p.primaryLSNAt = end, time.Now()
 	}
 }
 
@@ -132,10 +136,10 @@ const primaryLSNLimit = 10 * time.Second
 // ReplayLag returns how much of the primary's WAL a server has yet to replay. It is not known while
 // this node has not heard of the primary's WAL for a while: a standby that is cut off would always
 // seem to be up to date.
-func (m *Manager) ReplayLag(replayed pg.LSN) (lag pg.Bytes, known bool) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return replayed.Behind(m.primaryLSN), m.primaryLSN != 0 && time.Since(m.primaryLSNAt) < primaryLSNLimit
+func (p *PrimaryWAL) ReplayLag(replayed pg.LSN) (lag pg.Bytes, known bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return replayed.Behind(p.primaryLSN), p.primaryLSN != 0 && time.Since(p.primaryLSNAt) < primaryLSNLimit
 }
 
 // slotAdvanceInterval is how often a standby moves its slots forward.
@@ -145,15 +149,15 @@ const slotAdvanceInterval = 10 * time.Second
 // Whichever standby is promoted then has the WAL that the others need, and not much more. The
 // former primary has no slot of its own there: it gets missing WAL by a rewind. Slots that are not assigned
 // stay as they are, because a program may come back for their WAL.
-func (m *Manager) advanceSlots(ctx context.Context, inst *instance.Instance, a state.Assignment, observed nodeplan.HostState) {
-	m.mu.Lock()
-	due := observed.Server.State == pg.ServerRunning && observed.Server.Recovery && time.Since(m.slotsAdvancedAt) > slotAdvanceInterval
-	due = due && len(m.primarySlots) > 0
+func (p *PrimaryWAL) advanceSlots(ctx context.Context, inst *instance.Instance, a state.Assignment, observed nodeplan.HostState) {
+	p.mu.Lock()
+	due := observed.Server.State == pg.ServerRunning && observed.Server.Recovery && time.Since(p.slotsAdvancedAt) > slotAdvanceInterval
+	due = due && len(p.primarySlots) > 0
 	if due {
-		m.slotsAdvancedAt = time.Now()
+		p.slotsAdvancedAt = time.Now()
 	}
-	primarySlots := m.primarySlots
-	m.mu.Unlock()
+	primarySlots := p.primarySlots
+	p.mu.Unlock()
 	if !due {
 		return
 	}
@@ -166,7 +170,7 @@ func (m *Manager) advanceSlots(ctx context.Context, inst *instance.Instance, a s
 			continue
 		}
 		if err := inst.Slots.AdvanceSlot(ctx, slot.Name, target); err != nil {
-			m.log.Debug().Err(err).Str("slot", slot.Name).Msg("could not advance the replication slot; it keeps more WAL than necessary until the next attempt")
+			p.log.Debug().Err(err).Str("slot", slot.Name).Msg("could not advance the replication slot; it keeps more WAL than necessary until the next attempt")
 		}
 	}
 }

@@ -10,7 +10,7 @@ import (
 
 func TestTheLagOfANodeThatIsCutOffIsNotKnown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &Manager{}
+		m := &PrimaryWAL{}
 		check := func(what string, wantLag pg.Bytes, wantKnown bool) {
 			t.Helper()
 			if lag, known := m.ReplayLag(0x400); lag != wantLag || known != wantKnown {
@@ -18,10 +18,10 @@ func TestTheLagOfANodeThatIsCutOffIsNotKnown(t *testing.T) {
 			}
 		}
 		check("before the first news", 0, false)
-		m.SetPrimaryWAL(nil, 0x500)
+		m.Set(nil, 0x500)
 		check("after it", 0x100, true)
 		time.Sleep(5 * time.Second)
-		m.SetPrimaryWAL(nil, 0) // a failover is in progress
+		m.Set(nil, 0) // a failover is in progress
 		check("while there is no primary", 0x100, true)
 		time.Sleep(time.Minute)
 		check("a minute later", 0x100, false)

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/google/renameio/v2"
@@ -34,52 +35,64 @@ type startSettings struct {
 	UnusableSocketDirs []string `json:"unusable_socket_dirs,omitempty"`
 }
 
-func (m *Manager) startSettingsFile() string { return filepath.Join(m.stateDir, "start-settings.json") }
+// startSettingsStore keeps startSettings in a file. It is safe for concurrent use.
+type startSettingsStore struct {
+	environment
 
-// startSettings returns what is known of the settings at the server's starts.
-func (m *Manager) startSettings() startSettings {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.startSettingsRead {
-		return m.lastStartSettings
-	}
-	m.startSettingsRead = true
-	text, err := os.ReadFile(m.startSettingsFile())
-	if err == nil && json.Unmarshal(text, &m.lastStartSettings) != nil {
-		m.log.Warn().Str("file", m.startSettingsFile()).Msg("ignored a damaged file; it is written again when PostgreSQL starts next")
-		m.lastStartSettings = startSettings{}
-	}
-	return m.lastStartSettings
+	mu sync.Mutex // guards what follows
+	// lastStartSettings is the content of the file, once startSettingsRead is set.
+	lastStartSettings startSettings
+	startSettingsRead bool
 }
 
-func (m *Manager) setStartSettings(s startSettings) error {
+func (st *startSettingsStore) startSettingsFile() string {
+	return filepath.Join(st.stateDir, "start-settings.json")
+}
+
+// startSettings returns what is known of the settings at the server's starts.
+func (st *startSettingsStore) startSettings() startSettings {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	if st.startSettingsRead {
+		return st.lastStartSettings
+	}
+	st.startSettingsRead = true
+	text, err := os.ReadFile(st.startSettingsFile())
+	if err == nil && json.Unmarshal(text, &st.lastStartSettings) != nil {
+		st.log.Warn().Str("file", st.startSettingsFile()).Msg("ignored a damaged file; it is written again when PostgreSQL starts next")
+		st.lastStartSettings = startSettings{}
+	}
+	return st.lastStartSettings
+}
+
+func (st *startSettingsStore) setStartSettings(s startSettings) error {
 	text, err := json.Marshal(s)
 	if err == nil {
-		err = renameio.WriteFile(m.startSettingsFile(), append(text, '\n'), 0o600)
+		err = renameio.WriteFile(st.startSettingsFile(), append(text, '\n'), 0o600)
 	}
-	m.mu.Lock()
-	m.lastStartSettings, m.startSettingsRead = s, true
-	m.mu.Unlock()
+	st.mu.Lock()
+	st.lastStartSettings, st.startSettingsRead = s, true
+	st.mu.Unlock()
 	return err
 }
 
-// learnStartSettings records the settings of a server that an earlier version of ramd has
-// started, once it is certain that the server runs with them.
-func (m *Manager) learnStartSettings(a state.Assignment, observed nodeplan.HostState) {
+// learnStartSettings records the settings of a running server if none are recorded, once it is certain that the
+// server runs with them. The file may be lost or damaged, or ramd was killed during the server's first start (S9).
+func (st *startSettingsStore) learnStartSettings(a state.Assignment, observed nodeplan.HostState) {
 	s := observed.Server
 	// A standby that does not stream may be about to be promoted, and is not asked for them.
 	pendingKnown := !s.Recovery || s.Receiver.Streaming()
 	if a.Serial == 0 || observed.LoadedSerial != a.Serial || observed.Rejected != nil || !pendingKnown || len(s.PendingRestart) > 0 {
 		return
 	}
-	if known := m.startSettings(); known.LastStarted == nil {
-		m.recordStarted(a)
+	if known := st.startSettings(); known.LastStarted == nil {
+		st.recordStarted(a)
 	}
 }
 
 // recordStarted records that the server has started with the settings in its files.
-func (m *Manager) recordStarted(a state.Assignment) {
-	s := m.startSettings()
+func (st *startSettingsStore) recordStarted(a state.Assignment) {
+	s := st.startSettings()
 	started := pgconf.StartSettings(a)
 	if s.Rejected.AppliesTo(a) && s.Rejected.Kept != nil {
 		started = s.Rejected.Kept
@@ -90,19 +103,17 @@ func (m *Manager) recordStarted(a state.Assignment) {
 		return
 	}
 	s.LastStarted = started
-	if err := m.setStartSettings(s); err != nil {
-		m.log.Warn().Err(err).Msg("could not record the settings with which PostgreSQL has started; if later ones keep it from starting, it cannot go back to these after a restart of ramd")
+	if err := st.setStartSettings(s); err != nil {
+		st.log.Warn().Err(err).Msg("could not record the settings with which PostgreSQL has started; if later ones keep it from starting, it cannot go back to these after a restart of ramd")
 	}
 }
 
 // socketDirs returns where a server that is about to start gets a socket for clients. PostgreSQL does not start if it cannot use
 // one of these directories, and one in /run is gone after a reboot. So it starts without, and the files say the same.
-func (m *Manager) socketDirs(inst *instance.Instance, a state.Assignment) ([]string, error) {
-	m.mu.Lock()
-	observed := m.lastObserved
-	m.mu.Unlock()
+func (c *controller) socketDirs(inst *instance.Instance, a state.Assignment) ([]string, error) {
+	observed := c.latest.observation()
 	observed.Server = pg.Server{State: pg.ServerStopped}
-	host := m.configPaths(inst, a, observed)
+	host := c.configPaths(inst, a, observed)
 	before := host.UnusableSocketDirs
 	host.UnusableSocketDirs = nil
 	host.UnusableSocketDirs = inst.UnusableSocketDirs(pgconf.SocketDirs(a, host))
@@ -110,11 +121,11 @@ func (m *Manager) socketDirs(inst *instance.Instance, a state.Assignment) ([]str
 		return pgconf.SocketDirs(a, host), nil
 	}
 	if len(host.UnusableSocketDirs) > 0 {
-		m.log.Warn().Strs("directories", host.UnusableSocketDirs).Msg("PostgreSQL starts without a socket in directories of unix_socket_directories that it cannot use")
+		c.log.Warn().Strs("directories", host.UnusableSocketDirs).Msg("PostgreSQL starts without a socket in directories of unix_socket_directories that it cannot use")
 	}
-	known := m.startSettings()
+	known := c.settings.startSettings()
 	known.UnusableSocketDirs = host.UnusableSocketDirs
-	if err := m.setStartSettings(known); err != nil {
+	if err := c.settings.setStartSettings(known); err != nil {
 		return nil, err
 	}
 	return pgconf.SocketDirs(a, host), inst.Data.WriteConfig(pgconf.FilesFor(a, host))
@@ -126,40 +137,36 @@ const trialTimeout = 10 * time.Second
 
 // stopToRestart stops the server for a restart that an assignment requests, unless PostgreSQL
 // would not start again. Then the server keeps running with the settings that it has.
-func (m *Manager) stopToRestart(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
-	reason := m.whyNotRestart(ctx, inst, a)
+func (c *controller) stopToRestart(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
+	reason := c.whyNotRestart(ctx, inst, a)
 	if reason == "" {
 		if a.Role != state.RolePrimary {
-			return m.stopWithoutReaders(ctx, inst)
+			return c.stopWithoutReaders(ctx, inst)
 		}
-		m.holdClients(ctx, inst)
+		c.clients.holdClients(ctx, inst)
 		return inst.Process.Stop(agent.Committed(ctx), guard.Fast, stopTimeout)
 	}
-	m.log.Error().Str("reason", reason).Msg("did not restart PostgreSQL, because it would not start again; it keeps the settings that it has")
-	if err := m.rejectSettings(a, reason); err != nil {
+	c.log.Error().Str("reason", reason).Msg("did not restart PostgreSQL, because it would not start again; it keeps the settings that it has")
+	if err := c.settings.rejectSettings(a, reason); err != nil {
 		return err
 	}
-	return m.writeConfig(ctx, inst, a)
+	return c.writeConfig(ctx, inst, a)
 }
 
 // TryStart returns the reason why the server, which may be running, would not start with the
 // settings of an assignment, or an empty string. It may be called at any time.
 func (m *Manager) TryStart(ctx context.Context, a state.Assignment) (whyNot string) {
-	m.mu.Lock()
-	inst := m.inst
-	m.mu.Unlock()
+	inst := m.Server.opened()
 	if inst == nil {
 		return ""
 	}
-	return m.whyNotRestart(ctx, inst, a)
+	return m.control.whyNotRestart(ctx, inst, a)
 }
 
 // whyNotRestart returns the reason why the server would not start with the assigned settings,
 // or an empty string.
-func (m *Manager) whyNotRestart(ctx context.Context, inst *instance.Instance, a state.Assignment) string {
-	m.mu.Lock()
-	observed, current := m.lastObserved, m.assignment
-	m.mu.Unlock()
+func (c *controller) whyNotRestart(ctx context.Context, inst *instance.Instance, a state.Assignment) string {
+	observed, current := c.latest.observation(), c.latest.currentAssignment()
 	server := observed.Server
 	// A declared slot is dropped before a server gets settings with which it cannot have the slot.
 	server.LogicalSlots = slices.DeleteFunc(slices.Clone(server.LogicalSlots), func(s pg.Slot) bool { return current.Declares(s.Name) })
@@ -174,13 +181,13 @@ func (m *Manager) whyNotRestart(ctx context.Context, inst *instance.Instance, a 
 	if a.TLSCAFile == "" && (current.TLS == state.TLSOff || current.TLSCAFile != "") {
 		a.TLS = state.TLSOff // the server gets its certificate when the settings are written
 	}
-	paths := m.configPaths(inst, a, observed)
+	paths := c.configPaths(inst, a, observed)
 	paths.Rejected = nil
 	ctx, cancel := context.WithTimeout(ctx, trialTimeout)
 	defer cancel()
 	err := inst.Process.TryStart(ctx, pgconf.FilesFor(a, paths))
 	if errors.Is(err, instance.ErrTrialFailed) {
-		paths.Rejected = pgconf.RejectSettings(a, m.startSettings().LastStarted, "")
+		paths.Rejected = pgconf.RejectSettings(a, c.settings.startSettings().LastStarted, "")
 		if inst.Process.TryStart(ctx, pgconf.FilesFor(a, paths)) == nil {
 			return err.Error()
 		}
@@ -189,25 +196,23 @@ func (m *Manager) whyNotRestart(ctx context.Context, inst *instance.Instance, a 
 		return err.Error()
 	}
 	if err != nil {
-		m.log.Warn().Err(err).Msg("could not find out whether PostgreSQL starts with new settings; only its next start shows it")
+		c.log.Warn().Err(err).Msg("could not find out whether PostgreSQL starts with new settings; only its next start shows it")
 	}
 	return ""
 }
 
 // rejectSettings records that PostgreSQL does not start with the assigned settings.
-func (m *Manager) rejectSettings(a state.Assignment, reason string) error {
-	s := m.startSettings()
+func (st *startSettingsStore) rejectSettings(a state.Assignment, reason string) error {
+	s := st.startSettings()
 	s.Rejected = pgconf.RejectSettings(a, s.LastStarted, reason)
-	return m.setStartSettings(s)
+	return st.setStartSettings(s)
 }
 
 // startOrDiscardDrift calls start. If the configuration may be why that fails, it tries again without the manual changes
 // that the drift policy keeps: only PostgreSQL can check a value such as a time zone. They are restored if that fails
 // too.
-func (m *Manager) startOrDiscardDrift(ctx context.Context, inst *instance.Instance, a state.Assignment, start func() error) error {
-	m.mu.Lock()
-	found, kept := m.lastObserved.Files, m.lastObserved.KeptDrift
-	m.mu.Unlock()
+func (c *controller) startOrDiscardDrift(ctx context.Context, inst *instance.Instance, a state.Assignment, start func() error) error {
+	found, kept := c.latest.observation().Files, c.latest.observation().KeptDrift
 	failure := start()
 	if ended := failedStart(failure); len(kept) > 0 && ended != nil && ended.Reason == nil {
 		failure = start() // the postmaster may have been killed
@@ -217,12 +222,12 @@ func (m *Manager) startOrDiscardDrift(ctx context.Context, inst *instance.Instan
 		return failure
 	}
 	writeWithDriftOf := func(files pg.ConfigFiles) error {
-		m.mu.Lock()
-		m.lastObserved.Files = files
-		m.mu.Unlock()
-		return m.writeConfig(ctx, inst, a)
+		observed := c.latest.observation()
+		observed.Files = files
+		c.latest.setObservation(observed)
+		return c.writeConfig(ctx, inst, a)
 	}
-	m.log.Error().Err(failure).Str("drift", state.DescribeDrift(kept)).
+	c.log.Error().Err(failure).Str("drift", state.DescribeDrift(kept)).
 		Msg("PostgreSQL does not start; starting it without the manual changes that the drift policy keeps")
 	if err := writeWithDriftOf(pg.ConfigFiles{}); err != nil {
 		return errors.Join(failure, err)
@@ -239,23 +244,23 @@ func (m *Manager) startOrDiscardDrift(ctx context.Context, inst *instance.Instan
 //
 // If PostgreSQL gave no reason that is known, the assigned settings are tried once more before:
 // the postmaster may have been killed, for example by the kernel when memory was short.
-func (m *Manager) startAgain(ctx context.Context, inst *instance.Instance, a state.Assignment, failure error, start func() error) error {
-	before := m.startSettings()
+func (c *controller) startAgain(ctx context.Context, inst *instance.Instance, a state.Assignment, failure error, start func() error) error {
+	before := c.settings.startSettings()
 	rejected := pgconf.RejectSettings(a, before.LastStarted, "")
 	ended := failedStart(failure)
 	if ended == nil || before.Rejected.AppliesTo(a) || len(rejected.Names(a.Server.Version)) == 0 {
 		return failure
 	}
 	if ended.Reason == nil {
-		m.log.Warn().Err(failure).Msg("PostgreSQL ended during its start for an unknown reason; starting it once more")
+		c.log.Warn().Err(failure).Msg("PostgreSQL ended during its start for an unknown reason; starting it once more")
 		if failure = start(); failedStart(failure) == nil {
 			return failure
 		}
 	}
-	m.log.Error().Err(failure).Strs("settings", rejected.Names(a.Server.Version)).Msg("PostgreSQL does not start with new settings; starting it with those that last worked")
-	err := m.rejectSettings(a, failure.Error())
+	c.log.Error().Err(failure).Strs("settings", rejected.Names(a.Server.Version)).Msg("PostgreSQL does not start with new settings; starting it with those that last worked")
+	err := c.settings.rejectSettings(a, failure.Error())
 	if err == nil {
-		err = m.writeConfig(ctx, inst, a)
+		err = c.writeConfig(ctx, inst, a)
 	}
 	if err == nil {
 		err = start()
@@ -263,8 +268,8 @@ func (m *Manager) startAgain(ctx context.Context, inst *instance.Instance, a sta
 	if err == nil {
 		return nil
 	}
-	m.log.Warn().Err(err).Msg("PostgreSQL does not start with its last settings either")
-	if err := errors.Join(m.setStartSettings(before), m.writeConfig(ctx, inst, a)); err != nil {
+	c.log.Warn().Err(err).Msg("PostgreSQL does not start with its last settings either")
+	if err := errors.Join(c.settings.setStartSettings(before), c.writeConfig(ctx, inst, a)); err != nil {
 		return errors.Join(failure, err)
 	}
 	return failure

@@ -16,8 +16,8 @@ func TestKilledStartIsRepeatedWithTheSameSettings(t *testing.T) {
 	otherwise := errors.New("the lease has run out")
 	for name, second := range map[string]error{"it starts": nil, "it must not start any more": otherwise} {
 		t.Run(name, func(t *testing.T) {
-			m := &Manager{stateDir: t.TempDir()}
-			if err := m.setStartSettings(startSettings{LastStarted: map[string]string{"max_connections": "100"}}); err != nil {
+			m := &controller{settings: &startSettingsStore{environment: environment{stateDir: t.TempDir()}}}
+			if err := m.settings.setStartSettings(startSettings{LastStarted: map[string]string{"max_connections": "100"}}); err != nil {
 				t.Fatal(err)
 			}
 			starts := 0
@@ -25,7 +25,7 @@ func TestKilledStartIsRepeatedWithTheSameSettings(t *testing.T) {
 			if !errors.Is(err, second) || starts != 1 {
 				t.Errorf("%d starts: %v", starts, err)
 			}
-			if rejected := m.startSettings().Rejected; rejected != nil {
+			if rejected := m.settings.startSettings().Rejected; rejected != nil {
 				t.Errorf("rejected the settings: %+v", rejected)
 			}
 		})

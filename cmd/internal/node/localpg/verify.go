@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
@@ -61,13 +62,13 @@ func (r JobRunner) checkStored(ctx context.Context, repository *backup.Repositor
 }
 
 func (r JobRunner) testRestore(ctx context.Context, repository *backup.Repository, entry backup.Entry, progress jobProgress) (recovery.Checked, error) {
-	inst, err := r.manager.instance(ctx, state.Server{})
+	inst, err := r.server.instance(ctx, state.Server{})
 	if err != nil {
 		return recovery.Checked{}, err
 	}
 	return inst.Recovery.Verify(ctx, recovery.VerifyOptions{
 		SystemID: entry.SystemID,
-		Fetch:    r.manager.fetchBackup(inst, repository, entry, scratchTablespaces, progress.in("restoring")),
+		Fetch:    r.fetchBackup(inst, repository, entry, scratchTablespaces, progress.in("restoring")),
 		RecoveryOptions: recovery.RecoveryOptions{Progress: func(p recovery.RecoveryProgress) {
 			if p.Phase != recovery.PhaseFetch {
 				progress(p.Phase, pg.Bytes(p.Done), pg.Bytes(p.Total))
@@ -79,7 +80,7 @@ func (r JobRunner) testRestore(ctx context.Context, repository *backup.Repositor
 // saveVerification stores the result of a verification with the backup. fault is nil if the
 // backup is good.
 func (r JobRunner) saveVerification(ctx context.Context, repository *backup.Repository, result state.JobResult, v backup.Verification, fault error) (state.JobResult, error) {
-	v.At, v.Node, v.OK = time.Now().UTC(), r.manager.node, fault == nil
+	v.At, v.Node, v.OK = time.Now().UTC(), r.node, fault == nil
 	if fault != nil {
 		v.Error = fault.Error()
 	}
@@ -121,13 +122,21 @@ type triedBackup struct {
 	next    time.Time // when it is tried again
 }
 
-// WatchBackups tries until ctx ends whether this node can still read the newest backup in each repository. Somebody may
+// Backups checks that this node can read the newest backups. It is safe for concurrent use.
+type Backups struct {
+	environment
+
+	mu              sync.Mutex // guards what follows
+	unusableBackups map[string]state.UnusableBackup
+}
+
+// Watch tries until ctx ends whether this node can still read the newest backup in each repository. Somebody may
 // have changed the key, and nobody would notice before a restore. It reads some kilobytes when something has changed, and
 // every hour.
-func (m *Manager) WatchBackups(ctx context.Context) error {
+func (b *Backups) Watch(ctx context.Context) error {
 	tried := map[string]triedBackup{}
 	for clock.Sleep(ctx, specCheckInterval) {
-		rec := m.repositories.Record()
+		rec := b.repositories.Record()
 		if rec.Spec == nil || rec.Job != nil {
 			continue // a job may add or delete backups
 		}
@@ -137,34 +146,41 @@ func (m *Manager) WatchBackups(ctx context.Context) error {
 			if !ok {
 				continue
 			}
-			now := m.tryBackup(ctx, r, newest.ID, tried[r.Name])
+			now := b.tryBackup(ctx, r, newest.ID, tried[r.Name])
 			tried[r.Name] = now
 			if now.problem.Reason != "" {
 				problems[r.Name] = now.problem
 			}
 		}
-		m.mu.Lock()
-		m.unusableBackups = problems
-		m.mu.Unlock()
+		b.mu.Lock()
+		b.unusableBackups = problems
+		b.mu.Unlock()
 	}
 	return nil
 }
 
+// unusable returns Report.UnusableBackups, which must not be modified.
+func (b *Backups) unusable() map[string]state.UnusableBackup {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.unusableBackups
+}
+
 // tryBackup tries a backup, unless that was done before and is not due again.
-func (m *Manager) tryBackup(ctx context.Context, r spec.Repository, id string, before triedBackup) triedBackup {
+func (b *Backups) tryBackup(ctx context.Context, r spec.Repository, id string, before triedBackup) triedBackup {
 	now := triedBackup{what: fmt.Sprint(id, r.URL, r.Encryption != nil, keyFileVersion(r)), next: time.Now().Add(tryBackupInterval)}
 	if now.what == before.what && time.Now().Before(before.next) {
 		return before
 	}
 	ctx, cancel := context.WithTimeout(ctx, tryBackupTimeout)
 	defer cancel()
-	err := m.readBackup(ctx, r.Name, id)
+	err := b.readBackup(ctx, r.Name, id)
 	switch {
 	case err == nil:
 	case errors.Is(err, backup.ErrKey), errors.Is(err, backup.ErrUnauthenticated), errors.Is(err, backup.ErrDamaged), errors.Is(err, backup.ErrNotFound):
 		now.problem = state.UnusableBackup{Reason: err.Error(), Unauthenticated: errors.Is(err, backup.ErrUnauthenticated)}
 	default:
-		m.log.Debug().Err(err).Str("backup", id).Msg("could not find out whether this node can read the newest backup; trying again")
+		b.log.Debug().Err(err).Str("backup", id).Msg("could not find out whether this node can read the newest backup; trying again")
 		now.next = time.Now().Add(retryBackupAfter)
 		if now.what == before.what {
 			now.problem = before.problem
@@ -173,8 +189,8 @@ func (m *Manager) tryBackup(ctx context.Context, r spec.Repository, id string, b
 	return now
 }
 
-func (m *Manager) readBackup(ctx context.Context, repository, id string) error {
-	from, err := m.repositories.Open(ctx, repository)
+func (b *Backups) readBackup(ctx context.Context, repository, id string) error {
+	from, err := b.repositories.Open(ctx, repository)
 	if err != nil {
 		return err
 	}

@@ -30,7 +30,7 @@ import (
 // block. PostgreSQL starts "ramd wal" as its archive_command and restore_command, which asks
 // the walService through a socket.
 type walService struct {
-	manager      *Manager
+	archive      *Archive
 	user         sysuser.User
 	repositories repositories.Set
 	archiver     *wal.Archiver
@@ -49,26 +49,26 @@ type walService struct {
 
 // newWALService returns a service that the caller runs, for a server that runs as the given user. The directory for its
 // socket has to exist.
-func newWALService(m *Manager, user sysuser.User) (*walService, error) {
+func newWALService(ar *Archive, user sysuser.User) (*walService, error) {
 	s := &walService{
-		manager: m, user: user, repositories: m.repositories,
-		restore:  wal.NewRestoreSwitch(user, filepath.Join(m.runDir(), restoreSwitch)),
+		archive: ar, user: user, repositories: ar.repositories,
+		restore:  wal.NewRestoreSwitch(user, filepath.Join(ar.runDir(), restoreSwitch)),
 		observed: make(chan struct{}, 1),
 	}
-	log := m.archiveLog
+	log := ar.archiveLog
 	var err error
 	s.archiver, err = wal.NewArchiver(wal.ArchiverConfig{
 		Open: func(ctx context.Context) (*backup.Repository, error) {
 			return s.repositories.OpenForWriting(ctx, s.repository())
 		},
-		Dir: m.walDir, Role: m.archiveRole, MarkerDir: filepath.Join(m.runDir(), archivedMarkers), User: user, Logger: log,
+		Dir: ar.server.walDir, Role: ar.role, MarkerDir: filepath.Join(ar.runDir(), archivedMarkers), User: user, Logger: log,
 	})
 	if err != nil {
 		return nil, err
 	}
 	s.fetcher, err = wal.NewFetcher(wal.FetcherConfig{
 		Open:  func(ctx context.Context) (*backup.Repository, error) { return s.repositories.Open(ctx, s.repository()) },
-		Spool: filepath.Join(m.stateDir, "wal-spool"), Logger: log,
+		Spool: filepath.Join(ar.stateDir, "wal-spool"), Logger: log,
 	})
 	if err != nil {
 		return nil, err
@@ -88,8 +88,8 @@ func (s *walService) repository() string {
 // run serves PostgreSQL's commands until ctx ends or the repository changes.
 func (s *walService) run(ctx context.Context) error {
 	service, err := wal.Listen(wal.ServiceConfig{
-		Socket: filepath.Join(s.manager.runDir(), walSocket), User: s.user,
-		Push: s.push, Fetch: s.fetch, Logger: s.manager.archiveLog,
+		Socket: filepath.Join(s.archive.runDir(), walSocket), User: s.user,
+		Push: s.push, Fetch: s.fetch, Logger: s.archive.archiveLog,
 	})
 	if err != nil {
 		return fmt.Errorf("listen for PostgreSQL's archive_command: %w", err)
@@ -127,7 +127,7 @@ func (s *walService) awaitRepositoryChange(ctx context.Context) error {
 		if current, _ := s.repositories.Find(currentName); currentName != name || !reflect.DeepEqual(current, initial) || keyFileVersion(current) != keyVersion {
 			return errRepositoryChanged
 		}
-		if _, err := os.Lstat(filepath.Join(s.manager.runDir(), walSocket)); errors.Is(err, fs.ErrNotExist) {
+		if _, err := os.Lstat(filepath.Join(s.archive.runDir(), walSocket)); errors.Is(err, fs.ErrNotExist) {
 			return errRepositoryChanged
 		}
 	}
@@ -234,7 +234,7 @@ func (s *walService) report(r *state.Report) *state.ArchiveReport {
 
 // reportOfOther returns how far another program has archived the WAL. It is nil if the spec has none do that.
 func (s *walService) reportOfOther() *state.ArchiveReport {
-	if !pgconf.ArchivedByOther(s.repositories.Record().Assignments[s.manager.node]) {
+	if !pgconf.ArchivedByOther(s.repositories.Record().Assignments[s.archive.node]) {
 		return nil
 	}
 	waiting := s.archiver.State()
@@ -258,6 +258,6 @@ func (s *walService) update(a state.Assignment, observed nodeplan.HostState, not
 		change, what = s.restore.Enable, "enable"
 	}
 	if err := change(); err != nil {
-		s.manager.log.Warn().Err(err).Msgf("could not %s the restore_command of PostgreSQL; trying again", what)
+		s.archive.log.Warn().Err(err).Msgf("could not %s the restore_command of PostgreSQL; trying again", what)
 	}
 }

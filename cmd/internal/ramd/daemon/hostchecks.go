@@ -71,7 +71,7 @@ func (m *membership) checkHostOf(ctx context.Context, node string, c *spec.Clust
 // checkHost is the answer to PathCheckHost.
 func (m *membership) checkHost(ctx context.Context, c *spec.Cluster) (check state.HostCheck, err error) {
 	if m.host != nil {
-		check = m.host.CheckHost(ctx, c)
+		check = m.host.Checker.CheckHost(ctx, c)
 		check.Findings = append(check.Findings, m.checkHook(c)...)
 		check.PgBouncer = pooler.CheckHost(ctx, c)
 	}
@@ -116,7 +116,7 @@ func (m *membership) checkHook(c *spec.Cluster) (findings []state.HostFinding) {
 // commandUser returns a function that finds the system user for the commands of notify blocks: the one that runs PostgreSQL, or would.
 func (m *membership) commandUser(host hostfile.Host) func() (sysuser.User, error) {
 	if m.host != nil {
-		return m.host.User
+		return m.host.Server.User
 	}
 	return func() (sysuser.User, error) {
 		name := m.start.Spec.Postgres.User
@@ -154,7 +154,7 @@ func (m *membership) checkRestore(ctx context.Context, a state.Assignment) (whyN
 	if m.host == nil || a.Restore == nil {
 		return "", nil
 	}
-	return m.host.CheckRestore(ctx, a), nil
+	return m.host.Checker.CheckRestore(ctx, a), nil
 }
 
 // askPrimaryTimeout is a little more than what the primary's ramd takes at most.

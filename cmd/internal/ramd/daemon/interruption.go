@@ -67,6 +67,6 @@ func (m *membership) knowsPostgres() bool {
 	if server.State != pg.ServerRunning || !server.Recovery {
 		return server.State != ""
 	}
-	_, known := m.host.ReplayLag(server.ReplayLSN)
+	_, known := m.host.PrimaryWAL.ReplayLag(server.ReplayLSN)
 	return known
 }

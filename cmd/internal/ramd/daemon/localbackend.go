@@ -173,7 +173,7 @@ func (b localBackend) localState() httpapi.LocalState {
 	switch {
 	case h.Running && r.Server.Recovery:
 		h.Role, h.Sync = state.RoleStandby, rec.Sync.Current.K > 0 && slices.Contains(rec.Sync.Current.Members, h.Node)
-		lag, known := m.host.ReplayLag(r.Server.ReplayLSN)
+		lag, known := m.host.PrimaryWAL.ReplayLag(r.Server.ReplayLSN)
 		h.Lag, h.LagUnknown = lag, !known
 	case h.Running:
 		h.Role = state.RolePrimary

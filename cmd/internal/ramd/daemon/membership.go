@@ -119,9 +119,9 @@ func (m *membership) run(ctx context.Context) error {
 	group.Go(func() error { return m.awaitNewTimeouts(ctx) })
 	group.Go(func() error { return m.watchFiles(ctx) })
 	if m.host != nil {
-		group.Go(func() error { return m.host.ServeArchive(ctx) })
-		group.Go(func() error { return m.host.WatchDisks(ctx) })
-		group.Go(func() error { return m.host.WatchBackups(ctx) })
+		group.Go(func() error { return m.host.Archive.Serve(ctx) })
+		group.Go(func() error { return m.host.Disks.Watch(ctx) })
+		group.Go(func() error { return m.host.Backups.Watch(ctx) })
 		group.Go(func() error { return m.pooler.Run(ctx) })
 	}
 	switch {

@@ -67,7 +67,7 @@ func (m *membership) metrics() metrics.Node {
 	}
 	if m.host != nil {
 		report := m.agent.CurrentReport().Current()
-		n.Report, n.Lease, n.Certificates = &report, m.host.LeaseLeft(), report.Certificates
+		n.Report, n.Lease, n.Certificates = &report, m.host.Lease.Left(), report.Certificates
 	}
 	return n
 }

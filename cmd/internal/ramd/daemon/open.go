@@ -205,7 +205,7 @@ func (m *membership) openAgent(repos repositories.Set, host hostfile.Host) {
 		cfg.Host, cfg.JobRunner = m.host, localpg.NewJobRunner(m.host, repos)
 		m.pooler = pooler.NewNode(pooler.Config{
 			Node: m.start.Node.Name, DataDir: m.dataDir, Command: m.opts.PoolerCommand,
-			Record: m.store.Record, Changed: m.store.Changed, Instance: m.host.Instance,
+			Record: m.store.Record, Changed: m.store.Changed, Instance: m.host.Server.Instance,
 			CheckCommand: func(program string) error { return host.CheckCommand(program, false) },
 			Logger:       m.logs.Component(logs.Pooler),
 		})

@@ -28,7 +28,7 @@ func (m *membership) Report(ctx context.Context, r state.Report) (agent.Instruct
 	r.Listens = state.RamdAddress{Host: n.Host, APIPort: n.Ports.API, RaftPort: n.Ports.Raft}
 	answer, err := m.sendReport(ctx, r)
 	if err == nil && m.host != nil {
-		m.host.SetPrimaryWAL(answer.PrimarySlots, answer.PrimaryLSN)
+		m.host.PrimaryWAL.Set(answer.PrimarySlots, answer.PrimaryLSN)
 	}
 	return answer, err
 }
@@ -174,7 +174,7 @@ func (m *membership) checkpoint(ctx context.Context, _ struct{}) (struct{}, erro
 	if m.host == nil {
 		return struct{}{}, nil
 	}
-	inst, err := m.host.Instance(ctx)
+	inst, err := m.host.Server.Instance(ctx)
 	if err != nil {
 		return struct{}{}, err
 	}
@@ -225,7 +225,7 @@ func (m *membership) transactionStarts(ctx context.Context, pids []int) (map[int
 	if m.host == nil {
 		return nil, nil
 	}
-	inst, err := m.host.Instance(ctx)
+	inst, err := m.host.Server.Instance(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -1,0 +1,126 @@
+package localpg
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"sync"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/guard"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/spec"
+)
+
+const (
+	// holdLimit is how long new clients wait at most while the primary restarts. If it takes longer,
+	// a failover may have begun, and they had better try the other nodes.
+	holdLimit = 5 * time.Second
+	// lookupTimeout is how long the name server may take for the names of the nodes.
+	lookupTimeout = 100 * time.Millisecond
+)
+
+// clientHolder makes new clients wait while the primary restarts. It is safe for concurrent use.
+type clientHolder struct {
+	environment
+
+	mu sync.Mutex // guards what follows
+	// senderAddrs has, by application name, the address from which each replication client connected last.
+	senderAddrs map[string]netip.Addr
+	crashHold   crashHold // as last sent to the guard
+}
+
+// hold returns how the clients of a restarting primary wait. The other nodes do not: a standby has to be back
+// before the first commit, and TCP retransmits a dropped SYN only after a second. A standby need not connect from its
+// node's address (several interfaces, NAT, loopback), so the address of its latest connection is exempt as well.
+func (ch *clientHolder) hold(ctx context.Context) *guard.Hold {
+	h := &guard.Hold{Limit: holdLimit}
+	cluster := ch.repositories.Record().Spec
+	if cluster == nil || hasOneServer(cluster) {
+		return h
+	}
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	for _, n := range cluster.Nodes {
+		ch.mu.Lock()
+		if address, known := ch.senderAddrs[pg.ApplicationName(n.Name)]; known {
+			h.Except = append(h.Except, address)
+		}
+		ch.mu.Unlock()
+		if address, err := netip.ParseAddr(n.Host); err == nil {
+			h.Except = append(h.Except, address)
+			continue
+		}
+		found, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", n.Host) // a node that is not found waits like others
+		h.Except = append(h.Except, found...)
+	}
+	return h
+}
+
+// recordSenderAddrs updates senderAddrs, which outlives the server.
+func (ch *clientHolder) recordSenderAddrs(senders []pg.WALSender) {
+	ch.mu.Lock()
+	defer ch.mu.Unlock()
+	if ch.senderAddrs == nil {
+		ch.senderAddrs = map[string]netip.Addr{}
+	}
+	for _, s := range senders {
+		if address, err := netip.ParseAddr(s.ClientAddr); err == nil {
+			ch.senderAddrs[s.Application] = address
+		}
+	}
+}
+
+// crashHold says what the guard of a server does after a crash.
+type crashHold struct {
+	serverPID int
+	holds     bool
+}
+
+// prepareCrash has new clients wait after a crash of the primary, if no other node has the data. Otherwise there is
+// a failover, and clients find the new primary earlier if they are refused at once.
+func (ch *clientHolder) prepareCrash(ctx context.Context, inst *instance.Instance, serverPID int) {
+	cluster := ch.repositories.Record().Spec
+	ch.mu.Lock()
+	wanted, prepared := crashHold{serverPID, cluster != nil && hasOneServer(cluster)}, ch.crashHold
+	ch.mu.Unlock()
+	if wanted.serverPID == 0 || wanted == prepared {
+		return
+	}
+	var hold *guard.Hold
+	if wanted.holds {
+		hold = &guard.Hold{Limit: holdLimit}
+	}
+	if err := inst.Clients.HoldClientsAfterCrash(ctx, hold); err != nil && !errors.Is(err, guard.ErrUnknownOp) {
+		ch.log.Debug().Err(err).Msg("new clients would be refused after a crash of PostgreSQL")
+		return
+	}
+	ch.mu.Lock()
+	ch.crashHold = wanted
+	ch.mu.Unlock()
+}
+
+func hasOneServer(c *spec.Cluster) bool {
+	servers := 0
+	for _, n := range c.Nodes {
+		if !n.Witness {
+			servers++
+		}
+	}
+	return servers == 1
+}
+
+// holdClients makes new clients wait for the restart of the primary that follows.
+func (ch *clientHolder) holdClients(ctx context.Context, inst *instance.Instance) {
+	err := inst.Clients.HoldClients(ctx, *ch.hold(ctx))
+	if err == nil {
+		return
+	}
+	event := ch.log.Info()
+	if errors.Is(err, guard.ErrUnknownOp) {
+		event = ch.log.Debug()
+	}
+	event.Err(err).Msg("new clients are refused while PostgreSQL restarts, because the guard cannot keep its port open")
+}

@@ -1,0 +1,188 @@
+package localpg
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+
+	"github.com/ramhq/ram/cmd/internal/node/adopt"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/guard"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/serverlog"
+	"github.com/ramhq/ram/reconcile/agent"
+	"github.com/ramhq/ram/reconcile/nodeplan"
+	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/pooling"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// controller writes the server's configuration, and starts and stops it. Except for whyNotRestart, only the agent's
+// goroutine calls it.
+type controller struct {
+	environment
+	watchdog     string
+	latest       *latest
+	lease        *Lease
+	clients      *clientHolder
+	passwords    *passwordKeeper
+	certificates *certificateKeeper
+	settings     *startSettingsStore
+	applied      *appliedSerials
+}
+
+// configPaths returns the parts of the configuration that only this host knows, for a server in
+// the observed state.
+func (c *controller) configPaths(inst *instance.Instance, a state.Assignment, observed nodeplan.HostState) pgconf.HostValues {
+	runsAsPrimary := observed.Server.State == pg.ServerRunning && observed.Refusal == "" && !observed.Server.Recovery
+	wasPromoted := runsAsPrimary || observed.Data.WasPrimary()
+	paths := c.fixedConfigPaths(inst)
+	paths.Found = observed.Files
+	known := c.settings.startSettings()
+	paths.Rejected, paths.UnusableSocketDirs = known.Rejected, known.UnusableSocketDirs
+	if a.FollowsAsBefore() {
+		former, _, err := adopt.ReadFormer(inst)
+		if err != nil {
+			c.log.Warn().Err(err).Msg("it is not known how this standby replicated before it was taken over")
+		}
+		paths.FormerConninfo, paths.FormerSlot = former.Conninfo, former.Slot
+	}
+	paths.AwaitingPromotion = a.Role == state.RolePrimary && observed.Data.Standby && !wasPromoted
+	return paths
+}
+
+// writeSecretFiles writes the files that the configuration of an assignment names, which are not in the data directory
+// and may be older or missing: the password for the upstream, and the server's certificate.
+func (c *controller) writeSecretFiles(inst *instance.Instance, a state.Assignment) error {
+	secrets, ok := c.passwords.secrets()
+	if !ok {
+		return errNoSecrets
+	}
+	err := writePasswordFile(inst, secrets)
+	if err != nil || a.TLS == state.TLSOff {
+		return err
+	}
+	current, _, err := c.certificates.ensureCertificate(inst, a, true)
+	if err != nil && len(current.PEM) > 0 { // a failover must not fail because a certificate cannot be renewed
+		c.log.Warn().Err(err).Msg("could not renew the certificate of PostgreSQL; it keeps the one that it has")
+		return nil
+	}
+	return err
+}
+
+// writeConfig writes the configuration files and makes a running server use them at once,
+// because a failover waits until the standbys follow the new primary. If the assignment
+// detaches the server, it is detached when writeConfig returns.
+func (c *controller) writeConfig(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
+	observed := c.latest.observation()
+	if err := c.writeSecretFiles(inst, a); err != nil {
+		return err
+	}
+	if err := inst.Data.WriteConfig(pgconf.FilesFor(a, c.configPaths(inst, a, observed))); err != nil {
+		return err
+	}
+	switch {
+	case observed.Server.State == pg.ServerStarting:
+		return inst.Process.Reload()
+	case observed.Server.State != pg.ServerRunning:
+		return nil
+	case observed.Refusal != "":
+	case a.Detached():
+		return c.detach(ctx, inst, a)
+	case observed.Server.Recovery && !observed.Server.Receiver.Streaming():
+		if err := inst.Replication.ReconnectUpstream(ctx); err != nil {
+			c.log.Debug().Err(err).Msg("could not connect PostgreSQL to its new upstream at once; it connects after it has reloaded its configuration")
+		}
+	}
+	return reload(ctx, inst, a)
+}
+
+// detach stops replication from the upstream. From then on the standby acknowledges no write of
+// the old primary.
+func (c *controller) detach(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
+	paused := c.latest.observation().Server.ReplayPaused
+	if paused && a.FinishReplay {
+		if err := inst.Replication.UnblockReplay(ctx, false); err != nil {
+			return err
+		}
+	}
+	if a.CatchUpTo != 0 {
+		if err := inst.Replication.CatchUpTo(ctx, a.CatchUpTo); err != nil {
+			return err
+		}
+	}
+	detached, err := inst.Replication.Detach(ctx)
+	if err != nil {
+		return err
+	}
+	c.log.Info().Stringer("lsn", detached.LSN).Uint32("timeline", uint32(detached.Timeline)).Bool("complete", detached.AllWALRead).
+		Uint64("term", a.Term).Msg("PostgreSQL on this node has stopped replicating from the old primary")
+	c.applied.setAppliedSerial(a)
+	return nil
+}
+
+// start starts the server. If holdsClients is set, new clients of a primary wait until it accepts them, which takes those a second
+// that come too early.
+func (c *controller) start(ctx context.Context, inst *instance.Instance, a state.Assignment, holdsClients bool) (err error) {
+	if err = c.writeSecretFiles(inst, a); err != nil {
+		return err
+	}
+	options := instance.StartOptions{
+		Args:     map[string]string{pgconf.StartedSetting: strconv.FormatUint(a.Serial, 10)},
+		Timeout:  startTimeout,
+		Watchdog: c.watchdog,
+		// The agent has to see that state: the WAL may be in the archive, and another node may become the primary.
+		LeaveWaiting: a.Role == state.RoleStandby,
+	}
+	if cluster := c.repositories.Record().Spec; cluster != nil {
+		options.Timeout += cluster.Failover.RestartLimit() // the leader times a start only while this action lasts
+	}
+	if former, _, err := adopt.ReadFormer(inst); err == nil && former.PIDFile != "" {
+		options.Args["external_pid_file"] = former.PIDFile
+	}
+	start := func() (err error) {
+		if options.SocketDirs, err = c.socketDirs(inst, a); err != nil {
+			return err
+		}
+		if a.Role == state.RolePrimary {
+			if holdsClients {
+				options.Hold = c.clients.hold(ctx) // may ask a name server
+			}
+			// Ask when the server is about to start: whatever came before has taken a part of the
+			// lease.
+			if options.Lease, err = c.lease.remaining(a.Term); err != nil {
+				return err
+			}
+			options.Term = a.Term
+		}
+		return inst.Process.Start(ctx, options)
+	}
+	if a.Role == state.RolePrimary {
+		if _, err = c.lease.remaining(a.Term); err != nil {
+			return err
+		}
+		if err = inst.History.RecordStart(a.Serial, a.Timeline); err != nil {
+			return err
+		}
+	}
+	err = c.startOrDiscardDrift(ctx, inst, a, func() error { return c.startAgain(ctx, inst, a, start(), start) })
+	if a.Role == state.RoleStandby && errors.Is(err, instance.ErrStillStarting) && ctx.Err() == nil {
+		err = nil
+	}
+	if err == nil {
+		c.settings.recordStarted(a)
+	}
+	if a.Role == state.RoleStandby && errors.Is(err, serverlog.ErrHistory) {
+		return fmt.Errorf("%w: %w", agent.ErrImpossible, err)
+	}
+	return err
+}
+
+// stopWithoutReaders stops a server when the clients that read there through poolers have gone to others.
+func (c *controller) stopWithoutReaders(ctx context.Context, inst *instance.Instance) error {
+	if err := inst.Clients.SendReadersAway(ctx, pooling.LoginRole); err != nil {
+		c.log.Debug().Err(err).Msg("clients that read through poolers may notice that PostgreSQL stops")
+	}
+	return inst.Process.Stop(agent.Committed(ctx), guard.Fast, stopTimeout)
+}

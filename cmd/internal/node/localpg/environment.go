@@ -1,0 +1,97 @@
+package localpg
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/cmd/internal/node/repositories"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// environment is the immutable configuration that the parts of a Manager share. Its methods derive paths and
+// connection parameters.
+type environment struct {
+	cluster, node string
+	stateDir      string // ramd's own directory
+	guardCommand  []string
+	log           zerolog.Logger
+	repositories  repositories.Set
+	closed        chan struct{} // closed by Manager.Close
+}
+
+// dataDirOf returns the data directory of a server. By default it is inside ramd's own directory.
+func (env *environment) dataDirOf(server state.Server) string {
+	if server.DataDir != "" {
+		return server.DataDir
+	}
+	return filepath.Join(env.stateDir, "postgres")
+}
+
+// runDir is the directory for sockets. Only ramd and PostgreSQL's user may enter it.
+func (env *environment) runDir() string { return filepath.Join(env.stateDir, "run") }
+
+// program returns the path of this ramd, which PostgreSQL calls in its archive_command and
+// restore_command.
+func (env *environment) program() string {
+	if len(env.guardCommand) > 0 {
+		return env.guardCommand[0]
+	}
+	path, err := os.Executable()
+	if err != nil {
+		return "ramd" // to be found in PATH
+	}
+	return path
+}
+
+func (env *environment) authoritiesFile() string {
+	return filepath.Join(env.stateDir, transport.AuthoritiesFile)
+}
+
+// fixedConfigPaths returns the part of configPaths that does not depend on the state of the server.
+func (env *environment) fixedConfigPaths(inst *instance.Instance) pgconf.HostValues {
+	socket := filepath.Join(env.runDir(), walSocket)
+	return pgconf.HostValues{
+		SocketDir:      inst.SocketDir(),
+		Passfile:       inst.PasswordFile(),
+		Certificate:    inst.CertificateFile(),
+		Authorities:    env.authoritiesFile(),
+		RequireSCRAM:   inst.RequiresSCRAM(),
+		PeerAuthUsers:  inst.PeerAuthUsers(),
+		ArchiveCommand: wal.ArchiveCommand(env.program(), socket, filepath.Join(env.runDir(), archivedMarkers)),
+		RestoreCommand: wal.RestoreCommand(env.program(), socket, filepath.Join(env.runDir(), restoreSwitch)),
+	}
+}
+
+// initialConfig returns the configuration of a data directory that is about to be made.
+func (env *environment) initialConfig(inst *instance.Instance, a state.Assignment) pg.ConfigFiles {
+	return pgconf.FilesFor(a, env.fixedConfigPaths(inst))
+}
+
+// primaryConninfo returns how the ramd of a standby logs in to the primary as superuser.
+func (env *environment) primaryConninfo(a state.Assignment) pg.Conninfo {
+	c := pgconf.UpstreamConninfo(a, pg.OwnSuperuser, env.authoritiesFile())
+	c["application_name"], c["connect_timeout"] = "ramd", "5"
+	return c
+}
+
+// untilClosed returns a context that ends after a time, and when the manager is closed.
+func (env *environment) untilClosed(limit time.Duration) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	go func() {
+		select {
+		case <-env.closed:
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	return ctx, cancel
+}

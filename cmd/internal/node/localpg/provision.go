@@ -1,0 +1,104 @@
+package localpg
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/datadir"
+	"github.com/ramhq/ram/pg/instance/standby"
+	"github.com/ramhq/ram/reconcile/agent"
+	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// provisioner fills the data directory by a clone, a rewind or a restore, and removes the directory that this replaces.
+// Only the agent's goroutine calls it.
+type provisioner struct {
+	environment
+	server            *Server
+	latest            *latest
+	passwords         *passwordKeeper
+	control           *controller
+	archive           *Archive
+	lastFailedRestore failedRestore
+}
+
+func (pr *provisioner) clone(ctx context.Context, inst *instance.Instance, a state.Assignment, progress func(done, total pg.Bytes)) error {
+	secrets, ok := pr.passwords.secrets()
+	if !ok {
+		return errNoSecrets
+	}
+	if err := pr.control.writeSecretFiles(inst, a); err != nil {
+		return err
+	}
+	retain, diverged := pr.whyRetain(a)
+	return inst.Clone(ctx, standby.CloneOptions{
+		Generation: a.Generation, SystemID: a.SystemID,
+		Source:   pgconf.UpstreamConninfo(a, state.ReplicationRole, pr.authoritiesFile()),
+		Password: secrets.Replication, Slot: a.Upstream.Slot, Files: pr.initialConfig(inst, a), Progress: progress,
+		Retain: retain, Diverged: diverged,
+	})
+}
+
+func (pr *provisioner) rewind(ctx context.Context, inst *instance.Instance, a state.Assignment, progress func(done, total pg.Bytes)) error {
+	secrets, ok := pr.passwords.secrets()
+	if !ok {
+		return errNoSecrets
+	}
+	restoreWAL, disableRestore := pr.archive.enableRestoreCommand()
+	defer disableRestore()
+	o := pr.rewindOptions(a, secrets)
+	o.KeepWAL, o.RestoreWAL, o.Progress = pr.whyKeepWAL(ctx, a), restoreWAL, progress
+	err := inst.Rewind(ctx, o)
+	if errors.Is(err, standby.ErrRewindImpossible) {
+		return fmt.Errorf("%w: %w", agent.ErrImpossible, err)
+	}
+	return err
+}
+
+// useCopy makes a data directory this node's standby that somebody has copied to this host.
+func (pr *provisioner) useCopy(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
+	secrets, ok := pr.passwords.secrets()
+	if !ok {
+		return errNoSecrets
+	}
+	if err := pr.control.writeSecretFiles(inst, a); err != nil {
+		return err
+	}
+	err := inst.UseCopy(ctx, pr.rewindOptions(a, secrets))
+	if errors.Is(err, standby.ErrCopyUnusable) {
+		return fmt.Errorf("%w: %w", agent.ErrImpossible, err)
+	}
+	return err
+}
+
+func (pr *provisioner) rewindOptions(a state.Assignment, secrets state.Secrets) standby.RewindOptions {
+	return standby.RewindOptions{Source: pr.primaryConninfo(a), Password: secrets.Superuser, Generation: a.Generation, Term: a.Term}
+}
+
+// hasFormerData reports whether the data directory is left from which this node's data has moved.
+func (pr *provisioner) hasFormerData(a state.Assignment) bool {
+	if a.MovedFrom == nil {
+		return false
+	}
+	as, err := pr.server.postgresUser()
+	if err != nil {
+		return false
+	}
+	found, err := datadir.StateOf(as, pr.formerDataDir(a))
+	return err == nil && found == pg.DirCluster
+}
+
+func (pr *provisioner) formerDataDir(a state.Assignment) string {
+	return pr.dataDirOf(state.Server{DataDir: *a.MovedFrom})
+}
+
+func (pr *provisioner) removeFormerData(inst *instance.Instance, a state.Assignment) error {
+	if a.MovedFrom == nil {
+		return nil
+	}
+	return inst.Data.RemoveFormer(pr.formerDataDir(a))
+}

@@ -1,0 +1,242 @@
+package localpg
+
+import (
+	"context"
+	"errors"
+	"math"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/base/buildinfo"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/guard"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/pgraft"
+	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// Server opens the instance.Instance of the local server, and signals the server's exit. It is safe for concurrent
+// use.
+type Server struct {
+	environment
+	env              []string               // added to the environment of the guard
+	configuredServer func() state.Server    // from the spec, for the time before the first assignment
+	existing         func() *state.Adoption // the spec's description of a server that is to be adopted
+	policy           *hostPolicy
+	passwords        *passwordKeeper
+	lease            *Lease
+	exited           chan struct{} // holds one signal at most; never closed
+
+	// mu guards what follows. It is held while an instance is opened, so no other goroutine uses the instance before
+	// its lease is restored. It is the only lock of a Manager under which others are taken.
+	mu sync.Mutex
+	// inst is nil until the first call of instance. It was opened for instServer.
+	inst       *instance.Instance
+	instServer state.Server
+	// watchedExit is the exit channel that a goroutine of watchExit waits for.
+	watchedExit <-chan struct{}
+	// watchedSession is the backend that a goroutine of watchCrash waits for.
+	watchedSession int
+}
+
+// opened returns the instance without opening one. It is nil before the first call of instance.
+func (s *Server) opened() *instance.Instance {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.inst
+}
+
+// openedFor is like opened, but returns nil unless the instance was opened for want.
+func (s *Server) openedFor(want state.Server) *instance.Instance {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.instServer != want {
+		return nil
+	}
+	return s.inst
+}
+
+func (s *Server) close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.inst != nil {
+		s.inst.Close()
+	}
+}
+
+// watch makes sure that the exit of an observed server, and the crash of a primary, are signalled.
+func (s *Server) watch(observed pg.Server) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.inst != nil {
+		s.watchExit()
+	}
+	if observed.State == pg.ServerRunning && !observed.Recovery {
+		s.watchCrash()
+	}
+}
+
+func (s *Server) walDir() string { return filepath.Join(s.dataDir(), "pg_wal") }
+
+// postgresUser returns the system user that runs PostgreSQL.
+func (s *Server) postgresUser() (sysuser.User, error) {
+	inst := s.opened()
+	if inst != nil {
+		return inst.SystemUser(), nil
+	}
+	return sysuser.LookUp(s.configuredServer().User)
+}
+
+// instance returns the instance for the server that an assignment describes, or for the server
+// of the spec if want is zero. While a server runs, the instance with which it was started is
+// kept, because only that one can stop it.
+func (s *Server) instance(ctx context.Context, want state.Server) (*instance.Instance, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if want == (state.Server{}) {
+		want = s.configuredServer()
+	}
+	secrets, _ := s.passwords.secrets()
+	if s.inst != nil {
+		s.inst.Sessions.SetSuperuserPassword(secrets.Superuser)
+		s.inst.Sessions.SetOutsideRole(s.outsideRole())
+	}
+	if s.inst != nil && s.instServer == want {
+		return s.inst, nil
+	}
+	if s.inst != nil {
+		if server, err := s.inst.Monitor.Probe(ctx, nil); err == nil && server.State != pg.ServerStopped {
+			return s.inst, nil
+		}
+	}
+	if err := s.policy.refusedOf(want).any(); err != nil {
+		return nil, err
+	}
+	inst, err := instance.Open(instance.Config{
+		Cluster: s.cluster, Name: s.node, Major: want.Version, BinDir: want.BinDir, User: want.User,
+		DataDir: s.dataDirOf(want), StateDir: s.stateDir, Host: want.Host, Port: want.Port,
+		SuperuserPassword: secrets.Superuser, GuardCommand: s.guardCommand, Env: s.env, Version: buildinfo.Version, Logger: s.log,
+	})
+	if err != nil {
+		return nil, err
+	}
+	inst.Sessions.SetOutsideRole(s.outsideRole())
+	s.policy.rememberUsed(want)
+	if s.inst != nil {
+		s.inst.Close()
+	}
+	s.inst, s.instServer = inst, want
+	if err := inst.Process.Attach(ctx); err != nil {
+		s.log.Warn().Err(err).Msg("could not attach to the guard of the running PostgreSQL server")
+	}
+	if err := s.lease.restoreLease(ctx, inst); err != nil && !errors.Is(err, guard.ErrNotRunning) {
+		s.log.Warn().Err(err).Msg("could not give the running PostgreSQL server a lease; it gets one when a majority of the voters answers")
+	}
+	s.watchExit()
+	go s.installExtension(inst)
+	return inst, nil
+}
+
+// Instance returns the local server. The agent alone starts, stops and configures it.
+func (s *Server) Instance(ctx context.Context) (*instance.Instance, error) {
+	return s.instance(ctx, state.Server{})
+}
+
+// User returns the system user that PostgreSQL runs as, if this host allows it.
+func (s *Server) User() (sysuser.User, error) {
+	server := s.address()
+	if err := s.policy.refusedOf(server).user; err != nil {
+		return sysuser.User{}, err
+	}
+	return sysuser.LookUp(server.User)
+}
+
+// dataDir returns the data directory of the opened instance, or the configured one.
+func (s *Server) dataDir() string {
+	inst := s.opened()
+	if inst != nil {
+		return inst.DataDir()
+	}
+	return s.dataDirOf(s.configuredServer())
+}
+
+// address returns the address and the programs of the local server.
+func (s *Server) address() state.Server {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.inst == nil {
+		return s.configuredServer()
+	}
+	return s.instServer
+}
+
+// watchExit signals Exited when the running postmaster has ended, and again when the last
+// process of the server has. The caller holds mu.
+func (s *Server) watchExit() {
+	postmasterExited, allExited := s.inst.Process.PostmasterExited(), s.inst.Process.Exited()
+	if allExited == nil || allExited == s.watchedExit {
+		return
+	}
+	s.watchedExit = allExited
+	go func() {
+		for _, event := range []<-chan struct{}{postmasterExited, allExited} {
+			select {
+			case <-event:
+				s.signalExited()
+			case <-s.closed:
+				return
+			}
+		}
+	}()
+}
+
+// watchCrash signals Exited when the backend of the probe's session ends, which is the first effect of a crash of any
+// process of the server. Without it the agent would notice the crash only at its next interval. The caller holds mu.
+func (s *Server) watchCrash() {
+	pid := s.inst.Monitor.SessionPID()
+	if pid == 0 || pid == s.watchedSession {
+		return
+	}
+	s.watchedSession = pid
+	go func() {
+		ctx, cancel := s.untilClosed(math.MaxInt64)
+		defer cancel()
+		if guard.AwaitExit(ctx, pid) == nil {
+			s.signalExited()
+		}
+	}()
+}
+
+func (s *Server) signalExited() {
+	select {
+	case s.exited <- struct{}{}:
+	default:
+	}
+}
+
+// installTimeout is how long the files of the extension may take.
+const installTimeout = 2 * time.Second
+
+// installExtension makes CREATE EXTENSION pgraft possible. Functions that are in the database already do not need it. It runs a
+// program, and nothing waits for it: the lease of a primary would end meanwhile.
+func (s *Server) installExtension(inst *instance.Instance) {
+	ctx, cancel := s.untilClosed(installTimeout)
+	defer cancel()
+	if err := pgraft.Install(ctx, inst.Runner()); err != nil {
+		s.log.Info().Err(err).Msg("the files of the extension pgraft could not be installed: if you need it, install the package of ram, or copy the files from its sources")
+	}
+}
+
+// outsideRole returns the role with which ramd logs in to a server that it is to take over. It is empty if the spec has no such
+// server: ramd then leaves strangers alone.
+func (s *Server) outsideRole() string {
+	if given := s.repositories.Record().Assignments[s.node].Release; given != nil {
+		return given.Superuser
+	}
+	if existing := s.existing(); existing != nil {
+		return existing.Superuser
+	}
+	return ""
+}
