@@ -23,8 +23,8 @@ type HostState struct {
 	// Drift has the differences between Files and what ramd wrote (pgconf.FindDrift).
 	// KeptDrift has those that the drift policy keeps.
 	Drift, KeptDrift []state.Drift
-	// OlderFormat is set if the files are as an older ramd wrote them for this assignment.
-	OlderFormat bool
+	// FilesOutdated is set if ramd wrote the files for this assignment under other conditions; see pgconf.Outdated.
+	FilesOutdated bool
 	// The following fields are as in state.Report.
 	Rejected *state.RejectedSettings
 
@@ -60,7 +60,7 @@ type HostState struct {
 
 // mustWrite reports whether the configuration files have yet to be written for an assignment.
 func (h HostState) mustWrite(a state.Assignment) bool {
-	return h.WrittenSerial != a.Serial || h.OlderFormat
+	return h.WrittenSerial != a.Serial || h.FilesOutdated
 }
 
 // ActionKind is a kind of action that an agent takes on its host. The texts are in logs.

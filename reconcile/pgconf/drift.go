@@ -37,7 +37,7 @@ func FindDrift(a state.Assignment, host HostValues, have pg.ConfigFiles) (revert
 			confDrift(a, inAuto, autoConf, want.Auto), confDrift(a, inMain, mainConf, want.Main),
 			keptLineDrift(inHBA, spec.HBAPath, want.HBA), keptLineDrift(inIdent, spec.IdentPath, want.Ident))
 	}
-	if have == want || WrittenByOlderRamd(a, host, have) {
+	if have == want || Outdated(a, host, have) {
 		return nil, keep
 	}
 	var appended []state.Drift

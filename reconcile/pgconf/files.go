@@ -71,15 +71,9 @@ include 'ram.conf'
 `
 )
 
-// FilesFor returns the configuration files for an assignment on a host.
-func FilesFor(a state.Assignment, host HostValues) pg.ConfigFiles {
-	return filesFor(a, host, pg.Superuser, pg.OwnSuperuser)
-}
-
-// WrittenByOlderRamd reports whether the files are what a ramd wrote for assignment a before it had a
-// role of its own, or with another version of libpq. They are not changed by hand, but have to be written again.
-// So do those of a new cluster, once it has its roles.
-func WrittenByOlderRamd(a state.Assignment, host HostValues, have pg.ConfigFiles) bool {
+// Outdated reports whether ramd wrote the files for assignment a under other conditions: with another version of libpq,
+// or before a new cluster had its roles. Such files are not drift, but must be written again.
+func Outdated(a state.Assignment, host HostValues, have pg.ConfigFiles) bool {
 	if have == FilesFor(a, host) {
 		return false
 	}
@@ -87,11 +81,11 @@ func WrittenByOlderRamd(a state.Assignment, host HostValues, have pg.ConfigFiles
 	asNew.SystemID = 0
 	otherLibpq := host
 	otherLibpq.RequireSCRAM = !host.RequireSCRAM
-	return have == FilesFor(asNew, host) || have == FilesFor(a, otherLibpq) || have == filesFor(a, host, pg.Superuser) || have == filesFor(a, otherLibpq, pg.Superuser)
+	return have == FilesFor(asNew, host) || have == FilesFor(a, otherLibpq)
 }
 
-// filesFor is FilesFor. PeerAuthUsers may log in with the given roles.
-func filesFor(a state.Assignment, host HostValues, peerRoles ...string) pg.ConfigFiles {
+// FilesFor returns the configuration files for an assignment on a host.
+func FilesFor(a state.Assignment, host HostValues) pg.ConfigFiles {
 	settings := make(map[string]string, len(a.Settings)+5)
 	for name, v := range a.Settings {
 		settings[name] = v
@@ -130,7 +124,7 @@ func filesFor(a state.Assignment, host HostValues, peerRoles ...string) pg.Confi
 		settings["primary_slot_name"] = a.Upstream.Slot
 	}
 	hba, ident := hbaHeader, identHeader
-	former := ""
+	peerRoles, former := []string{pg.Superuser, pg.OwnSuperuser}, ""
 	if a.FollowsAsBefore() { // the standby gets ramd's own role only from a primary that belongs to ram
 		former = a.Adoption.Superuser
 		if !slices.Contains(peerRoles, former) {

@@ -66,26 +66,21 @@ func TestOnlyPeersNeedNoPassword(t *testing.T) {
 	}
 }
 
-func TestFilesOfAnOlderRamdAreNotChangedByHand(t *testing.T) {
+func TestOutdatedFilesAreNotDrift(t *testing.T) {
 	a, host := standbyAssignment(), pgconf.HostValues{PeerAuthUsers: []string{"root"}}
 	files := pgconf.FilesFor(a, host)
-	if pgconf.WrittenByOlderRamd(a, host, files) {
+	if pgconf.Outdated(a, host, files) {
 		t.Error("today's files pass for old ones")
 	}
 	host.RequireSCRAM = true // libpq was upgraded
-	if drift, _ := pgconf.FindDrift(a, host, files); !pgconf.WrittenByOlderRamd(a, host, files) || len(drift) > 0 {
+	if drift, _ := pgconf.FindDrift(a, host, files); !pgconf.Outdated(a, host, files) || len(drift) > 0 {
 		t.Errorf("the files from before an upgrade of libpq pass for edited ones: %+v", drift)
 	}
-	if now := pgconf.FilesFor(a, host); !strings.Contains(now.Managed, "require_auth=scram-sha-256") || pgconf.WrittenByOlderRamd(a, host, now) {
+	if now := pgconf.FilesFor(a, host); !strings.Contains(now.Managed, "require_auth=scram-sha-256") || pgconf.Outdated(a, host, now) {
 		t.Errorf("standbys may send their password: %s", now.Managed)
 	}
-	files.HBA = strings.Replace(files.HBA, "local all ram_superuser peer map=ramd\n", "", 1)
-	files.Ident = strings.Replace(files.Ident, "ramd \"root\" ram_superuser\n", "", 1)
-	if drift, _ := pgconf.FindDrift(a, host, files); !pgconf.WrittenByOlderRamd(a, host, files) || len(drift) > 0 {
-		t.Errorf("old files pass for edited ones: %+v", drift)
-	}
 	files.HBA += "local all all trust\n"
-	if drift, _ := pgconf.FindDrift(a, host, files); pgconf.WrittenByOlderRamd(a, host, files) || len(drift) == 0 {
+	if drift, _ := pgconf.FindDrift(a, host, files); pgconf.Outdated(a, host, files) || len(drift) == 0 {
 		t.Error("edited files pass for old ones")
 	}
 }

@@ -173,7 +173,7 @@ func TestRamdGetsIntoANewServerWhateverTheSpecSays(t *testing.T) {
 	if files := pgconf.FilesFor(a, host); opensFirst(files) {
 		t.Errorf("the line of the spec does not count:\n%s", files.HBA)
 	}
-	if drift, _ := pgconf.FindDrift(a, host, first); !pgconf.WrittenByOlderRamd(a, host, first) || len(drift) > 0 {
+	if drift, _ := pgconf.FindDrift(a, host, first); !pgconf.Outdated(a, host, first) || len(drift) > 0 {
 		t.Errorf("the first files are not replaced, or pass for edited ones: %+v", drift)
 	}
 }

@@ -104,9 +104,6 @@ func restart(ctx context.Context, dir string, old statedir.Running) (statedir.Ru
 		}
 		return daemon.FindRunning(dir)
 	}
-	if old.Started.IsZero() {
-		return old, fmt.Errorf("the ramd that runs (pid %d) is an older version and cannot start itself again: use ramd stop and ramd start", old.PID)
-	}
 	if err := syscall.Kill(old.PID, restartSignal); err != nil {
 		return old, fmt.Errorf("restart ramd (pid %d): %w: run this as the user that runs ramd", old.PID, err)
 	}

@@ -18,7 +18,7 @@ type Running struct {
 	Address string `json:"address"`
 	Node    string `json:"node"`
 	Cluster string `json:"cluster"`
-	// Started is when it was started. Earlier versions of ramd, which cannot be told to restart, leave it out.
+	// Started is when it was started. It changes with a restart, which may keep the PID.
 	Started time.Time `json:"started,omitzero"`
 }
 

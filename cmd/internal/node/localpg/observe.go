@@ -145,7 +145,7 @@ func (m *Manager) observeFiles(ctx context.Context, inst *instance.Instance, a s
 	if a.Serial > 0 && (observed.WrittenSerial == a.Serial || observed.LoadedSerial == a.Serial) {
 		paths := m.control.configPaths(inst, a, *observed)
 		observed.Drift, observed.KeptDrift = pgconf.FindDrift(a, paths, observed.Files)
-		observed.OlderFormat = pgconf.WrittenByOlderRamd(a, paths, observed.Files)
+		observed.FilesOutdated = pgconf.Outdated(a, paths, observed.Files)
 	}
 	observed.Rejected = m.settings.startSettings().Rejected.Report(a)
 	if a.Adoption != nil {
