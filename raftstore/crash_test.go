@@ -250,7 +250,7 @@ func wantAcknowledged(t *testing.T, configs []childConfig, acks *acknowledged) {
 	}
 	applied := awaitBarrier(t, stores)
 	for i, store := range stores {
-		must(t, store.WaitApplied(t.Context(), applied))
+		awaitApplied(t, store, applied)
 		commands := machines[i].commands()
 		for place, command := range acks.places {
 			if place > len(commands) || commands[place-1] != command {

@@ -103,25 +103,6 @@ func (s *Store) Applied() uint64 { return s.fsm.applied.Load() }
 // or the store stops. Call it before you read the state; otherwise you miss a change in between.
 func (s *Store) Changed() <-chan struct{} { return s.changes.changed() }
 
-// WaitApplied returns when the log is applied up to index.
-func (s *Store) WaitApplied(ctx context.Context, index uint64) error {
-	for {
-		changed := s.Changed()
-		if s.Applied() >= index {
-			return nil
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-s.fsm.failed:
-			return s.fsm.failure()
-		case <-s.stopped:
-			return s.stopReason()
-		}
-	}
-}
-
 // call makes a request to Raft and waits for its answer. It is for requests that can be repeated safely.
 func (s *Store) call(ctx context.Context, begin func() raft.Future) error {
 	_, err := s.await(ctx, begin)

@@ -336,7 +336,7 @@ func TestChangedIsNeverMissed(t *testing.T) {
 		for range 50 {
 			changed, before := follower.Changed(), follower.Applied()
 			c.propose("x")
-			must(t, follower.WaitApplied(t.Context(), c.leader().Applied()))
+			awaitApplied(t, follower.Store, c.leader().Applied())
 			if follower.Applied() == before {
 				t.Fatal("nothing was applied")
 			}
@@ -346,9 +346,6 @@ func TestChangedIsNeverMissed(t *testing.T) {
 				t.Fatal("the machine went on, and the channel that was taken before is open")
 			}
 		}
-		ctx, cancel := context.WithCancel(t.Context())
-		cancel()
-		wantError(t, follower.WaitApplied(ctx, 1<<40), context.Canceled)
 	})
 }
 
@@ -361,7 +358,6 @@ func TestClosedStoreRefuses(t *testing.T) {
 		_, err := a.Propose(t.Context(), []byte("x"))
 		wantError(t, err, ErrClosed)
 		wantError(t, a.Barrier(t.Context()), ErrClosed)
-		wantError(t, a.WaitApplied(t.Context(), 1<<40), ErrClosed)
 		wantError(t, a.Run(t.Context()), ErrClosed)
 		wantError(t, a.Err(), ErrClosed)
 	})
@@ -389,4 +385,15 @@ func TestFollowersSoonApplyACommandThatNothingFollows(t *testing.T) {
 		c.propose("one")
 		c.converge("one")
 	})
+}
+
+func awaitApplied(t *testing.T, s *Store, index uint64) {
+	t.Helper()
+	for changed := s.Changed(); s.Applied() < index; changed = s.Changed() {
+		select {
+		case <-changed:
+		case <-time.After(testTimeout):
+			t.Fatalf("applied the log up to %d, want %d", s.Applied(), index)
+		}
+	}
 }

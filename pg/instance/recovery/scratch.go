@@ -176,29 +176,3 @@ func (s *scratchDir) remove(ctx context.Context) error {
 	}
 	return s.r.dir.User.Remove(s.path)
 }
-
-// RemoveScratch removes what a killed Verify has left in dir, with its processes. An empty dir
-// is the default one. RemoveScratch does nothing if there is no such directory, or while a
-// Verify is using it.
-func (r *Recoverer) RemoveScratch(ctx context.Context, dir string) error {
-	if !r.verifying.TryLock() {
-		return nil
-	}
-	defer r.verifying.Unlock()
-	path, err := r.scratchPath(dir)
-	if err != nil {
-		return err
-	}
-	if _, err := r.dir.User.Lstat(path); errors.Is(err, os.ErrNotExist) {
-		return nil
-	}
-	s := &scratchDir{r: r, path: path}
-	err = s.acquire()
-	if errors.Is(err, ErrScratchBusy) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	return s.remove(ctx)
-}

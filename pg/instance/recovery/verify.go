@@ -52,7 +52,7 @@ var ErrCorrupt = errors.New("the backup has damaged data")
 // Verify restores a backup in a scratch directory and checks it: it recovers the backup,
 // verifies every page checksum and compares every B-tree index with its table. The node's own
 // server may run meanwhile and is not affected. Verify removes the scratch directory and its
-// processes. If ramd is killed, the next Verify or RemoveScratch does.
+// processes. If ramd is killed, the next Verify does.
 //
 // The error is an ErrCorrupt for damaged data, and a *TargetError if the available WAL does not
 // contain the target. The result says how far Verify came, even if there is an error.

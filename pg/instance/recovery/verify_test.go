@@ -113,9 +113,6 @@ func TestVerifyLooksAtEveryPageAndIndexBesideARunningServer(t *testing.T) {
 	t.Run("only one at a time", func(t *testing.T) {
 		o := recovery.VerifyOptions{Fetch: func(ctx context.Context, _ string, _, _ int) error {
 			_, err := w.Recovery.Verify(ctx, recovery.VerifyOptions{Fetch: w.Fetch})
-			if removeErr := w.Recovery.RemoveScratch(ctx, ""); removeErr != nil {
-				t.Error(removeErr)
-			}
 			return err
 		}}
 		_, err := w.Recovery.Verify(t.Context(), o)
@@ -129,7 +126,6 @@ func TestVerifyLooksAtEveryPageAndIndexBesideARunningServer(t *testing.T) {
 		}
 		_, err := w.Recovery.Verify(t.Context(), recovery.VerifyOptions{Fetch: w.Fetch, Dir: dir})
 		pgtest.WantError(t, err, nil, "is in the way", "move it away")
-		pgtest.WantError(t, w.Recovery.RemoveScratch(t.Context(), dir), nil, "is in the way")
 		if _, err := os.Stat(filepath.Join(dir, "photos")); err != nil {
 			t.Error(err)
 		}
@@ -222,6 +218,15 @@ func TestVerifyWithoutChecksumsSaysSo(t *testing.T) {
 	}
 }
 
+var errNotFetched = errors.New("not fetched")
+
+// beginVerify runs a verification that fails with errNotFetched once it has a scratch directory.
+func beginVerify(t *testing.T, n *pgtest.Node) error {
+	fetch := func(context.Context, string, int, int) error { return errNotFetched }
+	_, err := n.Recovery.Verify(t.Context(), recovery.VerifyOptions{Fetch: fetch})
+	return err
+}
+
 func TestKilledVerificationIsClearedAway(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
@@ -236,8 +241,8 @@ func TestKilledVerificationIsClearedAway(t *testing.T) {
 				if _, err := b.Recovery.Verify(t.Context(), recovery.VerifyOptions{Fetch: w.Fetch, SkipIndexes: true}); err != nil {
 					t.Error(err)
 				}
-			} else if err := b.Recovery.RemoveScratch(t.Context(), ""); err != nil {
-				t.Error(err)
+			} else {
+				pgtest.WantError(t, beginVerify(t, b), errNotFetched)
 			}
 			noScratch(t, b)
 		})
@@ -251,17 +256,13 @@ func TestKilledVerificationIsClearedAway(t *testing.T) {
 			found, err := guard.Processes(data)
 			return err == nil && len(found) >= 2
 		})
-		if err := b.Recovery.RemoveScratch(t.Context(), ""); err != nil {
-			t.Error(err)
-		}
+		pgtest.WantError(t, beginVerify(t, b), recovery.ErrScratchBusy)
 		if found, _ := guard.Processes(data); len(found) == 0 {
 			t.Error("a verification that is under way was removed")
 		}
 		pgtest.Kill(t, cmd.Process.Pid, syscall.SIGKILL)
 		_ = cmd.Wait()
-		if err := b.Recovery.RemoveScratch(t.Context(), ""); err != nil {
-			t.Error(err)
-		}
+		pgtest.WantError(t, beginVerify(t, b), errNotFetched)
 		noScratch(t, b)
 	})
 }
