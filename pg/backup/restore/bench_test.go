@@ -14,8 +14,8 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
-	"github.com/ramhq/ram/pg/backup/internal/benchmark"
 	"github.com/ramhq/ram/pg/backup/take"
+	"github.com/ramhq/ram/pg/pgtest/benchmark"
 )
 
 // BenchmarkFetch compares ram with pgBackRest, and with tar on the files of pg_basebackup. They restore a

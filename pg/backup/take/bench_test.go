@@ -9,7 +9,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
-	"github.com/ramhq/ram/pg/backup/internal/benchmark"
+	"github.com/ramhq/ram/pg/pgtest/benchmark"
 )
 
 // BenchmarkTake compares ram with pgBackRest and pg_basebackup. They back up a pgbench database with the

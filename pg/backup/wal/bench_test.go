@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/backup/internal/benchmark"
+	"github.com/ramhq/ram/pg/pgtest/benchmark"
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
