@@ -133,19 +133,7 @@ func (d *dataPlanner) planLateAdoption(n spec.Node, view state.NodeView, current
 	details, settings := adopt.Describe(d.obs, a)
 	s.Details = details
 	d.out.addSettingChanges(n.Name, settings)
-	switch {
-	case len(s.After) > 0:
-	case !view.Reachable:
-		s.WaitingFor = fmt.Sprintf("ramd on %s to answer", n.Name)
-	case !d.readyToClone(n.Name):
-		s.WaitingFor = fmt.Sprintf("replication slot %s on %s", pg.SlotName(n.Name), d.primary.Name)
-	case current.Role == "":
-		a.Serial = d.nextSerial(n.Name)
-		s.change = &state.StateChange{Assignments: []state.NodeAssignment{{Node: n.Name, Assignment: a}}}
-	case !current.Equal(a):
-		s.change = operation.Reissue(n.Name, a)
-	}
-	d.out.addStep(s)
+	d.addFirstAssignment(s, a)
 	if p := view.Report.Problem; view.Reachable && p != nil {
 		d.out.block(p.Code, n.Name, "node %s: %s", n.Name, p.Text)
 	}
@@ -164,24 +152,31 @@ func (d *dataPlanner) planUseOfCopy(n spec.Node, view state.NodeView, current st
 	}
 	a := d.restarts.nextAssignment(n, d.targets.targetAssignment(n))
 	a.Generation, a.CatchingUp, a.Rewind = max(1, data.Generation, current.Generation), true, false
-	switch {
-	case len(s.After) > 0:
-	case !view.Reachable:
-		s.WaitingFor = fmt.Sprintf("ramd on %s to answer", n.Name)
-	case !d.readyToClone(n.Name):
-		s.WaitingFor = fmt.Sprintf("replication slot %s on %s", pg.SlotName(n.Name), d.primary.Name)
-	case current.Role == "":
-		a.Serial = d.nextSerial(n.Name)
-		s.change = &state.StateChange{Assignments: []state.NodeAssignment{{Node: n.Name, Assignment: a}}}
-	case !current.Equal(a):
-		s.change = operation.Reissue(n.Name, a)
-	}
-	d.out.addStep(s)
+	d.addFirstAssignment(s, a)
 	if p := view.Report.Problem; view.Reachable && p != nil && p.Impossible {
 		d.out.block(p.Code, n.Name, "node %s: %s: move it away, and ram makes a new one, or have ram replace it (ramctrl reinit %s)", n.Name, p.Text, n.Name)
 	} else if view.Reachable && p != nil {
 		d.out.block(p.Code, n.Name, "node %s: %s", n.Name, p.Text)
 	}
+}
+
+// addFirstAssignment adds step s, which gives assignment a to a standby with existing data once the primary has a slot
+// for it.
+func (d *dataPlanner) addFirstAssignment(s Step, a state.Assignment) {
+	view, current := d.obs.Nodes[s.Node], d.rec.Assignments[s.Node]
+	switch {
+	case len(s.After) > 0:
+	case !view.Reachable:
+		s.WaitingFor = fmt.Sprintf("ramd on %s to answer", s.Node)
+	case !d.readyToClone(s.Node):
+		s.WaitingFor = fmt.Sprintf("replication slot %s on %s", pg.SlotName(s.Node), d.primary.Name)
+	case current.Role == "":
+		a.Serial = d.nextSerial(s.Node)
+		s.change = &state.StateChange{Assignments: []state.NodeAssignment{{Node: s.Node, Assignment: a}}}
+	case !current.Equal(a):
+		s.change = operation.Reissue(s.Node, a)
+	}
+	d.out.addStep(s)
 }
 
 // describeCopy says how far a copy of the data is behind, and what has yet to be found out about it.
