@@ -66,7 +66,8 @@ func (d *dataPlanner) writtenByHand(n spec.Node, view state.NodeView, current st
 }
 
 // cloneReason returns the reason why the node needs a new copy of the data, or an empty string
-// when it needs none.
+// when it needs none. Diverged WAL alone is no reason: the agent first tries pg_rewind (state.NeedsRewind), and reports
+// Problem.Impossible if that cannot succeed, for example because WAL is missing.
 func (d *dataPlanner) cloneReason(n spec.Node, view state.NodeView, current state.Assignment) string {
 	data := view.Report.Data
 	switch {

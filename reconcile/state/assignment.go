@@ -212,6 +212,10 @@ func ServerOf(c *spec.Cluster, n spec.Node) Server {
 }
 
 // Upstream is the server that a standby replicates from.
+//
+// It is always the primary: ram has no cascading replication. It is set by targetAssignment in package reconcile, and by
+// package failover when it completes a failover. Slots (slotsFor), the checks for diverged and missing WAL (diverged,
+// cloneReason), the lag and the sync set all compare a standby with the primary.
 type Upstream struct {
 	Node string `json:"node"`
 	Host string `json:"host"`
@@ -250,6 +254,9 @@ func (a Assignment) KeepsOwnHistory() bool {
 // standby. That is so if it ran as a primary, because it may have writes that no other node has, and
 // if it received more than the new primary did. A former primary that continues with its own history
 // is not rewound.
+//
+// A rewind is always tried before a clone, because it copies only the changed blocks. The planner clones the node only
+// after the rewind was interrupted or has failed with Problem.Impossible; see cloneReason in package reconcile.
 func NeedsRewind(a Assignment, d pg.DataDirectory) bool {
 	return (d.WasPrimary() || a.Rewind) && d.RewoundForTerm != a.Term && !a.KeepsOwnHistory()
 }
