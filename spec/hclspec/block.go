@@ -163,8 +163,8 @@ func (b *block) unknownAttribute(attr *hclsyntax.Attribute) (meant string) {
 		b.r.errorAt(attr.NameRange, fmt.Sprintf("write %s { ... } without =", attr.Name), "%q is a block, not an attribute", attr.Name)
 		return attr.Name
 	}
-	meant = b.suggest(attr.Name)
-	b.r.errorAt(attr.NameRange, b.advice(attr.Name, meant, "attribute"), "%s has no attribute %q", b.what, attr.Name)
+	meant = nearest(attr.Name, slices.Concat(b.knownAttrs, b.knownBlocks))
+	b.r.errorAt(attr.NameRange, b.advice(meant, rightPlace(attr.Name, false), b.knownAttrs), "%s has no attribute %q", b.what, attr.Name)
 	return meant
 }
 
@@ -173,25 +173,26 @@ func (b *block) unknownBlock(inner *hclsyntax.Block) (meant string) {
 		b.r.errorAt(inner.TypeRange, fmt.Sprintf("write %s = ...", inner.Type), "%q is an attribute, not a block", inner.Type)
 		return inner.Type
 	}
-	meant = b.suggest(inner.Type)
-	b.r.errorAt(inner.TypeRange, b.advice(inner.Type, meant, "block"), "%s has no block %q", b.what, inner.Type)
+	meant = blockSynonyms[strings.TrimSuffix(inner.Type, "s")]
+	if !slices.Contains(b.knownBlocks, meant) {
+		meant = nearest(inner.Type, b.knownBlocks)
+	}
+	advice := b.advice(meant, rightPlace(inner.Type, len(inner.Labels) > 0), b.knownBlocks)
+	if attr := nearest(inner.Type, b.knownAttrs); meant == "" && attr != "" && len(inner.Labels) == 0 {
+		meant, advice = attr, fmt.Sprintf("write %s = ...", attr)
+	}
+	b.r.errorAt(inner.TypeRange, advice, "%s has no block %q", b.what, inner.Type)
 	return meant
 }
 
-func (b *block) suggest(name string) string {
-	return nearest(name, slices.Concat(b.knownAttrs, b.knownBlocks))
-}
-
-func (b *block) advice(name, meant, kind string) string {
+// advice returns the hint for an unknown name: the name that was probably meant, the block in which the name is valid,
+// or else the names that are valid here.
+func (b *block) advice(meant, place string, known []string) string {
 	if meant != "" {
 		return fmt.Sprintf("write %s", meant)
 	}
-	if place := rightPlace(name); place != "" {
+	if place != "" {
 		return place
-	}
-	known := b.knownAttrs
-	if kind == "block" {
-		known = b.knownBlocks
 	}
 	if len(known) == 0 {
 		return "remove it"

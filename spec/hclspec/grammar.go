@@ -38,12 +38,14 @@ func (b *block) withInner() []*block {
 
 // rightPlace says in which block a name belongs, for people who have used it in another one. It returns an empty string if no
 // block has the name.
-func rightPlace(name string) string {
+//
+// With onlyBlocks, attributes are ignored: a block with a label cannot be a misplaced attribute.
+func rightPlace(name string, onlyBlocks bool) string {
 	if slices.Contains(topLevelBlocks, name) {
 		return fmt.Sprintf("%s belongs at the top of the file", name)
 	}
 	for _, b := range clusterGrammar() {
-		if slices.Contains(b.knownAttrs, name) || slices.Contains(b.knownBlocks, name) {
+		if !onlyBlocks && slices.Contains(b.knownAttrs, name) || slices.Contains(b.knownBlocks, name) {
 			return fmt.Sprintf("%s belongs in %s", name, b.what)
 		}
 	}

@@ -1,15 +1,30 @@
 package hclspec
 
-import "github.com/agext/levenshtein"
+import (
+	"slices"
 
-// nearest returns the candidate that a misspelt name most likely means, or an empty string if none is similar enough. Of
-// equally similar ones it returns the first.
+	"github.com/agext/levenshtein"
+)
+
+// nearest returns the candidate that a misspelt name most likely means, or an empty string if none is similar enough.
+// It tolerates one edit per three characters, so "role" is not a misspelling of "node". Ties go to the first candidate.
 func nearest(name string, candidates []string) string {
-	best, least := "", max(2, len(name)/3)+1
+	best, least := "", max(1, len(name)/3)+1
 	for _, candidate := range candidates {
-		if d := levenshtein.Distance(name, candidate, nil); d < least && d < len(candidate) {
+		d := levenshtein.Distance(name, candidate, nil)
+		if d == 2 && slices.Equal(slices.Sorted(slices.Values([]byte(name))), slices.Sorted(slices.Values([]byte(candidate)))) {
+			d = 1 // transposed characters
+		}
+		if d < least && d < len(candidate) {
 			best, least = candidate, d
 		}
 	}
 	return best
+}
+
+// blockSynonyms maps terms that PostgreSQL and other tools use to the block type that has the same purpose.
+var blockSynonyms = map[string]string{
+	"primary": "node", "standby": "node", "replica": "node", "server": "node", "instance": "node", "member": "node",
+	"user": "role", "group": "role", "db": "database", "pgbouncer": "pooler", "replication_slot": "slot",
+	"repo": "repository", "storage": "repository", "retention": "keep", "webhook": "notify", "git": "source",
 }
