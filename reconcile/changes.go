@@ -36,6 +36,7 @@ func specChanges(before, after *spec.Cluster) []Change {
 			c.Attributes = nonDefault(c.Attributes, defaults(name))
 		case !wanted:
 			c.Action = ActionDestroy
+			c.Attributes = nonDefault(c.Attributes, defaults(name))
 		}
 		if renumbered[name] {
 			c.Attributes = slices.DeleteFunc(c.Attributes, func(a Attribute) bool { return a.Name == idAttribute })
@@ -92,7 +93,7 @@ func positionalIDs(c *spec.Cluster) map[string]int {
 }
 
 // defaultObjects returns a function that gives the default attributes of an object. A plan does
-// not list those when the object is created.
+// not list those when the object is created or destroyed.
 func defaultObjects(c *spec.Cluster) func(name string) attributes {
 	plain := spec.NewCluster(c.Name)
 	for _, n := range c.Nodes {
@@ -111,11 +112,12 @@ func defaultObjects(c *spec.Cluster) func(name string) attributes {
 	}
 }
 
-// nonDefault returns the attributes that do not have their default value.
+// nonDefault returns the attributes of a created or destroyed object that
+// do not have their default value.
 func nonDefault(list []Attribute, defaults attributes) []Attribute {
 	return slices.DeleteFunc(list, func(a Attribute) bool {
 		v, known := defaults[a.Name]
-		return known && v == a.New
+		return known && v == cmp.Or(a.New, a.Old)
 	})
 }
 

@@ -26,6 +26,9 @@ func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 		refused = append(refused, startRefusals(rec.Spec, desired, obs)...)
 	}
 	switch {
+	case len(refused) > 0 && refused[0].Code == state.CodeWrongCluster:
+		// The differences between two unrelated clusters would only bury the error.
+		out.plan.Changes, out.plan.Blocked = []Change{}, refused[:1]
 	case len(refused) > 0:
 		out.plan.Blocked = refused
 	case desired.ReleaseTo != "": // the warnings are about a cluster that ram goes on managing

@@ -1,6 +1,7 @@
 package render
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"slices"
@@ -99,14 +100,10 @@ type attributeLine struct {
 	forces string
 }
 
-// attributeLines returns the attributes to show. Default values of a new object are left out,
-// and all attributes of an object that is destroyed: the revision before has them.
+// attributeLines returns the lines below an object.
 func attributeLines(c reconcile.Change) []attributeLine {
-	switch c.Action {
-	case reconcile.ActionCreate:
-		return createdLines(c.Attributes)
-	case reconcile.ActionDestroy:
-		return nil
+	if c.Action == reconcile.ActionCreate || c.Action == reconcile.ActionDestroy {
+		return wholeObjectLines(c.Attributes)
 	}
 	lines := make([]attributeLine, len(c.Attributes))
 	for i, a := range c.Attributes {
@@ -115,19 +112,21 @@ func attributeLines(c reconcile.Change) []attributeLine {
 	return lines
 }
 
-// createdLines put the elements of a list, hba[0], hba[1], ..., into one line.
-func createdLines(attributes []reconcile.Attribute) []attributeLine {
+// wholeObjectLines returns the lines of an object that is created or destroyed. The elements of a list, hba[0],
+// hba[1], ..., share one line.
+func wholeObjectLines(attributes []reconcile.Attribute) []attributeLine {
 	var lines []attributeLine
 	elements := map[string][]string{}
 	for _, a := range attributes {
+		text := cmp.Or(a.New, a.Old)
 		name, _, element := strings.Cut(a.Name, "[")
 		if element {
-			elements[name] = append(elements[name], value(a.New))
+			elements[name] = append(elements[name], value(text))
 		}
-		if a.New == "" || len(elements[name]) > 1 {
+		if text == "" || len(elements[name]) > 1 {
 			continue
 		}
-		lines = append(lines, attributeLine{action: a.Action, name: name, text: value(a.New)})
+		lines = append(lines, attributeLine{action: a.Action, name: name, text: value(text)})
 	}
 	for i, l := range lines {
 		if list, ok := elements[l.name]; ok {
