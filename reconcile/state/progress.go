@@ -77,7 +77,11 @@ func (r *Record) recordProgress(at time.Time, p Progress) error {
 
 func (r *Record) updateRun(at time.Time, p Progress) {
 	run := *r.Run
-	run.Steps = append(slices.Clone(run.Steps), asPending(p.AddSteps)...)
+	added := asPending(p.AddSteps)
+	for i := range added {
+		added[i].Added = len(run.Steps) > 0 // a run that began without steps gets its first plan here
+	}
+	run.Steps = append(slices.Clone(run.Steps), added...)
 	r.Run = &run
 	for _, id := range p.Started {
 		r.setStepState(at, id, StepRunning)

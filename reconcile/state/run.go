@@ -99,6 +99,8 @@ type RunStep struct {
 	Finished time.Time `json:"finished,omitzero"`
 	// Incomplete is why a dropped step did not reach its goal. It is empty if the step became unnecessary.
 	Incomplete string `json:"incomplete,omitempty"`
+	// Added is set if the first plan of the run did not contain the step.
+	Added bool `json:"added,omitempty"`
 }
 
 // Step returns the index of a step in Steps, or -1.

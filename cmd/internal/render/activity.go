@@ -13,13 +13,18 @@ func Activity(a state.Activity, from string) string {
 	if from != "" {
 		text += " from " + from
 	}
+	return text + transferred(a)
+}
+
+// transferred returns the progress of an activity as a suffix, such as ", 412 MB of 1.2 GB", or an empty string.
+func transferred(a state.Activity) string {
 	switch {
 	case a.Total > 0:
-		text += fmt.Sprintf(", %s of %s", a.Done.Human(), a.Total.Human())
+		return fmt.Sprintf(", %s of %s", a.Done.Human(), a.Total.Human())
 	case a.Done > 0:
-		text += ", " + a.Done.Human()
+		return ", " + a.Done.Human()
 	}
-	return text
+	return ""
 }
 
 var participles = map[state.StepKind]string{

@@ -60,7 +60,11 @@ func Operation(w io.Writer, r api.OperationResponse, style Style) error {
 	line("warning", o.Warning)
 	out.WriteString("\n")
 	for _, t := range work.Tasks {
-		line(string(t.State), cmp.Or(t.Waiting, t.Text))
+		text := cmp.Or(t.Waiting, t.Text)
+		if t.Note != "" {
+			text += " (" + t.Note + ")"
+		}
+		line(string(t.State), text)
 	}
 	for _, p := range work.Problems {
 		line("problem", p.Text)

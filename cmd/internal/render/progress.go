@@ -1,6 +1,7 @@
 package render
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -33,6 +34,8 @@ type Progress struct {
 	written  map[string]string          // other lines that were written, by what they are about
 	reported map[string]time.Time       // when a line about a running task was last written
 	since    map[string]time.Time       // when each of the present problems was first seen
+	waiting  map[string]time.Time       // since when each waiting step has been waiting
+	done     map[string]bool            // the tasks that have been done at least once
 	live     int                        // lines that the next draw replaces
 	lost     time.Time                  // since when the cluster has not answered; zero while it answers
 }
@@ -41,7 +44,7 @@ type Progress struct {
 func NewProgress(w io.Writer, config ProgressConfig) *Progress {
 	p := &Progress{
 		w: w, config: config,
-		states:  map[string]state.StepState{},
+		states: map[string]state.StepState{}, done: map[string]bool{},
 		written: map[string]string{}, reported: map[string]time.Time{}, since: map[string]time.Time{},
 	}
 	return p
@@ -81,6 +84,13 @@ func (p *Progress) Lost(now time.Time, err error) {
 	}
 }
 
+// Note writes a permanent line between those of the tasks.
+func (p *Progress) Note(text string) {
+	p.erase()
+	p.line(p.config.Style.Notice(text))
+	p.flush()
+}
+
 // End removes the lines that are redrawn. What is written next begins on a line of its own.
 func (p *Progress) End() {
 	p.erase()
@@ -98,8 +108,8 @@ func (p *Progress) line(text string) { fmt.Fprintf(&p.screen, "  %s\n", text) }
 
 func took(d time.Duration) string { return " [" + Elapsed(d) + "]" }
 
-// changed leaves a line behind for a task that has ended since the last update; in a log
-// also for one that has begun.
+// changed writes the permanent line of a task that has ended since the last update. A log also gets a line when a
+// task other than a step begins.
 func (p *Progress) changed(t Task) {
 	if p.states[t.ID] == t.State {
 		return
@@ -107,19 +117,31 @@ func (p *Progress) changed(t Task) {
 	style := p.config.Style
 	switch t.State {
 	case state.StepDone:
-		p.line(style.Good("done ") + " " + t.Text + style.Faint(took(t.Elapsed)))
+		if p.done[t.ID] {
+			t.Note = "repeated, because it became necessary again"
+		}
+		p.done[t.ID] = true
+		p.line(style.Good("done ") + " " + t.Text + style.Faint(took(t.Elapsed)) + p.note(t))
 	case state.StepDropped:
 		if t.Unfinished {
-			p.line(style.Notice("left ") + " " + t.Text + " (not completed in this run)")
+			p.line(style.Notice("left ") + " " + t.Text + " (not completed in this run)" + p.note(t))
 			break
 		}
-		p.line(style.Faint("skip  " + t.Text + " (no longer needed)"))
+		p.line(style.Faint("skip  "+t.Text+" (no longer needed)") + p.note(t))
 	case state.StepRunning:
-		if !p.config.Live {
+		if !p.config.Live && !t.IsStep {
 			p.line("start " + t.Text)
 		}
 	}
 	p.states[t.ID] = t.State
+}
+
+// note formats the note of a task like the reason of a step in a plan.
+func (p *Progress) note(t Task) string {
+	if t.Note == "" {
+		return ""
+	}
+	return p.config.Style.Faint("  # " + t.Note)
 }
 
 // current are the lines about what goes on now, as many as fit.
@@ -136,10 +158,10 @@ func (p *Progress) current(work Work) []string {
 		case state.StepDone:
 			done++
 		case state.StepRunning:
-			lines = append(lines, style.Notice("...  ")+" "+t.Text+took(t.Elapsed))
+			lines = append(lines, style.Notice("...  ")+" "+t.Text+took(t.Elapsed)+p.note(t))
 		case state.StepPending:
 			if t.Waiting != "" {
-				lines = append(lines, style.Faint("wait  "+t.Waiting))
+				lines = append(lines, style.Faint("wait  "+t.Waiting)+p.note(t))
 			}
 		}
 	}
@@ -189,23 +211,31 @@ func (p *Progress) erase() {
 // log writes what is new since the last update, and now and then how far running tasks
 // have come.
 func (p *Progress) log(now time.Time, work Work) {
+	waiting := map[string]time.Time{}
 	for _, t := range work.Tasks {
 		if t.State == state.StepPending && t.Waiting != "" {
-			p.once(t.Waiting, "wait  "+t.Waiting)
+			waiting[t.ID] = cmp.Or(p.waiting[t.ID], now)
+			if !t.IsStep || now.Sub(waiting[t.ID]) >= waitDelay {
+				p.once(t.Waiting, "wait  "+t.Waiting+p.note(t))
+			}
 		}
 		if t.State != state.StepRunning {
 			continue
 		}
 		last, known := p.reported[t.ID]
 		if known && now.Sub(last) >= p.config.Every {
-			p.line("...   " + t.Text + took(t.Elapsed))
+			p.line("...   " + t.Text + took(t.Elapsed) + p.note(t))
 		}
 		if !known || now.Sub(last) >= p.config.Every {
 			p.reported[t.ID] = now
 		}
 	}
+	p.waiting = waiting
 	p.lasting(now, work.Problems)
 }
+
+// waitDelay is how long a step must wait before a log gets a line about it. Shorter waits occur in most runs.
+const waitDelay = 5 * time.Second
 
 // problemDelay is how long a problem lasts before a log has a line about it: a leader
 // that was just elected has not received a report from any node yet.
@@ -298,6 +328,10 @@ type Task struct {
 	State state.StepState
 	// Text says what the task does, and once it is done, what it has done.
 	Text string
+	// IsStep is set for a step of a plan. A log gets only its final line, unless it runs or waits for a long time.
+	IsStep bool
+	// Note is shown as a comment at the end of the line. It may be empty.
+	Note string
 	// Unfinished is set for a dropped task that was still needed.
 	Unfinished bool
 	// Waiting is the line about a pending task that waits for something; empty when

@@ -49,17 +49,44 @@ func TestProgressInALog(t *testing.T) {
 	done.Run.Steps[1].State = state.StepDropped
 	p.Update(now, Run(done))
 	p.End()
-	want := `  start node b: cloning from a, 1.2 GB
-  wait  node d: waits for ramd start --node d on 10.0.0.14
-  ...   node b: cloning from a, 500 MB of 1.2 GB [8.0s]
-  ...   node b: cloning from a, 1000 MB of 1.2 GB [8.0s]
+	want := `  wait  3. node d joins the cluster: waits for ramd start --node d on 10.0.0.14
+  ...   1. clone b from a, 500 MB of 1.2 GB [8.0s]
+  ...   1. clone b from a, 1000 MB of 1.2 GB [8.0s]
   the cluster does not answer, trying again: there is no leader
   the cluster answers again
   !     node b: disk full
-  done  node b: cloned from a [8.0s]
-  skip  node a: commits wait for any 1 of b (no longer needed)
+  done  1. clone b from a [8.0s]
+  skip  2. commits wait for any 1 of b (no longer needed)
 `
-	want = strings.Replace(want, "cloning from a, 1.2 GB", "cloning from a, 0 B of 1.2 GB", 1)
+	if diff := cmp.Diff(want, out.String()); diff != "" {
+		t.Error(diff)
+	}
+}
+
+func TestLogHasOneLinePerStep(t *testing.T) {
+	var out bytes.Buffer
+	p := NewProgress(&out, ProgressConfig{Every: 10 * time.Second})
+	planned := state.RunStep{ID: "configure/b", Kind: state.StepConfigure, Summary: "configure b"}
+	added := state.RunStep{ID: "restart/b", Kind: state.StepRestart, Summary: "restart b", Reason: "port changes", Added: true}
+	now := time.Unix(0, 0)
+	update := func(waits string, states ...state.StepState) {
+		steps := []state.RunStep{planned, added}[:len(states)]
+		for i := range steps {
+			steps[i].State = states[i]
+		}
+		now = now.Add(time.Second)
+		p.Update(now, Run(api.RunAnswer{Run: state.Run{Steps: steps}, Waits: map[string]string{planned.ID: waits}}))
+	}
+	update("", state.StepRunning)
+	update("another step", state.StepRunning)
+	update("", state.StepRunning)
+	update("", state.StepDone, state.StepRunning)
+	update("", state.StepRunning, state.StepDone)
+	update("", state.StepDone, state.StepDone)
+	want := `  done  1. configure b [0.0s]
+  done  2. restart b [0.0s]  # added to the plan: port changes
+  done  1. configure b [0.0s]  # repeated, because it became necessary again
+`
 	if diff := cmp.Diff(want, out.String()); diff != "" {
 		t.Error(diff)
 	}
@@ -70,8 +97,8 @@ func TestProgressOnATerminal(t *testing.T) {
 	width := 58
 	p := NewProgress(&out, ProgressConfig{Live: true, Size: func() (int, int) { return width, 24 }})
 	p.Update(time.Unix(0, 0), Run(cloning(412*pg.MB, state.StepRunning)))
-	first := `  ...   node b: cloning from a, 412 MB of 1.2 GB [8.0s]
-  wait  node d: waits for ramd start --node d on 10.0.0.…
+	first := `  ...   1. clone b from a, 412 MB of 1.2 GB [8.0s]
+  wait  3. node d joins the cluster: waits for ramd star…
   run 7: 0 of 3 steps [9.0s]
 `
 	if diff := cmp.Diff(first, out.String()); diff != "" {
@@ -79,8 +106,8 @@ func TestProgressOnATerminal(t *testing.T) {
 	}
 	out.Reset()
 	p.Update(time.Unix(1, 0), Run(cloning(0, state.StepDone)))
-	second := "\x1b[3A\x1b[J" + `  done  node b: cloned from a [8.0s]
-  wait  node d: waits for ramd start --node d on 10.0.0.…
+	second := "\x1b[3A\x1b[J" + `  done  1. clone b from a [8.0s]
+  wait  3. node d joins the cluster: waits for ramd star…
   run 7: 1 of 3 steps [9.0s]
 `
 	if diff := cmp.Diff(second, out.String()); diff != "" {

@@ -4,104 +4,54 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Run is a run as a Progress shows it.
+// Run converts a run for display by a Progress. Each step has the number and the summary that it has in the plan.
 func Run(answer api.RunAnswer) Work {
-	work := Work{Title: fmt.Sprintf("run %d", answer.Run.ID), Counted: true, Elapsed: answer.Elapsed, Problems: Problems(answer)}
-	for i, s := range answer.Run.Steps {
-		t := Task{ID: s.ID, State: s.State, Unfinished: isUnfinished(s)}
+	run := answer.Run
+	work := Work{Title: fmt.Sprintf("run %d", run.ID), Counted: true, Elapsed: answer.Elapsed, Problems: Problems(answer)}
+	width := len(fmt.Sprint(len(run.Steps)))
+	for i, s := range run.Steps {
+		number := i + 1
+		if i < len(answer.StepNumbers) {
+			number = answer.StepNumbers[i]
+		}
+		t := Task{
+			ID: fmt.Sprint(run.ID, " ", s.ID), IsStep: true, State: s.State, Unfinished: isUnfinished(s),
+			Text: fmt.Sprintf("%*d. %s", width, number, oneLine(s.Summary)), Note: addedNote(s),
+		}
 		if i < len(answer.StepElapsed) {
 			t.Elapsed = answer.StepElapsed[i]
 		}
-		switch s.State {
-		case state.StepDone:
-			t.Text = doneText(s)
-		case state.StepRunning:
-			t.Text = runningText(s, answer)
-		default:
-			t.Text = summary(s)
-		}
-		if waits := answer.Waits[s.ID]; waits != "" {
-			if s.State == state.StepRunning {
-				t.State, t.Text = state.StepPending, summary(s) // it has begun, and cannot go on
+		waits, activity := oneLine(answer.Waits[s.ID]), answer.Activities[s.Node]
+		switch {
+		case s.State == state.StepDone || s.State == state.StepDropped:
+		case waits != "":
+			if s.Kind != state.StepFailover { // for a failover, the text is a complete sentence
+				waits = "waits for " + waits
 			}
-			t.Waiting = subject(s) + "waits for " + oneLine(waits)
-			if s.Kind == state.StepFailover { // its text is a whole sentence
-				t.Waiting = oneLine(waits)
-			}
+			t.State, t.Waiting = state.StepPending, t.Text+": "+waits
+		case s.State == state.StepRunning && activity.Step == s.Kind:
+			t.Text += transferred(activity)
 		}
 		work.Tasks = append(work.Tasks, t)
 	}
 	return work
 }
 
-func subject(s state.RunStep) string {
-	if s.Node == "" {
+// addedNote explains a step that the original plan did not contain. It returns an empty string for other steps.
+func addedNote(s state.RunStep) string {
+	switch {
+	case !s.Added:
 		return ""
+	case s.Reason == "":
+		return "added to the plan"
 	}
-	return "node " + s.Node + ": "
-}
-
-// stepWords describe a step while it runs and once it is done. The summary of the
-// step stands for a kind that is not listed.
-var stepWords = map[state.StepKind]struct{ running, done string }{
-	state.StepJoin:      {"joining the cluster", "joined the cluster"},
-	state.StepMove:      {"changing its address", "reached at its new address"},
-	state.StepInit:      {"initialising PostgreSQL", "initialised, runs as primary"},
-	state.StepAdopt:     {"taking over PostgreSQL", "taken over"},
-	state.StepRelease:   {"restarting PostgreSQL without ram", "runs without ram"},
-	state.StepClone:     {"cloning", "cloned"},
-	state.StepConfigure: {"loading its configuration", "configured"},
-	state.StepStart:     {"starting PostgreSQL", "started"},
-	state.StepRestart:   {"restarting PostgreSQL", "restarted"},
-	state.StepFollow:    {"connecting to its upstream", "streams"},
-	state.StepSlots:     {"creating logical slots", "has its logical slots"},
-	state.StepRewind:    {"rewinding its data", "rewound"},
-	state.StepRetire:    {"stopping PostgreSQL and renaming its data directory", "stopped, its data directory renamed and kept"},
-	state.StepLeave:     {"leaving the cluster", "left the cluster"},
-}
-
-// runningText is a running step: node b: cloning from a, 412 MB of 1.2 GB.
-func runningText(s state.RunStep, answer api.RunAnswer) string {
-	activity, busy := answer.Activities[s.Node]
-	if busy && activity.Step == s.Kind && (activity.Total > 0 || activity.Done > 0 || s.Kind == state.StepClone) {
-		return subject(s) + Activity(activity, s.From)
-	}
-	words, known := stepWords[s.Kind]
-	switch {
-	case !known:
-		return summary(s)
-	case s.From != "":
-		return subject(s) + words.running + " from " + s.From
-	}
-	return subject(s) + words.running
-}
-
-// summary is the summary of a step, with its node.
-func summary(s state.RunStep) string {
-	text := oneLine(s.Summary)
-	if strings.HasPrefix(text, "node "+s.Node+" ") {
-		return text
-	}
-	return subject(s) + text
-}
-
-func doneText(s state.RunStep) string {
-	s.Summary = strings.TrimPrefix(s.Summary, "have ") // commits wait for any 1 of b
-	words, known := stepWords[s.Kind]
-	switch {
-	case !known:
-		return summary(s)
-	case s.From != "":
-		return subject(s) + words.done + " from " + s.From
-	}
-	return subject(s) + words.done
+	return "added to the plan: " + oneLine(s.Reason)
 }
 
 // Problems are the failures that nodes report, then what is blocked for other reasons or was not completed.

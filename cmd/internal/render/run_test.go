@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -19,8 +20,10 @@ func TestASilentNodeThatWasRemovedLeavesNothingUnfinished(t *testing.T) {
 	}
 }
 
-func TestAStandbyThatIsTakenOverIsNotCalledThePrimary(t *testing.T) {
-	if got := doneText(state.RunStep{Kind: state.StepAdopt, Node: "b"}); got != "node b: taken over" {
+func TestStepsOfAnOperationKeepTheirNumbers(t *testing.T) {
+	steps := []state.RunStep{{Kind: state.StepAdopt, Node: "b", Summary: "adopt b", State: state.StepDone}}
+	work := OperationWork(api.OperationResponse{Progress: api.RunAnswer{Run: state.Run{Steps: steps}, StepNumbers: []int{4}}})
+	if got := work.Tasks[0].Text; got != "4. adopt b" {
 		t.Error(got)
 	}
 }

@@ -120,6 +120,7 @@ func (w *runWatcher) read(now time.Time, answer api.RunAnswer) End {
 	w.view.Update(now, render.Run(answer))
 	switch answer.Run.State {
 	case state.RunSuperseded:
+		w.view.Note(fmt.Sprintf("run %d was superseded; following run %d, which has a new plan", w.run, w.run+1))
 		w.run++ // the next run has taken over what was left
 		w.stuck = time.Time{}
 		return End{}

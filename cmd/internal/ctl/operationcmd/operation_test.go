@@ -33,8 +33,7 @@ func TestFollowShowsPhasesAndSteps(t *testing.T) {
 		got := showing(t, ctltest.Operation7(""), ctltest.Operation7(state.OutcomeDone)).Run(t.Context(), "operation", "follow")
 		want := `Operation 7:
   start phase: working
-  start node b: loading its configuration
-  done  node b: configured [1.2s]
+  done  1. write and load the configuration of b [1.2s]
   done  phase: working [1.5s]
 Done after 1.5s: the work has ended.
 `

@@ -100,7 +100,7 @@ func TestFollowOutcomes(t *testing.T) {
 		"a run that ended without the outcome of a step is not done": {
 			script: follows{{0, running}, {2, unfinished}},
 			code:   1,
-			stdout: "left  node b: write and load the configuration of b (not completed in this run)",
+			stdout: "left  1. write and load the configuration of b (not completed in this run)",
 			stderr: "run 7 has ended: not completed: write and load the configuration of b: node b does not answer",
 		},
 		"a run that converged through a failover is done, and reports the failover": {
@@ -109,7 +109,8 @@ func TestFollowOutcomes(t *testing.T) {
 		},
 		"a superseded run is followed into the next": {
 			script: follows{{0, superseded}},
-			stdout: "Done: run 8 of revision 4",
+			stdout: "run 7 was superseded; following run 8, which has a new plan\n" +
+				"  done  1. write and load the configuration of b [1.2s]\nDone: run 8 of revision 4",
 		},
 		"time is up": {
 			script: follows{{0, running}},
@@ -128,7 +129,7 @@ func TestFollowOutcomes(t *testing.T) {
 		},
 		"a long step is told about now and then": {
 			script: follows{{0, running}, {25, done}},
-			stdout: "start node b: loading its configuration\n  ...   node b: loading its configuration [1.2s]\n  ...   node b: loading",
+			stdout: strings.Repeat("  ...   1. write and load the configuration of b [1.2s]\n", 2) + "  done  1. write",
 		},
 	}
 	for name, c := range cases {
