@@ -159,7 +159,7 @@ func NewCertificate(use CertificateUse, file string, ends, now time.Time) Certif
 type PoolerReport struct {
 	// Problem says why applications cannot use it; empty if they can.
 	Problem string `json:"problem,omitempty"`
-	// Port is the one on which it listens, or should. Earlier versions of ramd leave it out.
+	// Port is the one on which it listens, or should.
 	Port int `json:"port,omitempty"`
 	// Version is that of PgBouncer, and Server the node to which it connects its clients.
 	Version string `json:"version,omitempty"`

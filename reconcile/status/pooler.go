@@ -42,7 +42,7 @@ func (s Status) PoolersMissing(c *spec.Cluster) (reasons []string, starting bool
 	}
 	check := func(node string, port int, p *state.PoolerReport) {
 		problem := state.PoolerStarting
-		if p != nil && (p.Port == port || p.Port == 0) {
+		if p != nil && p.Port == port {
 			problem = p.Problem
 		}
 		if port != 0 && problem != "" {

@@ -36,7 +36,6 @@ func TestPoolersThatDoNotListenAsTheSpecSaysAreMissing(t *testing.T) {
 		starting bool
 	}{
 		{"it listens", status.NodeRunning, &state.PoolerReport{Port: 6432}, false, false},
-		{"an earlier ramd does not say where", status.NodeRunning, &state.PoolerReport{}, false, false},
 		{"its node has yet to hear of it", status.NodeRunning, nil, true, true},
 		{"it has its former port", status.NodeRunning, &state.PoolerReport{Port: 6000}, true, true},
 		{"it could not have its former port", status.NodeRunning, &state.PoolerReport{Port: 6000, Problem: "taken"}, true, true},

@@ -57,7 +57,7 @@ func poolerServer(p pooler) cell {
 }
 
 func poolerWait(p pooler) cell {
-	if p.Waiting == 0 || p.LongestWait == 0 { // a pooler of an earlier ramd does not say how long they wait
+	if p.Waiting == 0 {
 		return plain("-")
 	}
 	return plain(Elapsed(p.LongestWait))

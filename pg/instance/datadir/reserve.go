@@ -43,9 +43,6 @@ func ReserveOf(as sysuser.User, dir string) (r Reserve, taken pg.Bytes) {
 // writing to it, and then takes none.
 func (r Reserve) Make(size int64) error {
 	file, err := r.as.OpenOrCreate(r.Path)
-	if errors.Is(err, os.ErrPermission) && r.GiveUp() == nil { // an earlier ramd has made it as root
-		file, err = r.as.OpenOrCreate(r.Path)
-	}
 	if err != nil {
 		return fmt.Errorf("reserve disk space: %w", err)
 	}

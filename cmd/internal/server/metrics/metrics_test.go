@@ -215,15 +215,6 @@ func TestAStoppedServerIsNotUp(t *testing.T) {
 	}
 }
 
-// It runs on when ramd is upgraded.
-func TestAPoolerOfAnEarlierRamdDoesNotSayHowLongClientsWait(t *testing.T) {
-	page := NewPage()
-	Node{Record: &state.Record{}, Report: &state.Report{Pooler: &state.PoolerReport{Clients: 5, Waiting: 2}}}.AddTo(page.With())
-	if got := text(t, page); !strings.Contains(got, `ramd_pooler_clients{port="write",state="waiting"} 2`) || strings.Contains(got, "ramd_pooler_longest_wait_seconds") {
-		t.Error(got)
-	}
-}
-
 func TestPoolersHaveTheirOwnPorts(t *testing.T) {
 	page := NewPage()
 	Node{Record: &state.Record{}, Report: &state.Report{

@@ -96,9 +96,7 @@ func addPooler(set Set, p *state.PoolerReport) {
 	const help = "Clients that are connected to the pooler. Those that wait are to get a connection to PostgreSQL."
 	set.With("state", "active").Gauge("ramd_pooler_clients", help, float64(p.Clients-p.Waiting))
 	set.With("state", "waiting").Gauge("ramd_pooler_clients", help, float64(p.Waiting))
-	if p.Waiting == 0 || p.LongestWait > 0 { // a pooler of an earlier ramd does not say how long they wait
-		set.Gauge("ramd_pooler_longest_wait_seconds", "How long the client has waited that waits longest for a connection to PostgreSQL; 0 if none does.", p.LongestWait.Seconds())
-	}
+	set.Gauge("ramd_pooler_longest_wait_seconds", "How long the client has waited that waits longest for a connection to PostgreSQL; 0 if none does.", p.LongestWait.Seconds())
 	set.Gauge("ramd_pooler_server_connections", "Connections of the pooler to PostgreSQL.", float64(p.Connections))
 }
 
