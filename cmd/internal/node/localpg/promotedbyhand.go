@@ -78,9 +78,10 @@ func (pw *promotionWatcher) promotedByHand(ctx context.Context, inst *instance.I
 // whyRetain returns why the data directory is kept for good when a new one replaces it, and the WAL in it that
 // the cluster lacks. The reason is empty if it is not.
 func (pr *provisioner) whyRetain(a state.Assignment) (why string, diverged *pg.DivergedWAL) {
-	diverged = pr.latest.observation().PromotedByHand
-	unreadable := pr.latest.observation().Failure != ""   // it may have writes that no other node has
-	halfRewound := pr.latest.observation().Data.Rewinding // with the primary's ram.json, so that it looks like a copy that somebody has made
+	observed := pr.latest.observation()
+	diverged = observed.PromotedByHand
+	unreadable := observed.Failure != ""   // it may have writes that no other node has
+	halfRewound := observed.Data.Rewinding // with the primary's ram.json, so that it looks like a copy that somebody has made
 	switch {
 	case diverged != nil:
 		why = "it was promoted by hand, and then replaced by a new copy"
