@@ -46,6 +46,7 @@ var direct = map[string]string{
 	"pg/instance/outside/repmgrd.go pauseCommand":        "/proc",
 	"pg/instance/outside/repmgrd.go readRepmgrdDefaults": "/etc/default",
 	"pg/instance/outside/server.go ReadCommand":          "/proc",
+	"pg/instance/diagnose.go NewLoggedFault":             "ramd's directory",
 	"pg/instance/outside/server.go openLog":              "within User.At, /dev/null",
 	"pg/instance/outside/service.go letSystemdStop":      "/run/systemd",
 	"pg/instance/outside/service.go runToFile":           "a temporary file of its own",
