@@ -3,6 +3,7 @@ package leader_test
 import (
 	"context"
 	"slices"
+	"strconv"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -213,7 +214,7 @@ func TestAStepWithoutLastingEffectIsRepeatedWithBackoff(t *testing.T) {
 		c.report(emptyNode("a"))
 		c.report(emptyNode("b"))
 		// Node a creates its data directory, and reports each time that pg_hba.conf was edited.
-		for range 600 {
+		for i := range 600 {
 			a := c.store.Record().Assignments["a"]
 			r := emptyNode("a")
 			r.Serial, r.AppliedSerial, r.WrittenSerial, r.LoadedSerial, r.StartedSerial = a.Serial, a.Serial, a.Serial, a.Serial, a.Serial
@@ -222,7 +223,7 @@ func TestAStepWithoutLastingEffectIsRepeatedWithBackoff(t *testing.T) {
 			for _, name := range a.Slots {
 				r.Server.Slots = append(r.Server.Slots, pg.Slot{Name: name})
 			}
-			r.Drift = []state.Drift{{Where: "file", Name: "pg_hba.conf", Have: "edited"}}
+			r.Drift = []state.Drift{{Where: "file", Name: "pg_hba.conf", Have: strconv.Itoa(i)}}
 			c.report(r)
 			time.Sleep(time.Second)
 		}

@@ -196,6 +196,7 @@ func changeKey(step string, c state.StateChange) string {
 	c.Assignments = slices.Clone(c.Assignments)
 	for i := range c.Assignments {
 		c.Assignments[i].Assignment.Serial, c.Assignments[i].Assignment.Restart = 0, 0
+		c.Assignments[i].Reverts = nil // drift with another value is still a repetition
 	}
 	text, err := json.Marshal(c)
 	if err != nil {
