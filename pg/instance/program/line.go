@@ -1,7 +1,6 @@
 package program
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"io"
@@ -33,14 +32,14 @@ func (l Line) Run(ctx context.Context, as User, limit time.Duration, stdin io.Re
 	if err != nil && ctx.Err() != nil {
 		err = context.Cause(ctx)
 	}
-	return strings.TrimSpace(strings.ToValidUTF8(string(append(stdout.Bytes(), stderr.Bytes()...)), "")), err
+	return strings.TrimSpace(strings.ToValidUTF8(string(stdout)+string(stderr), "")), err
 }
 
 // beginning keeps the beginning of what is written to it.
-type beginning struct{ bytes.Buffer }
+type beginning []byte
 
 // Write implements io.Writer.
 func (b *beginning) Write(text []byte) (int, error) {
-	_, err := b.Buffer.Write(text[:min(len(text), maxOutput-b.Len())])
-	return len(text), err
+	*b = append(*b, text[:min(len(text), maxOutput-len(*b))]...)
+	return len(text), nil
 }
