@@ -237,3 +237,26 @@ func TestTheKeyCheckOfAnEarlierVersionBecomesAuthentic(t *testing.T) {
 		t.Errorf("authentic: %t, %v", authentic, err)
 	}
 }
+
+func TestReencryptDoesNotAuthenticate(t *testing.T) {
+	c, _ := keyed(t)
+	asBefore(t, c, "wal/x", []byte("without a code"))
+	old, err := os.ReadFile(c.KeyFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	added, err := os.ReadFile(writeKey(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(c.KeyFile, append(added, old...), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	allowing := c
+	allowing.AllowUnauthenticated = true
+	if err := repository(t, allowing).Reencrypt(t.Context(), "wal/x"); err != nil {
+		t.Fatal(err)
+	}
+	_, err = get(repository(t, c), "wal/x")
+	wantError(t, "Read", err, ErrUnauthenticated)
+}

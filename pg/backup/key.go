@@ -86,13 +86,13 @@ func (r *Repository) ConfirmKey(ctx context.Context) error {
 	if r.key.recipient == nil {
 		return nil
 	}
-	_, err := r.readAll(ctx, keyObject)
+	_, err := r.readAll(ctx, keyObject, r.orNone)
 	if errors.Is(err, ErrUnauthenticated) {
 		return r.write(ctx, keyObject, nil, false) // an earlier version wrote it; its content says nothing
 	}
 	if errors.Is(err, ErrNotFound) {
 		if err = r.write(ctx, keyObject, nil, true); errors.Is(err, ErrExists) {
-			_, err = r.readAll(ctx, keyObject)
+			_, err = r.readAll(ctx, keyObject, r.orNone)
 		}
 	}
 	if errors.Is(err, ErrKey) {
@@ -119,14 +119,14 @@ func (r *Repository) Reencrypt(ctx context.Context, name string) error {
 	}
 	current := &Repository{place: r.place, store: r.store, codec: r.codec, ext: r.ext, key: r.key}
 	current.key.identities = r.key.identities[:1]
-	_, err := current.readAll(ctx, name)
+	_, err := current.readAll(ctx, name, false)
 	if errors.Is(err, ErrUnauthenticated) {
 		return nil
 	}
 	if !errors.Is(err, ErrKey) {
 		return err
 	}
-	content, err := r.readAll(ctx, name)
+	content, err := r.readAll(ctx, name, false)
 	if errors.Is(err, ErrKey) || errors.Is(err, ErrUnauthenticated) {
 		return nil
 	}
@@ -149,8 +149,8 @@ func (r *Repository) write(ctx context.Context, name string, content []byte, ifA
 	return err
 }
 
-func (r *Repository) readAll(ctx context.Context, name string) ([]byte, error) {
-	in, err := r.Read(ctx, name)
+func (r *Repository) readAll(ctx context.Context, name string, orNone bool) ([]byte, error) {
+	in, err := r.read(ctx, name, orNone)
 	if err != nil {
 		return nil, err
 	}
