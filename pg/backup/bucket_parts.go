@@ -38,7 +38,8 @@ type parts struct {
 }
 
 func (b *bucket) parts(ctx context.Context, key string, o objstore.WriteOptions) *parts {
-	p := &parts{ctx: ctx, client: b.client, key: key, options: o, free: make(chan []byte, b.atOnce)}
+	// free has room for all buffers, so that returning one never blocks: those in flight, and the one being written.
+	p := &parts{ctx: ctx, client: b.client, key: key, options: o, free: make(chan []byte, b.atOnce+1)}
 	p.sending, p.ended = errgroup.WithContext(ctx)
 	p.sending.SetLimit(b.atOnce)
 	return p

@@ -1,0 +1,46 @@
+package backup
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ramhq/ram/pg/backup/objstore"
+)
+
+// slowContext delays one call of Err by a minute whenever slow is set.
+type slowContext struct {
+	context.Context
+	slow atomic.Bool
+}
+
+func (c *slowContext) Err() error {
+	if c.slow.Swap(false) {
+		time.Sleep(time.Minute)
+	}
+	return c.Context.Err()
+}
+
+// The upload is canceled after a part has begun, and before the writer has taken the buffer of the previous one.
+func TestCanceledUploadReturnsAllBuffers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		b := &bucket{client: &fakeStore{}, atOnce: 1}
+		p := b.parts(ctx, "x", objstore.WriteOptions{})
+		ended := &slowContext{Context: p.ended}
+		p.ended = ended
+		if err := p.send(); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		ended.slow.Store(true)
+		time.AfterFunc(time.Second, cancel)
+		_ = p.send() // a deadlock fails the test
+		time.Sleep(time.Second)
+		p.cancel()
+		wantError(t, "finish", p.finish(), context.Canceled)
+	})
+}
