@@ -124,3 +124,16 @@ func checkUnavailable(t *testing.T, r *Repository) {
 	_, err = r.Read(cancelled, "wal/x")
 	wantError(t, "Read without time", err, context.Canceled)
 }
+
+// Google Cloud Storage responds with the same 404 to a missing bucket as to a missing object.
+func TestMissingBucketIsNotAnUnclaimedRepository(t *testing.T) {
+	store := &fakeStore{outage: outage{at: "get", length: 24 * time.Hour, err: objstore.ErrNotFound}}
+	r, err := Open(t.Context(), inBucket(t, store))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Close()
+	if _, err := r.Owner(t.Context()); errors.Is(err, ErrNotFound) || !errors.Is(err, ErrUnavailable) {
+		t.Errorf("Owner: %v, want only ErrUnavailable", err)
+	}
+}

@@ -25,6 +25,11 @@ func (r *Repository) Owner(ctx context.Context) (Owner, error) {
 	err := r.readRecord(ctx, ownerObject, &o)
 	if errors.Is(err, errNoRepository) {
 		err = fmt.Errorf("%w: owner: %w", err, ErrNotFound)
+	} else if errors.Is(err, ErrNotFound) {
+		// Some stores report a missing bucket like a missing object. Only a listing distinguishes the two.
+		if _, listErr := r.store.list(ctx, ownerObject); listErr != nil {
+			err = listErr
+		}
 	}
 	return o, err
 }
