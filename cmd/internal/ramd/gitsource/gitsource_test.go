@@ -225,3 +225,17 @@ func TestWebhookAuthentication(t *testing.T) {
 		}
 	}
 }
+
+func TestACommitReadsOnlyVariablesWithThePrefix(t *testing.T) {
+	t.Setenv("SPEC_DIR", "orders")
+	t.Setenv("OTHER_DIR", "orders")
+	f := newFixture(t)
+	f.writeSpec("orders", `path = env("SPEC_DIR")`)
+	f.Commit("with the prefix")
+	f.accept()
+	for _, call := range []string{`env("OTHER_DIR")`, `env("OTHER_DIR", "orders")`} {
+		f.writeSpec("orders", "path = "+call)
+		f.Commit(call)
+		f.wantInvalid("begin with SPEC_")
+	}
+}

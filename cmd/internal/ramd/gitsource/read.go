@@ -247,6 +247,8 @@ func (r Reader) evaluate(ctx context.Context, mirror *gitrepo.Mirror, commit str
 	}
 	opts := r.Options
 	opts.Root, opts.Confined, opts.VarFiles = dir, true, nil
+	var env environment
+	opts.LookupEnv = env.lookup
 	for range maxEvaluations {
 		if _, err := os.Stat(filepath.Join(dir, s.Path)); err != nil {
 			return specfile.Loaded{}, invalidf("the path %s does not exist in the commit; restore it, or correct the path", s.Path)
@@ -255,6 +257,10 @@ func (r Reader) evaluate(ctx context.Context, mirror *gitrepo.Mirror, commit str
 		loaded, diagnostics, err := specfile.Load(ctx, []string{path.Clean(s.Path)}, opts)
 		if err != nil {
 			return loaded, invalidError{err}
+		}
+		if env.denied.Load() { // the name is not quoted, because it can be computed from a secret
+			return specfile.Loaded{}, invalidf("the spec is not valid: in a commit, env() can only read variables whose names "+
+				"begin with %s; rename the variable in the spec and on every voter", envPrefix)
 		}
 		if diagnostics.HasErrors() {
 			return loaded, invalidf("the spec is not valid: %s", diagnostics.First())
