@@ -76,3 +76,12 @@ func Capital(text string) string {
 	}
 	return strings.ToUpper(text[:1]) + text[1:]
 }
+
+// Alerts returns one indented line for each text, without control characters and without a final newline.
+func Alerts(texts []string) string {
+	lines := make([]string, len(texts))
+	for i, text := range texts {
+		lines[i] = "  ! " + oneLine(text)
+	}
+	return strings.Join(lines, "\n")
+}

@@ -2,12 +2,12 @@ package clustercmd
 
 import (
 	"context"
-	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
+	"github.com/ramhq/ram/cmd/internal/render"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -67,16 +67,16 @@ func (a app) health(ctx context.Context, client *api.Client) error {
 	case out.Healthy:
 		a.Say("Cluster %s is healthy: primary %s, %d nodes, revision %d.", status.Cluster, status.Primary, len(status.Nodes), status.Revision)
 	default:
-		a.Say("Cluster %s is not healthy:\n  ! %s", status.Cluster, strings.Join(out.Reasons, "\n  ! "))
+		a.Say("Cluster %s is not healthy:\n%s", status.Cluster, render.Alerts(out.Reasons))
 	}
 	if len(out.Disks) > 0 {
-		a.Say("Disks that fill up:\n  ! %s", strings.Join(out.Disks, "\n  ! "))
+		a.Say("Disks that fill up:\n%s", render.Alerts(out.Disks))
 	}
 	if len(out.Certificates) > 0 {
-		a.Say("Certificates to replace:\n  ! %s", strings.Join(out.Certificates, "\n  ! "))
+		a.Say("Certificates to replace:\n%s", render.Alerts(out.Certificates))
 	}
 	if len(out.Warnings) > 0 {
-		a.Say("Warnings:\n  ! %s", strings.Join(out.Warnings, "\n  ! "))
+		a.Say("Warnings:\n%s", render.Alerts(out.Warnings))
 	}
 	if out.Paused {
 		a.Say("The cluster is paused: it corrects nothing and does not fail over until ramctrl resume.")

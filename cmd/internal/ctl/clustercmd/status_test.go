@@ -175,7 +175,7 @@ func TestHealth(t *testing.T) {
 	unarchived := ctltest.Status()
 	unarchived.Backups = &status.BackupStatus{Archive: &state.ArchiveReport{Backlog: 1, Failure: "the key file does not exist"}}
 	filling := ctltest.Status()
-	filling.Disks = []string{"node a: 9 GB free"}
+	filling.Disks = []string{"node a:\n9 GB\a free"} // control characters are removed
 	failover := ctltest.Status()
 	failover.Converged, failover.Primary = false, ""
 	failover.Failover = &status.FailoverStatus{Kind: state.KindFailover, OldPrimary: "a"}
