@@ -36,6 +36,8 @@ func (r *Record) RolloutOf(next *spec.Cluster, immediate bool) *Rollout {
 	case immediate, r.Spec == nil, r.SystemID == 0:
 	case r.Spec == next || r.Spec.Digest() == next.Digest():
 		return r.Rollout
+	case r.Rollout != nil && len(r.Rollout.Windows) > 0:
+		windows = r.Rollout.Windows // steps of an earlier revision may still wait for them
 	case len(r.Spec.MaintenanceWindows) == 0:
 		return nil
 	default:
