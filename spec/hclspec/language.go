@@ -260,7 +260,7 @@ func readNotify(b *block, n *spec.Notify) {
 	b.text("url", &n.URL)
 	if attr := b.attrs["url"]; attr != nil && n.URL != "" {
 		v, _ := b.r.eval(attr.Expr)
-		b.refuseReadableSecret(b.at("url"), attr.Expr.Range(), "url", v)
+		b.refuseReadableSecret(b.at("url"), attr.Expr.Range(), "url", "write the address into a file on every voter and name it with url_file", v)
 	}
 	b.text("url_file", &n.URLFile)
 	b.text("format", &n.Format)
@@ -272,7 +272,7 @@ func readNotify(b *block, n *spec.Notify) {
 // command reads a program with its arguments.
 func (b *block) command(name string, to *[]string, example string) {
 	b.strings(name, to, example, func(path string, at hcl.Range, _ string, v cty.Value) {
-		b.refuseReadableSecret(path, at, "this argument", v)
+		b.refuseReadableSecret(path, at, "this argument", "have the command read its secrets itself", v)
 	})
 	if len(*to) == 0 {
 		*to = nil // an empty list says what none says

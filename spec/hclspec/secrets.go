@@ -82,13 +82,13 @@ func (b *block) refusePublicSecret(path string, at hcl.Range, name string, v cty
 }
 
 // refuseReadableSecret refuses what may be a secret in a notify block. Unlike a parameter, it need not be in the spec, which viewers can read.
-func (b *block) refuseReadableSecret(path string, at hcl.Range, name string, v cty.Value) {
+func (b *block) refuseReadableSecret(path string, at hcl.Range, name, hint string, v cty.Value) {
 	if !hasMark(v, private) && !hasMark(v, sensitive) {
 		return
 	}
 	b.r.secret.hide(v)
 	b.r.places.failed[path] = true
-	b.r.secretAt(at, "write the address into a file on every voter and name it with url_file, or have the command read its secrets itself",
+	b.r.secretAt(at, hint,
 		"%s may be a secret, and viewers can read the spec: it comes from a file, or from a variable that is sensitive or has the name of a secret", name)
 }
 

@@ -131,7 +131,11 @@ func (b *block) size(name string, into *pg.Bytes) {
 	n, err := pg.ParseBytes(v.AsString())
 	switch {
 	case err != nil && strings.Contains(err.Error(), "negative"):
-		b.wrong(name, attr, `write a size such as "16MB"; use "0" to forbid loss`, "%s must not be negative", name)
+		hint := `write a size such as "16MB"`
+		if b.at(name) == "replication.max_lag" {
+			hint += `; use "0" to forbid loss`
+		}
+		b.wrong(name, attr, hint, "%s must not be negative", name)
 	case err != nil:
 		b.wrong(name, attr, `write a size such as "16MB"`, "%s: %v", name, err)
 	default:
