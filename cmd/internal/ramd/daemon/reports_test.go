@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net"
 	"os"
@@ -22,6 +23,13 @@ import (
 type noGroup struct{ leader.Group }
 
 func (noGroup) Members() []state.RaftMember { return nil }
+
+// noRaft rejects the proposals of a leader, which makes them as soon as it is ready to decide.
+type noRaft struct{ statestore.Store }
+
+func (noRaft) Propose(context.Context, state.Command) error {
+	return errors.New("this test has no Raft group")
+}
 
 // recordOf returns the record of a cluster with the node a. Its planned changes end no transaction.
 func recordOf(p *spec.Pooler) *state.Record {
@@ -59,7 +67,7 @@ func TestTransactionsThatPoolersNameLate(t *testing.T) {
 	m := &membership{store: statestore.New(fsm, nil), log: zerolog.Nop(), leader: &leading{}}
 	m.start.Node.Name = "a"
 	m.pooler = pooler.NewNode(pooler.Config{Node: "a", DataDir: dir, Record: fsm.Record, Logger: zerolog.Nop()})
-	m.leader.Leader = leader.New(leader.Config{Name: "a", Store: m.store, Group: noGroup{}, Logger: zerolog.Nop(), UnreachableAfter: time.Minute, Interval: time.Minute})
+	m.leader.Leader = leader.New(leader.Config{Name: "a", Store: noRaft{m.store}, Group: noGroup{}, Logger: zerolog.Nop(), UnreachableAfter: time.Minute, Interval: time.Minute})
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- m.leader.Run(ctx) }()
@@ -86,7 +94,7 @@ func TestTakenOverPrimaryWaitsForNewsOfTheOthers(t *testing.T) {
 	fsm.Set(rec)
 	m := &membership{leader: &leading{}}
 	m.leader.Leader = leader.New(leader.Config{
-		Name: "a", Store: statestore.New(fsm, nil), Group: noGroup{}, Logger: zerolog.Nop(), UnreachableAfter: time.Minute, Interval: time.Minute,
+		Name: "a", Store: noRaft{statestore.New(fsm, nil)}, Group: noGroup{}, Logger: zerolog.Nop(), UnreachableAfter: time.Minute, Interval: time.Minute,
 	})
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
