@@ -18,7 +18,7 @@ func DropRoles(ctx context.Context, conn *pgx.Conn, wanted ...string) error {
 	if err != nil || len(roles) == 0 {
 		return err
 	}
-	if rows, err = conn.Query(ctx, "SELECT datname::text FROM pg_database WHERE datallowconn"); err != nil {
+	if rows, err = conn.Query(ctx, "SELECT datname::text FROM pg_database WHERE datallowconn AND datconnlimit <> -2"); err != nil {
 		return err
 	}
 	databases, err := pgx.CollectRows(rows, pgx.RowTo[string])

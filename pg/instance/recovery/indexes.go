@@ -81,7 +81,7 @@ func (s *tempServer) databases(ctx context.Context) (names []string, err error) 
 		return nil, err
 	}
 	defer session.Close(conn)
-	rows, err := conn.Query(ctx, "SELECT datname FROM pg_database WHERE datallowconn ORDER BY datname")
+	rows, err := conn.Query(ctx, "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2 ORDER BY datname")
 	if err != nil {
 		return nil, err
 	}

@@ -45,6 +45,8 @@ func TestVerifyLooksAtEveryPageAndIndexBesideARunningServer(t *testing.T) {
 	w.SQL(t, "CREATE TABLE public.t AS SELECT n, 'row ' || n AS s FROM generate_series(1, 5000) n")
 	w.SQL(t, "CREATE INDEX t_lower ON public.t (lower(s))")
 	w.SQL(t, "CREATE DATABASE \"with space\"")
+	w.SQL(t, "CREATE DATABASE broken")
+	w.SQL(t, "UPDATE pg_database SET datconnlimit = -2 WHERE datname = 'broken'") // as an interrupted DROP DATABASE leaves it
 	w.BackUp(t)
 	w.SQL(t, "INSERT INTO public.t VALUES (0)")
 	w.AwaitArchive(t)

@@ -53,7 +53,7 @@ func (f *finder) isRepmgrNode(name string) bool {
 
 // readRepmgrNodes returns the nodes that repmgr has registered. They are in any one database, usually in one that is called like it.
 func readRepmgrNodes(ctx context.Context, conn *pgx.Conn, s *server) []repmgrNode {
-	rows, err := conn.Query(ctx, "SELECT datname::text FROM pg_database WHERE datallowconn AND (datname = $1 OR $2) ORDER BY datname <> $1, datname", repmgr, s.preloadsRepmgr())
+	rows, err := conn.Query(ctx, "SELECT datname::text FROM pg_database WHERE datallowconn AND datconnlimit <> -2 AND (datname = $1 OR $2) ORDER BY datname <> $1, datname", repmgr, s.preloadsRepmgr())
 	if err != nil {
 		return nil
 	}
