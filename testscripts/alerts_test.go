@@ -17,6 +17,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/spec/gitrepo/gittest"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -51,7 +52,13 @@ func TestAlertsAndDashboard(t *testing.T) {
 	s, r := backedUp(threeNodes, repositoryAt(repository)), newReceiver(t)
 	r.up = true
 	s.Cluster += pooled.Cluster + r.block()
-	c := applied(t, withFailover(s))
+	repo := gittest.New(t) // the metrics of a Git source exist only if the cluster has one
+	g := &gitCluster{Cluster: cluster.New(t, ""), repo: repo, spec: withFailover(s), source: fmt.Sprintf("url = %q", repo.URL())}
+	first := g.commit("create the cluster")
+	g.startFromGit(repo.URL())
+	g.wait(first)
+	c := g.Cluster
+	c.CheckHealthy()
 	p := startPrometheus(t, c)
 	backUp(c)
 	c.CtlOK("backup", "verify")
