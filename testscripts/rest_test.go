@@ -53,6 +53,9 @@ func answersAsDescribed(t *testing.T, c *cluster.Cluster) {
 				t.Errorf("node %s, %s: %v\n%s", node, url, err, text)
 			}
 			isAnswered := code == http.StatusOK || described.Security != nil && code == http.StatusServiceUnavailable
+			if url == "/api/v1/source" {
+				isAnswered = code == http.StatusConflict // this cluster has no Git source
+			}
 			if len(described.Parameters) == 0 && !isAnswered {
 				t.Errorf("node %s, %s: HTTP %d\n%s", node, url, code, text)
 			}

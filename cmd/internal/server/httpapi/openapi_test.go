@@ -257,9 +257,10 @@ func (w *schemaWriter) parameter(name, in string) object {
 
 // errorStatuses returns the statuses other than 200 that a request can have.
 func errorStatuses(r api.Route, hasBody, hasParameters bool) []int {
+	conflicts := r.Method != http.MethodGet || strings.HasPrefix(r.Path, "/source") // a cluster may have no Git source
 	can := map[int]bool{
 		http.StatusBadRequest: true, http.StatusUnauthorized: r.Role != api.Public, http.StatusForbidden: true,
-		http.StatusNotFound: hasBody || hasParameters, http.StatusConflict: r.Method != http.MethodGet, http.StatusPreconditionFailed: r.Path == "/apply",
+		http.StatusNotFound: hasBody || hasParameters, http.StatusConflict: conflicts, http.StatusPreconditionFailed: r.Path == "/apply",
 		http.StatusRequestEntityTooLarge: hasBody, http.StatusUnsupportedMediaType: hasBody,
 		http.StatusMisdirectedRequest: r.AnsweredBy == api.Leader, http.StatusTooManyRequests: true, http.StatusServiceUnavailable: r.Role != api.Public,
 	}
