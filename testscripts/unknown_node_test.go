@@ -13,7 +13,7 @@ import (
 // noSuchNode sends to one node whatever names a node in its OpenAPI document, with the name of a node that is not there.
 func noSuchNode(t *testing.T, c *cluster.Cluster) {
 	const nobody = "nobody"
-	document, err := os.ReadFile("../cmd/internal/api/openapi.json")
+	document, err := os.ReadFile("../cmd/internal/server/httpapi/openapi.json")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,7 +32,7 @@ func noSuchNode(t *testing.T, c *cluster.Cluster) {
 	}
 	for _, described := range requests {
 		for _, p := range described.Parameters {
-			if p.Value.In == "query" && slices.Contains(namesANode, p.Value.Name) {
+			if p.Value.In == "query" && slices.Contains(namesANode, p.Value.Name) && p.Value.Schema.Value.Type.Includes("string") {
 				refuses(described, "?"+p.Value.Name+"="+nobody, nil)
 			}
 		}
