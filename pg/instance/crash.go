@@ -9,25 +9,26 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// crashMemory is how long after the last crash pg.Server.Crashes returns to zero.
+// crashMemory is the time after the last crash at which pg.Server.Crashes is reset to zero.
 const crashMemory = 10 * time.Minute
 
-// crashDetector detects that a postmaster restarts its child processes because one of them has crashed
-// (restart_after_crash). The postmaster survives that, so the guard reports nothing. Two effects are visible
-// (postmaster.c): connections are refused while postmaster.pid still has the status "ready", and the shared memory is
-// created again, with a new ID in that file. The second one also shows a recovery that ended between two probes.
+// crashDetector detects that the postmaster has reinitialized the server after the crash of a child process
+// (restart_after_crash). The postmaster survives, so the guard reports nothing. Two effects are visible (see
+// postmaster.c): connections are rejected while postmaster.pid still has the status "ready", and shared memory is
+// recreated with a new ID in that file. The latter also reveals a recovery that completed between two probes.
 //
-// The zero value has seen no postmaster.
+// The zero value is ready to use.
 type crashDetector struct {
 	pid          int
-	sharedMemory string // when the server last accepted a connection; empty during a recovery
+	sharedMemory string // as of the last accepted connection; empty during recovery
 	recovering   bool
 	crashes      int
 	lastCrash    time.Time
 }
 
-// add records an attempt to connect to the postmaster with the given process ID, which ended with err. lock must have
-// been read before the attempt: a server that completes a normal start in between is not recovering from a crash.
+// add records the result err of a connection attempt to the postmaster with the given process ID. lock must have been
+// read before the attempt, so that a server that completes a normal start in between is not mistaken for one in crash
+// recovery.
 func (c *crashDetector) add(pid int, lock pg.PostmasterPID, err error, now time.Time) {
 	if pid != c.pid {
 		*c = crashDetector{pid: pid}
@@ -53,7 +54,7 @@ func (c *crashDetector) add(pid int, lock pg.PostmasterPID, err error, now time.
 	}
 }
 
-// recent returns pg.Server.Crashes.
+// recent returns the value for pg.Server.Crashes.
 func (c *crashDetector) recent(now time.Time) int {
 	if now.Sub(c.lastCrash) > crashMemory {
 		return 0
@@ -61,8 +62,8 @@ func (c *crashDetector) recent(now time.Time) int {
 	return c.crashes
 }
 
-// describe sets the fields about crashes in the result of a probe. A server that shuts down also refuses connections,
-// so nothing is reported for it.
+// describe sets the crash-related fields of a probe result. It reports nothing for a server that is shutting down,
+// which also rejects connections.
 func (c *crashDetector) describe(s *pg.Server, now time.Time) {
 	if s.PID != c.pid || s.State == pg.ServerStopping {
 		return
@@ -73,6 +74,6 @@ func (c *crashDetector) describe(s *pg.Server, now time.Time) {
 	}
 }
 
-// SessionPID returns the process ID of the backend of Probe's lasting session, or zero. A crash of any process of the
-// server ends that backend at once. SessionPID may be called concurrently.
+// SessionPID returns the backend process ID of the session that Probe keeps open, or zero if there is none. That
+// backend exits as soon as any server process crashes. SessionPID is safe for concurrent use.
 func (mon *Monitor) SessionPID() int { return int(mon.sessions.cached.sessionPID.Load()) }

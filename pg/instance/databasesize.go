@@ -12,36 +12,36 @@ import (
 	"github.com/ramhq/ram/pg/backoff"
 )
 
-// databaseSize is the size of all databases. Reading it costs a look at every file, so it is
-// read again only after sizeEvery, or when so much WAL was written that the databases may have grown by
-// more than one part in sizeAccuracy.
+// databaseSize caches the total size of all databases. Computing it requires a stat of every file, so it is refreshed
+// only after sizeEvery, or when enough WAL has been written for the databases to have grown by more than one part in
+// sizeAccuracy.
 type databaseSize struct {
-	// bytes is zero if the size is not known.
+	// bytes is zero if the size is unknown.
 	bytes pg.Bytes
-	// each has the size of each database. It is never changed, only replaced.
+	// each maps database names to sizes. The map is replaced, never modified.
 	each map[string]pg.Bytes
 	// readAt is the end of WAL when the size was read.
 	readAt pg.LSN
-	// attempted is the time of the latest attempt, and failures counts the latest ones that took too long.
+	// attempted is the time of the latest attempt. failures counts consecutive failed attempts, normally timeouts.
 	attempted time.Time
 	failures  int
 }
 
 const (
-	// A database without files has the size NULL: it is being dropped, or a crash has interrupted that.
+	// The size is NULL for a database without files: it is being dropped, or a crash interrupted the drop.
 	sizeQuery = `SELECT datname, coalesce(pg_database_size(oid), 0) FROM pg_database`
 
 	sizeEvery    = time.Minute
-	sizePause    = 2 * time.Second // between two attempts, however much WAL is written
+	sizePause    = 2 * time.Second // minimum interval between attempts, regardless of WAL volume
 	sizeAccuracy = 20
-	// sizeLimit is the time limit for the query. If it is exceeded, the server may only be busy: the next attempt is after
-	// firstSizeRetry, and each further one after twice as long, up to lastSizeRetry.
+	// sizeLimit is the statement timeout of the query. The server may merely be busy, so a failed query is retried with
+	// exponential backoff from firstSizeRetry to lastSizeRetry.
 	sizeLimit      = "200ms"
 	firstSizeRetry = 10 * time.Second
 	lastSizeRetry  = 10 * time.Minute
 )
 
-// refresh reads the size if it is due. end is the end of WAL now.
+// refresh reads the size if a refresh is due. end is the current end of WAL.
 func (s *databaseSize) refresh(ctx context.Context, conn *pgx.Conn, end pg.LSN) {
 	outdated := s.readAt.Behind(end) > s.bytes/sizeAccuracy
 	pause := sizeEvery

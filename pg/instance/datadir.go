@@ -13,17 +13,17 @@ func (i *Instance) Init(ctx context.Context, o datadir.InitOptions) error {
 	return i.dir.Init(ctx, o)
 }
 
-// Clone replaces the data directory by a copy of another server; see standby.Clone.
+// Clone replaces the data directory with a clone of another server; see standby.Clone.
 func (i *Instance) Clone(ctx context.Context, o standby.CloneOptions) error {
 	return standby.Clone(ctx, i.dir, o)
 }
 
-// Rewind makes the data directory of a stopped server follow a primary; see standby.Rewind.
+// Rewind resynchronizes the data directory of a stopped server with a primary; see standby.Rewind.
 func (i *Instance) Rewind(ctx context.Context, o standby.RewindOptions) error {
 	return standby.Rewind(ctx, i.dir, o)
 }
 
-// UseCopy makes a data directory this node's standby that somebody has copied here; see standby.UseCopy.
+// UseCopy turns a pre-seeded data directory into this node's standby; see standby.UseCopy.
 func (i *Instance) UseCopy(ctx context.Context, o standby.RewindOptions) error {
 	return standby.UseCopy(ctx, i.dir, o)
 }

@@ -14,14 +14,13 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
-// DetachedEnd is the end of the WAL of a standby that is disconnected from its primary.
+// DetachedEnd is the end of WAL on a standby that has been disconnected from its primary.
 type DetachedEnd struct {
 	// LSN is the last received or replayed position, whichever is higher. It is final if
 	// AllWALRead is set.
 	LSN      pg.LSN
 	Timeline pg.Timeline
-	// AllWALRead is false if the server has been started and has not read all WAL on its disk
-	// yet.
+	// AllWALRead is false if the server has not yet read all WAL on its disk since it started.
 	AllWALRead bool
 }
 
@@ -33,22 +32,21 @@ var (
 )
 
 const (
-	// detachPoll is how often Detach looks at the standby's processes.
+	// detachPoll is the interval at which Detach polls the standby's processes.
 	detachPoll = 2 * time.Millisecond
 	// reloadTimeout is how long a session may take to show the reloaded configuration.
 	reloadTimeout = 2 * time.Second
-	// provokeAfter is how long Detach waits for a sign that the startup process has read the
-	// configuration before it provokes one.
+	// provokeAfter is how long Detach waits for evidence that the startup process has reloaded the configuration before
+	// it calls provokeRead.
 	provokeAfter = 150 * time.Millisecond
 )
 
-// Detach disconnects a running standby from its primary. The configuration files must already
-// have an empty primary_conninfo. After Detach has succeeded, the standby acknowledges nothing
-// more to the old primary until files with another primary_conninfo are loaded. Detach works
-// while replay is paused or blocked.
+// Detach disconnects a running standby from its primary and returns the end of its WAL. The configuration files must
+// already have an empty primary_conninfo. After Detach succeeds, the standby acknowledges nothing more to the old
+// primary until another primary_conninfo is loaded. Detach works even if replay is paused or blocked.
 //
-// The error is ErrNotStandby or ErrStillConfigured if the standby cannot be disconnected. All waiting
-// ends with ctx.
+// It returns ErrNotStandby if the server is not in recovery, and ErrStillConfigured if primary_conninfo is not empty
+// after a reload. All waits are bounded by ctx.
 func (repl *Replication) Detach(ctx context.Context) (end DetachedEnd, err error) {
 	err = repl.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
 		f := detacher{Replication: repl, conn: conn}
@@ -64,12 +62,11 @@ func (repl *Replication) Detach(ctx context.Context) (end DetachedEnd, err error
 	return end, nil
 }
 
-// detacher is one call of Detach.
+// detacher holds the state of one call to Detach.
 type detacher struct {
 	*Replication
 	conn *pgx.Conn // for queries
-	// pausing is set once detacher has changed the pause state of replay; wasPaused is the
-	// state before.
+	// pausing is set once the pause state of replay has been changed; wasPaused is the original state.
 	wasPaused, pausing bool
 }
 
@@ -79,7 +76,7 @@ type walReaders struct {
 	recovery         bool
 	startup          int // process ID
 	receiver         int // process ID, or zero if there is none
-	slotSync         int // process ID of the slotsync worker, which copies logical slots from version 17 on
+	slotSync         int // process ID of the slotsync worker (PostgreSQL 17 and later), or zero
 	status           string
 	event, eventType string // the wait event of the startup process
 	paused           bool
@@ -99,14 +96,14 @@ func readWALReaders(ctx context.Context, conn *pgx.Conn) (r walReaders, err erro
 	return r, err
 }
 
-// readConninfoCleared reports whether a session sees an empty primary_conninfo. A session that
-// was told to reload the configuration does so before its next statement.
+// readConninfoCleared reports whether the session sees an empty primary_conninfo. A backend that has received SIGHUP
+// reloads the configuration before its next statement.
 func readConninfoCleared(ctx context.Context, conn *pgx.Conn) (recovery, cleared bool, err error) {
 	err = conn.QueryRow(ctx, "SELECT pg_is_in_recovery(), current_setting('primary_conninfo') = ''").Scan(&recovery, &cleared)
 	return recovery, cleared, err
 }
 
-// blocked reports whether replay waits for a client's session. Version 19 renamed BufferPin to BufferCleanup.
+// blocked reports whether replay is waiting for a client session. PostgreSQL 19 renamed BufferPin to BufferCleanup.
 func (r walReaders) blocked() bool {
 	return r.eventType == "Lock" || r.eventType == "BufferPin" || r.event == "BufferPin" || r.event == "BufferCleanup" ||
 		r.event == "RecoveryConflictSnapshot" || r.event == "RecoveryConflictTablespace"
@@ -126,8 +123,8 @@ func (f *detacher) detach(ctx context.Context) error {
 	return f.awaitNoReceiver(ctx)
 }
 
-// awaitConninfoCleared waits until this session sees an empty primary_conninfo. It signals the
-// session itself, because the postmaster may first have to fork many new sessions.
+// awaitConninfoCleared waits until this session sees an empty primary_conninfo. It signals the backend directly,
+// because the postmaster may be busy forking new backends.
 func (f *detacher) awaitConninfoCleared(ctx context.Context) error {
 	guard.Signal(f.cfg.DataDir, int(f.conn.PgConn().PID()), syscall.SIGHUP)
 	for deadline := time.Now().Add(reloadTimeout); ; {
@@ -148,10 +145,10 @@ func (f *detacher) awaitConninfoCleared(ctx context.Context) error {
 	}
 }
 
-// ReconnectUpstream connects a disconnected standby to the primary that its configuration files name. Call
-// Reload for the other settings. Reload alone would connect it too, but late, because the
-// postmaster is busy with clients that look for the new primary. The error is ErrNotStandby if
-// the server is not a standby.
+// ReconnectUpstream connects a detached standby to the primary named in its configuration files. Call Reload to apply
+// the other settings. Reload alone would also reconnect the standby, but later, because the postmaster is busy with
+// clients that are searching for the new primary. ReconnectUpstream returns ErrNotStandby if the server is not in
+// recovery.
 func (repl *Replication) ReconnectUpstream(ctx context.Context) error {
 	err := repl.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error { return repl.reloadStartup(ctx, conn) })
 	if err != nil {
@@ -160,8 +157,8 @@ func (repl *Replication) ReconnectUpstream(ctx context.Context) error {
 	return nil
 }
 
-// reloadStartup tells the startup process to reload its configuration. The postmaster does that
-// too after a reload, but only a session forked later could prove it, and a fork takes time.
+// reloadStartup sends SIGHUP to the startup process. The postmaster also forwards the signal on a reload, but
+// confirming that would require a new session, and a fork is slow.
 func (repl *Replication) reloadStartup(ctx context.Context, conn *pgx.Conn) error {
 	r, err := readWALReaders(ctx, conn)
 	switch {
@@ -175,19 +172,17 @@ func (repl *Replication) reloadStartup(ctx context.Context, conn *pgx.Conn) erro
 	return nil
 }
 
-// awaitNoReceiver ends the walreceiver and waits until the startup process cannot start another
-// one.
+// awaitNoReceiver terminates the walreceiver and waits until the startup process cannot start another.
 //
-// The startup process starts a walreceiver with the primary_conninfo that it read last, when it
-// changes from WAL files to streaming. It reads a changed configuration only between records,
-// so a signal alone proves nothing. Each of these proves that it reads the configuration before
-// it could start a walreceiver:
+// When the startup process switches from WAL files to streaming, it starts a walreceiver with the primary_conninfo that
+// it last read. It reloads the configuration only between records, so the signal alone guarantees nothing. Any of the
+// following observations proves that it will reload before it can start a walreceiver:
 //
-//   - It waits to retry. Then it reads the configuration next, and has ended the
-//     previous walreceiver.
-//   - It was streaming after the signal. Before the next walreceiver it reads the
-//     configuration.
-//   - It reports that it has paused, after a request to pause that followed the signal.
+//   - It is waiting to retry. It has stopped the previous walreceiver, and reloads next.
+//   - It was streaming after the signal. It reloads before it starts the next walreceiver.
+//   - It reports that it has paused, in response to a pause request made after the signal.
+//
+// See WaitForWALToBecomeAvailable in PostgreSQL's source.
 func (f *detacher) awaitNoReceiver(ctx context.Context) error {
 	begin, proven := time.Now(), false
 	for provoked := false; ; {
@@ -205,7 +200,7 @@ func (f *detacher) awaitNoReceiver(ctx context.Context) error {
 		}
 		proven = proven || r.status == "streaming" || r.event == retryWaitEvent
 		if r.slotSync != 0 {
-			// A promotion waits for this process, and it waits for an answer of the old primary.
+			// Promotion waits for this worker, which may itself be waiting for the old primary.
 			guard.Signal(f.cfg.DataDir, r.slotSync, syscall.SIGTERM)
 		}
 		if r.receiver != 0 {
@@ -225,10 +220,9 @@ func (f *detacher) awaitNoReceiver(ctx context.Context) error {
 	}
 }
 
-// provokeRead makes a busy startup process prove that it has read the configuration. PostgreSQL
-// reports a pause of replay at a point where it also reads the configuration. Version 13 does
-// not report pauses, so there a paused replay is resumed until it waits for WAL. If replay is
-// blocked by sessions, they are terminated.
+// provokeRead forces a busy startup process to show that it has reloaded the configuration. PostgreSQL reports that
+// replay has paused at a point where it also reloads. Version 13 does not report the pause state, so there a paused
+// replay is resumed until it waits for WAL. If client sessions block replay, they are terminated.
 func (f *detacher) provokeRead(ctx context.Context, r walReaders) error {
 	if r.blocked() {
 		return f.terminateClients(ctx, f.conn, "they blocked WAL replay while the standby was being disconnected from its primary")
@@ -256,8 +250,8 @@ func (f *detacher) hasPaused(ctx context.Context) (paused bool, err error) {
 	return paused, err
 }
 
-// restorePause restores the pause state of replay. If ctx has ended, the session is closed too,
-// and restorePause opens another.
+// restorePause restores the original pause state of replay. It opens a new session if the cancellation of ctx has
+// closed the current one.
 func (f *detacher) restorePause(ctx context.Context) {
 	if !f.pausing {
 		return
@@ -282,18 +276,18 @@ func (f *detacher) restorePause(ctx context.Context) {
 	}
 }
 
-// endQuery must find out whether all WAL was read before it reads the position.
+// endQuery must check whether all WAL has been read before it reads the position.
 const endQuery = `
 SELECT c.complete, coalesce(pg_last_wal_receive_lsn()::text, ''), coalesce(pg_last_wal_replay_lsn()::text, ''), c.timeline
 FROM (SELECT ` + completeExpression + ` AS complete, ` + standbyTimelineExpression + ` AS timeline OFFSET 0) c`
 
-// completeExpression is true when a standby has read all WAL on its disk, which it has before
-// it starts to stream. The wait events have the same names in all versions since 13.
+// completeExpression is true once a standby has read all WAL on its disk, which it does before it starts streaming. The
+// wait events have the same names in all versions since 13.
 const completeExpression = `(pg_last_wal_receive_lsn() IS NOT NULL OR EXISTS (SELECT FROM pg_stat_activity
   WHERE backend_type = 'startup' AND wait_event IN ('RecoveryRetrieveRetryInterval', 'RecoveryWalStream')))`
 
-// standbyTimelineExpression is the timeline of the newest WAL of a standby. The control file is
-// updated late, so the names of the WAL segments count too.
+// standbyTimelineExpression is the timeline of a standby's newest WAL. The control file lags behind, so the names of
+// the WAL segments are considered too.
 const standbyTimelineExpression = `greatest((SELECT received_tli FROM pg_stat_wal_receiver),
   (SELECT timeline_id FROM pg_control_checkpoint()), (SELECT min_recovery_end_timeline FROM pg_control_recovery()),
   (SELECT ('x' || max(substr(name, 1, 8)))::bit(32)::int FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'))`
@@ -332,7 +326,7 @@ func (repl *Replication) terminateClients(ctx context.Context, conn *pgx.Conn, w
 	return nil
 }
 
-// sleep waits for d, or until ctx ends, and then returns its error.
+// sleep waits for d. It returns ctx.Err() if ctx is done first.
 func sleep(ctx context.Context, d time.Duration) error {
 	select {
 	case <-time.After(d):

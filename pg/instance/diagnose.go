@@ -17,8 +17,8 @@ import (
 
 // These queries read only shared memory and small shared catalogs, and assign no transaction ID.
 const (
-	// Databases that accept no connections count too. One that an interrupted DROP DATABASE has left invalid
-	// (datconnlimit -2) does not: it is never vacuumed, and PostgreSQL disregards its age.
+	// Databases that accept no connections are included. A database left invalid by an interrupted DROP DATABASE
+	// (datconnlimit -2) is not: it is never vacuumed, and PostgreSQL disregards its age.
 	agesQuery = `
 WITH valid AS (SELECT datname, datfrozenxid, datminmxid FROM pg_database WHERE datconnlimit <> -2)
 SELECT x.datname, x.age, current_setting('autovacuum_freeze_max_age')::bigint,
@@ -49,8 +49,8 @@ ORDER BY (setrole = 0 AND setdatabase = 0 OR rolname = ANY($3::name[])) IS TRUE 
   array_position($1::text[], lower(name)), scope, name
 LIMIT 50`
 
-	// A lazy VACUUM has a snapshot, but does not hold back others. Nor does the snapshot of a session that has only
-	// inherited the oldest transaction as its xmin, so holders of a transaction ID come first.
+	// The snapshot of a lazy VACUUM does not hold back the horizon. A session that has merely inherited the oldest
+	// transaction as its xmin is not the cause either, so holders of a transaction ID rank first.
 	horizonQuery = `
 SELECT kind, name, coalesce(database, ''), age FROM (
   SELECT 'prepared_transaction' AS kind, gid AS name, database::text, age(transaction), 0 AS rank FROM pg_prepared_xacts
@@ -70,12 +70,13 @@ type RoleSettingFilter struct {
 	// Important and Other are lower-case names of settings. If there are too many entries, Important ones are kept, in
 	// this order.
 	Important, Other []string
-	// Roles are those whose settings are all selected.
+	// Roles lists the roles for which all settings are selected.
 	Roles []string
 }
 
-// Diagnose runs the checks that need SQL, in the cached session. It sets neither WriteError, LoggedFault nor Error.
-// CommitWait is measured between calls, which must not be concurrent; it is positive while any commit waits.
+// Diagnose runs the health checks that require SQL, in the cached session. It does not set WriteError, LoggedFault or
+// Error. CommitWait is measured across calls, which must not be concurrent; it is positive while any commit is waiting.
+// Diagnose returns an error if it cannot connect or a query fails.
 func (mon *Monitor) Diagnose(ctx context.Context, filter RoleSettingFilter) (pg.Diagnostics, error) {
 	var d pg.Diagnostics
 	var waiting []string
@@ -92,7 +93,7 @@ func (mon *Monitor) Diagnose(ctx context.Context, filter RoleSettingFilter) (pg.
 	})
 	err := mon.sessions.withCachedSession(ctx, func(conn *pgx.Conn) (err error) {
 		if err = conn.SendBatch(ctx, batch).Close(); err == nil && d.XID.Overdue() {
-			d.Horizon, err = horizon(ctx, conn, d.XID.Age/2) // VACUUM can halve the age despite any younger one
+			d.Horizon, err = horizon(ctx, conn, d.XID.Age/2) // younger holders still let VACUUM halve the age
 		}
 		return err
 	})
@@ -113,8 +114,8 @@ func horizon(ctx context.Context, conn *pgx.Conn, minAge int64) (*pg.Horizon, er
 	return &h, err
 }
 
-// waitingCommits has, by transaction ID, when a commit was first seen to wait for standbys. PostgreSQL does not record
-// when a wait began.
+// waitingCommits maps a transaction ID to the time at which its commit was first seen waiting for standbys. PostgreSQL
+// does not record when a wait began.
 type waitingCommits map[string]time.Time
 
 // update replaces the set of waiting transactions, and returns the longest wait.
@@ -149,7 +150,8 @@ func (mon *Monitor) NewLoggedFault() string {
 	if f, err := os.Open(mon.LogFile()); err == nil {
 		files = append(files, f)
 	}
-	// With logging_collector, this file has lines such as "stderr log/postgresql.log". All of them get each message.
+	// With logging_collector, this file has lines such as "stderr log/postgresql.log". Every destination receives every
+	// message, so the first is sufficient.
 	list, _, _ := mon.dir.User.ReadFile(filepath.Join(mon.cfg.DataDir, "current_logfiles"))
 	first, _, _ := strings.Cut(string(list), "\n")
 	if _, path, found := strings.Cut(first, " "); found {

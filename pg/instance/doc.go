@@ -1,8 +1,7 @@
-// Package instance controls one PostgreSQL server on this machine: it starts, stops, probes,
-// configures and promotes it. The packages below work on its data directory.
+// Package instance controls one PostgreSQL server on the local host: it starts, stops, probes, configures and promotes
+// it. Its subpackages operate on the data directory.
 //
-// The package does what it is told and knows nothing of clusters. Other packages decide which
-// server is the primary, what to configure and when to clone. Every method may be killed at any
-// point and called again. Start reading at Instance, then DESIGN.md. Linux only, like package
-// guard.
+// The package provides mechanisms only and has no notion of a cluster. Other packages decide which server is the
+// primary, how to configure it and when to clone. Every method may be interrupted at any point and called again. Start
+// reading at Instance, then DESIGN.md. Like package guard, it supports only Linux.
 package instance

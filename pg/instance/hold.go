@@ -17,24 +17,26 @@ type Clients struct {
 	sessions *Sessions
 }
 
-// Before a restart, clients that have just connected get shortestGrace to log in. Transactions get up to
-// longestGrace to end.
+// Before a restart, newly connected clients have shortestGrace to log in, and open transactions have up to longestGrace
+// to finish.
 const (
 	shortestGrace = 50 * time.Millisecond
 	longestGrace  = 300 * time.Millisecond
-	// readersGrace is how long poolers may take to lead readers to another server. A server that does not answer within
-	// watchersLimit has none.
+	// readersGrace is how long poolers may take to redirect read-only clients to another server. A server that does not
+	// respond within watchersLimit is assumed to have no poolers.
 	readersGrace  = 2 * time.Second
 	watchersLimit = time.Second
-	// checkpointLimit is how long a restart waits for the checkpoint before it. A server whose disk hangs may never do one, and is
-	// perhaps restarted for that reason.
+	// checkpointLimit bounds the wait for the checkpoint that precedes a restart. A server with a hung disk may never
+	// complete one, which may be the very reason for the restart.
 	checkpointLimit = time.Minute
 )
 
-// HoldClients makes new clients wait for a restart that the caller is about to begin, and lets
-// short transactions end. It does a checkpoint before, so that the shutdown is short. StartOptions.Hold
-// makes clients wait until the server accepts them again. If HoldClients returns an error, new
-// clients are refused during the restart.
+// HoldClients prepares for an imminent restart: it makes new connections wait and gives short transactions time to
+// finish. It first performs a checkpoint to shorten the shutdown. Set StartOptions.Hold to keep clients waiting until
+// the server accepts connections again.
+//
+// It returns guard.ErrNoGuard if the server has no guard. After any error, new connections are refused during the
+// restart.
 func (c *Clients) HoldClients(ctx context.Context, h guard.Hold) error {
 	limited, stop := context.WithTimeout(ctx, checkpointLimit)
 	err := c.checkpointFirst(limited)
@@ -56,11 +58,12 @@ func (c *Clients) HoldClients(ctx context.Context, h guard.Hold) error {
 	return nil
 }
 
-// SendReadersAway has poolers lead their readers to other servers, because this one is about to stop, and lets short transactions
-// end. It does nothing on a primary.
+// SendReadersAway makes poolers redirect their read-only clients to other servers before this one stops, and gives
+// short transactions time to finish. It does nothing on a primary.
 //
-// Poolers watch the server in sessions of the role watcher, with the application_name ramd. When the server ends these sessions, they
-// take it for lost. Each begins another session when its readers have left.
+// Poolers monitor the server through sessions of the role watcher with the application_name "ramd". SendReadersAway
+// terminates these sessions, which the poolers treat as the loss of the server. Each pooler reconnects once its clients
+// have moved.
 func (c *Clients) SendReadersAway(ctx context.Context, watcher string) error {
 	const sessions = "FROM pg_stat_activity WHERE usename = $1 AND application_name = 'ramd' AND "
 	var ended []int32
@@ -77,17 +80,17 @@ func (c *Clients) SendReadersAway(ctx context.Context, watcher string) error {
 	return ctx.Err()
 }
 
-// awaitTransactions waits until no client is in a transaction, but not for long.
+// awaitTransactions waits briefly until no client is in a transaction.
 func (c *Clients) awaitTransactions(ctx context.Context) {
 	c.await(ctx, longestGrace-shortestGrace, `SELECT NOT EXISTS (SELECT FROM pg_stat_activity
 		WHERE backend_type = 'client backend' AND state <> 'idle' AND pid <> pg_backend_pid())`)
 }
 
-// await repeats a query until its result is true, but not for longer than limit.
+// await polls a query until it returns true or limit expires.
 func (c *Clients) await(ctx context.Context, limit time.Duration, query string, args ...any) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	// An error means that the time is over, or that nobody can be asked.
+	// An error means that the timeout expired or the server is unreachable.
 	_ = c.sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		for {
 			var done bool
@@ -102,7 +105,8 @@ func (c *Clients) await(ctx context.Context, limit time.Duration, query string, 
 	})
 }
 
-// TransactionStarts returns when the transactions of some sessions began, by process ID. Those that have ended are left out.
+// TransactionStarts returns the start time of the current transaction of each backend in pids, keyed by process ID.
+// Backends without an open transaction are omitted.
 func (c *Clients) TransactionStarts(ctx context.Context, pids []int) (map[int]time.Time, error) {
 	starts := map[int]time.Time{}
 	err := c.sessions.withSession(ctx, func(conn *pgx.Conn) error {
@@ -121,10 +125,11 @@ func (c *Clients) TransactionStarts(ctx context.Context, pids []int) (map[int]ti
 	return starts, err
 }
 
-// holdPoll is how often await repeats its query.
+// holdPoll is the polling interval of await.
 const holdPoll = 10 * time.Millisecond
 
-// HoldClientsAfterCrash makes new clients wait if the server ends by itself. Nil has them refused.
+// HoldClientsAfterCrash makes new connections wait if the server exits unexpectedly. If h is nil, they are refused. It
+// returns guard.ErrNoGuard if the server has no guard.
 func (c *Clients) HoldClientsAfterCrash(ctx context.Context, h *guard.Hold) error {
 	client := c.process.runningGuard()
 	if client == nil {
@@ -133,8 +138,8 @@ func (c *Clients) HoldClientsAfterCrash(ctx context.Context, h *guard.Hold) erro
 	return client.HoldAfterCrash(ctx, h)
 }
 
-// AdmitClients ends the effect of HoldClients on the port of a stopped server: from then on
-// clients are refused, and try other nodes.
+// AdmitClients undoes HoldClients on the port of a stopped server: connections are refused from then on, so that
+// clients try other nodes.
 func (c *Clients) AdmitClients(ctx context.Context) error {
 	return guard.ReleasePort(ctx, c.guardSocket())
 }
@@ -145,8 +150,8 @@ func KeepsPort(stateDir string) bool {
 	return guard.KeepsPort(filepath.Join(stateDir, guardSocketName))
 }
 
-// checkpointFirst does a checkpoint while clients can still write, so that the one of the
-// shutdown is short. It also closes ramd's cached session.
+// checkpointFirst performs a checkpoint while clients can still write, to shorten the shutdown checkpoint. It also
+// closes ramd's cached session.
 func (c *Clients) checkpointFirst(ctx context.Context) error {
 	conn, err := c.sessions.acquireSession(ctx)
 	if err != nil {

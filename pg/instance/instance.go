@@ -22,12 +22,12 @@ import (
 
 // Config describes a server.
 type Config struct {
-	// Cluster and Name, the name of the node, are written into the marker of the data
+	// Cluster and Name are the names of the cluster and the node. They are written to the marker file in the data
 	// directory.
 	Cluster string
 	Name    string
-	// Major is PostgreSQL's major version. BinDir is the directory of its programs; if it is
-	// empty, they are searched for (see program.Find).
+	// Major is PostgreSQL's major version. BinDir is the directory of its binaries; if it is empty, program.Find
+	// searches for them.
 	Major  int
 	BinDir string
 	// User is the system user that PostgreSQL runs as if ramd is root. The default is
@@ -40,26 +40,26 @@ type Config struct {
 	// Host and Port are the address for clients and other nodes.
 	Host string
 	Port int
-	// SuperuserPassword is the password of the role pg.OwnSuperuser, and the first one of
-	// pg.Superuser. SetSuperuserPassword changes it.
+	// SuperuserPassword is the password of the role pg.OwnSuperuser, and the initial password of pg.Superuser.
+	// SetSuperuserPassword changes it.
 	SuperuserPassword string
-	// GuardCommand is the program with arguments that runs guard.Main.
+	// GuardCommand is the command line that runs guard.Main.
 	GuardCommand []string
-	// Env are further environment variables (name=value) for PostgreSQL's programs, and so for
-	// the commands of ramd that PostgreSQL runs.
+	// Env lists additional environment variables (name=value) for PostgreSQL's programs. The ramd commands that
+	// PostgreSQL runs inherit them.
 	Env []string
 	// StallTimeout is program.Runner.StallTimeout for PostgreSQL's programs.
 	StallTimeout time.Duration
 	// Version is the version of ramd, for the guard's status.
 	Version string
 	Logger  zerolog.Logger
-	// Step is called with the name of each step of a change to the data directory before the
-	// step begins. Tests kill the process there. It may be nil.
+	// Step, if not nil, is called with the name of each step of a change to the data directory, before the step begins.
+	// Tests use it to kill the process at that point.
 	Step func(name string) `json:"-"`
 }
 
-// Instance is one local server, as the set of parts that manage it. All methods of the parts may be called concurrently.
-// Those that change the data directory wait for each other.
+// Instance is one local server, represented by the components that manage it. Their methods are safe for concurrent use
+// unless documented otherwise. Methods that modify the data directory are serialized.
 type Instance struct {
 	*installation
 
@@ -75,19 +75,19 @@ type Instance struct {
 	History     *History
 }
 
-// installation has what all parts of an Instance share: the configuration, PostgreSQL's programs and the paths.
+// installation holds the configuration, binaries and paths that all components of an Instance share.
 type installation struct {
 	cfg    Config
 	logger zerolog.Logger
 	dir    *datadir.Dir
 	peers  []string
-	// requiresSCRAM reports whether libpq knows pg.RequireAuth. The first call runs a program.
+	// requiresSCRAM reports whether libpq supports pg.RequireAuth. The first call runs a subprocess.
 	requiresSCRAM func() bool
 	supportsTLS   func() bool // likewise
 }
 
-// Open finds PostgreSQL's programs and system user, and checks the configuration. It changes
-// nothing.
+// Open locates PostgreSQL's binaries and system user, and validates the configuration. It modifies nothing. It returns
+// an error if the port or a path is invalid, or if the user or the binaries cannot be found.
 func Open(cfg Config) (*Instance, error) {
 	if cfg.Port <= 0 || cfg.Port > 65535 {
 		return nil, fmt.Errorf("port %d of PostgreSQL is not between 1 and 65535", cfg.Port)
@@ -107,7 +107,7 @@ func Open(cfg Config) (*Instance, error) {
 	if programs.User, err = program.LookUpUser(cfg.User); err != nil {
 		return nil, err
 	}
-	if programs.User.Decides(named) { // it may have put a link there that leads to a directory of root's
+	if programs.User.Decides(named) { // that user could have planted a symlink to a directory owned by root
 		programs.User = programs.User.WithoutRoot()
 	}
 	if programs.Binaries, err = program.Find(cfg.BinDir, cfg.Major, programs.User); err != nil {
@@ -116,7 +116,7 @@ func Open(cfg Config) (*Instance, error) {
 	return assemble(cfg, programs), nil
 }
 
-// assemble connects the parts of an Instance.
+// assemble wires the components of an Instance together.
 func assemble(cfg Config, programs program.Runner) *Instance {
 	base := &installation{
 		cfg: cfg, logger: cfg.Logger, peers: programs.User.PeerAuthUsers(),
@@ -156,10 +156,10 @@ func CheckStateDir(dir string, port int) error {
 		dir, longest-maxSocketPath)
 }
 
-// Binaries returns PostgreSQL's programs.
+// Binaries returns the location of PostgreSQL's binaries.
 func (in *installation) Binaries() program.Binaries { return in.dir.Binaries }
 
-// Runner returns what runs PostgreSQL's programs.
+// Runner returns the runner for PostgreSQL's programs.
 func (in *installation) Runner() program.Runner { return in.dir.Runner }
 
 // User returns the name of the system user that PostgreSQL runs as.
@@ -172,16 +172,17 @@ func (in *installation) SystemUser() sysuser.User { return in.dir.User }
 // pgconf.HostValues.
 func (in *installation) PeerAuthUsers() []string { return in.peers }
 
-// RequiresSCRAM reports whether connection strings for the server may have pg.RequireAuth.
+// RequiresSCRAM reports whether connection strings for the server may include pg.RequireAuth.
 func (in *installation) RequiresSCRAM() bool { return in.requiresSCRAM() }
 
 // SupportsTLS reports whether the server is built with OpenSSL.
 func (in *installation) SupportsTLS() bool { return in.supportsTLS() }
 
-// CertificateFile returns the path for the server's certificate and its key. Only ramd and PostgreSQL's user can read it.
+// CertificateFile returns the path of the file that holds the server's certificate and key. Only ramd and PostgreSQL's
+// user can read it.
 func (in *installation) CertificateFile() string { return filepath.Join(in.SocketDir(), "server.pem") }
 
-// DataDir returns the data directory without symbolic links.
+// DataDir returns the path of the data directory, with symbolic links resolved.
 func (in *installation) DataDir() string { return in.cfg.DataDir }
 
 // SocketDir returns the directory of the server's unix socket. Only ramd and PostgreSQL's user
@@ -191,7 +192,7 @@ func (in *installation) SocketDir() string { return in.dir.SocketDir() }
 // LogFile returns the file to which the output of the postmaster is appended.
 func (in *installation) LogFile() string { return LogFileIn(in.cfg.StateDir) }
 
-// LogFileIn returns the log of a server that has yet to become the instance with a state directory.
+// LogFileIn returns the path that LogFile returns for an Instance with the given Config.StateDir.
 func LogFileIn(stateDir string) string { return filepath.Join(stateDir, "postgresql.log") }
 
 func (in *installation) serverSocket() string {
@@ -214,8 +215,10 @@ func (in *installation) PrepareStateDir() error { return in.dir.Locked(in.dir.Pr
 // PostgreSQL's user can read it.
 func (in *installation) PasswordFile() string { return filepath.Join(in.SocketDir(), "password") }
 
-// WritePasswordFile writes a password file that a connection string can name as its passfile. It
-// leaves an unchanged file alone.
+// WritePasswordFile writes a password file for use as the passfile of a connection string. It does not rewrite a file
+// that is up to date.
+//
+// See https://www.postgresql.org/docs/current/libpq-pgpass.html.
 func (in *installation) WritePasswordFile(entry pg.PassfileEntry) error {
 	line, err := entry.Line()
 	if err != nil {
@@ -234,7 +237,7 @@ func (in *installation) WritePasswordFile(entry pg.PassfileEntry) error {
 	return nil
 }
 
-// Close closes the connections to guard and server. Both keep running.
+// Close closes the connections to the guard and the server. Both keep running.
 func (i *Instance) Close() error {
 	i.Process.mu.Lock()
 	client := i.Process.server
@@ -268,7 +271,8 @@ func (in *installation) readPostmasterPID() pg.PostmasterPID {
 	return file
 }
 
-// UnusableSocketDirs returns those of the directories in which PostgreSQL cannot make a socket. Names that begin with @ are no files.
+// UnusableSocketDirs returns the directories among dirs in which PostgreSQL cannot create a socket. Names that begin
+// with @ denote the abstract namespace and are not checked.
 func (in *installation) UnusableSocketDirs(dirs []string) (unusable []string) {
 	for _, dir := range dirs {
 		if !strings.HasPrefix(dir, "@") && in.dir.User.WithoutRoot().CheckWritable(dir) != nil {

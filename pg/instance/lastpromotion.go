@@ -18,13 +18,13 @@ type History struct {
 
 const launchFile = "launched.json"
 
-// launch records for which assignment the server was last started or promoted.
+// launch records the assignment for which the server was last started or promoted.
 type launch struct {
 	Serial uint64 `json:"serial"`
 	// Promoted is the process ID of the postmaster that was promoted, or zero after a start.
 	Promoted int `json:"promoted,omitempty"`
-	// Timeline is the timeline that the last promotion was to begin, on the data directory of
-	// this Generation.
+	// Timeline is the timeline that the last promotion was expected to create, and Generation is the generation of the
+	// data directory at that time.
 	Timeline   pg.Timeline `json:"timeline,omitempty"`
 	Generation uint64      `json:"generation,omitempty"`
 	// StandbyTimeline is the timeline on which the server was last seen as a standby, since the last
@@ -32,9 +32,8 @@ type launch struct {
 	StandbyTimeline pg.Timeline `json:"standby_timeline,omitempty"`
 }
 
-// RecordStart records, durably, the serial of the assignment for which the server is being
-// started or was promoted, and the timeline that its promotion begins. The timeline is zero if
-// the server was never promoted.
+// RecordStart durably records the serial of the assignment for which the server is being started or was promoted, and
+// the timeline that its promotion creates. The timeline is zero if the server was never promoted.
 func (hist *History) RecordStart(serial uint64, timeline pg.Timeline) error {
 	pid, _ := hist.process.postmaster()
 	mark, _, err := datadir.ReadMarker(hist.dir.User, hist.cfg.DataDir)
@@ -47,8 +46,8 @@ func (hist *History) RecordStart(serial uint64, timeline pg.Timeline) error {
 	return nil
 }
 
-// RecordStandby records, durably, that the server runs as a standby on a timeline. From then on only
-// RecordStart makes it a primary, or somebody who promotes it by hand.
+// RecordStandby durably records that the server is running as a standby on timeline. Until the next RecordStart, a
+// later timeline indicates a manual promotion; see PromotedByHand.
 func (hist *History) RecordStandby(timeline pg.Timeline) error {
 	var l launch
 	if _, err := hist.dir.ReadState(launchFile, &l); err != nil || l.StandbyTimeline == timeline {
@@ -58,8 +57,8 @@ func (hist *History) RecordStandby(timeline pg.Timeline) error {
 	return hist.dir.WriteState(launchFile, l)
 }
 
-// PromotedByHand reports whether somebody else than ramd has promoted the server whose data directory is
-// here, and returns the history that it began.
+// PromotedByHand reports whether the server was promoted manually rather than by ramd. If so, it also returns the
+// history of the resulting timeline.
 func (hist *History) PromotedByHand(ctx context.Context) (pg.TimelineHistory, bool, error) {
 	var l launch
 	if _, err := hist.dir.ReadState(launchFile, &l); err != nil || l.StandbyTimeline == 0 {
@@ -74,8 +73,8 @@ func (hist *History) DumpWAL(ctx context.Context, from pg.Switchpoint, dump *pg.
 	return hist.dir.DumpWAL(ctx, hist.cfg.DataDir, from, dump)
 }
 
-// LastStart returns the serial that RecordStart recorded last, and the process ID of the
-// postmaster at that time. Both are zero if there is no record.
+// LastStart returns the serial last recorded by RecordStart, and the process ID of the postmaster at that time. Both
+// are zero if nothing has been recorded.
 func (hist *History) LastStart() (serial uint64, promoted int, err error) {
 	var l launch
 	if _, err := hist.dir.ReadState(launchFile, &l); err != nil {
@@ -84,18 +83,17 @@ func (hist *History) LastStart() (serial uint64, promoted int, err error) {
 	return l.Serial, l.Promoted, nil
 }
 
-// ReserveTimelines makes the next promotion begin timeline next or a later one; see
-// history.Reserve.
+// ReserveTimelines ensures that the next promotion creates timeline next or a later one; see history.Reserve.
 func (hist *History) ReserveTimelines(next pg.Timeline) error {
 	return history.Reserve(hist.dir.User, hist.cfg.DataDir, next)
 }
 
-// undoPromotion turns a stopped server whose promotion was interrupted into a standby again, so
-// that it can be promoted.
+// undoPromotion turns a stopped server whose promotion was interrupted back into a standby, so that it can be promoted
+// again.
 //
-// PostgreSQL removes standby.signal before it begins the new timeline (StartupXLOG, versions 13
-// to 18). If the server ended in between, it would start as a primary on the old timeline, and
-// its WAL would diverge from that of other servers on that timeline.
+// PostgreSQL removes standby.signal before it switches to the new timeline (StartupXLOG, versions 13 to 18). A server
+// that exited in between would start as a primary on the old timeline, and its WAL would diverge from that of other
+// servers on that timeline.
 func (p *Process) undoPromotion(ctx context.Context) error {
 	dir := p.cfg.DataDir
 	control, err := p.dir.ReadControl(ctx)
@@ -111,11 +109,10 @@ func (p *Process) undoPromotion(ctx context.Context) error {
 		return err
 	}
 	promoted := last.Timeline != 0 && last.Generation == mark.Generation
-	// If the new timeline has begun, the control file says so, and crash recovery continues on
-	// it.
+	// Once the new timeline has begun, it appears in the control file, and crash recovery continues on it.
 	begun := promoted && max(control.Timeline, control.MinRecoveryEndTimeline) >= last.Timeline
 	if control.InRecovery() && !begun {
-		if promoted { // otherwise the files came from the archive, and a new copy may need them
+		if promoted { // otherwise the files came from the archive, and a new clone may need them
 			if err := history.Remove(p.dir.User, dir, last.Timeline); err != nil {
 				return err
 			}

@@ -13,18 +13,21 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
-// PoolerLogin is how poolers look up how clients prove their passwords: a role, and a function in every database.
+// PoolerLogin describes the objects with which poolers look up password verifiers: a role, and a function in every
+// database.
 type PoolerLogin struct {
 	Role session.Role
-	// Function is the name of the function, with its schema.
+	// Function is the schema-qualified name of the function.
 	Function string
 }
 
-// The function is in pg_catalog, where dumps leave it out. For the same reason it has no privileges of its own, and asks who
-// has logged in instead. It tells nothing of superusers and of roles that can become one, so that nobody does through a pooler.
+// The function is created in pg_catalog so that dumps omit it. For the same reason it has no ACL, and checks
+// session_user instead. It returns nothing for superusers or for roles that can become one, so that these cannot log in
+// through a pooler.
 //
-// Everybody may call it, and it runs with a superuser's rights. So pg_temp has to be the last schema: by default it is the first,
-// and a caller could put a view with functions of his own in the place of pg_authid.
+// The function is SECURITY DEFINER, owned by a superuser and executable by PUBLIC, so pg_temp must come last in
+// search_path. By default it comes first, and a caller could shadow pg_authid with a view that calls the caller's own
+// functions. See https://www.postgresql.org/docs/current/sql-createfunction.html.
 const poolerFunction = `CREATE OR REPLACE FUNCTION %s(login text, OUT rolname text, OUT rolpassword text) RETURNS record
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
   SELECT r.rolname::text, r.rolpassword FROM pg_catalog.pg_authid r
@@ -32,14 +35,16 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     AND NOT EXISTS (SELECT FROM pg_catalog.pg_authid s WHERE s.rolsuper AND pg_has_role(r.oid, s.oid, 'MEMBER'))
     AND (r.rolvaliduntil IS NULL OR r.rolvaliduntil > now()) $$`
 
-// poolerDatabases are the databases that clients can use, and whether the role may connect to them. Nobody can use one whose DROP
-// DATABASE was interrupted, which has the limit -2.
+// poolerDatabases lists the databases that accept connections, and whether the role has the CONNECT privilege on each.
+// A database left invalid by an interrupted DROP DATABASE (datconnlimit -2) is excluded.
 const poolerDatabases = `SELECT datname, has_database_privilege($1, oid, 'CONNECT') FROM pg_database
 WHERE datallowconn AND datconnlimit <> -2 AND NOT pg_is_in_recovery() ORDER BY datname`
 
-// EnsurePoolerLogin creates what is missing of a PoolerLogin, if the server is a primary. The databases in done have the function
-// already; the new ones are returned as well, also with an error, which may be that of one database. A new database has the
-// function from its template most of the time.
+// EnsurePoolerLogin creates the missing parts of login if the server is a primary. done lists the databases that are
+// known to have the function. A new database usually inherits it from its template.
+//
+// It returns the databases that now have the function. A failure in one database does not affect the others, so the
+// list may accompany an error.
 func (r *Roles) EnsurePoolerLogin(ctx context.Context, login PoolerLogin, done []string) (now []string, err error) {
 	state, err := r.RoleState(ctx, login.Role)
 	if err != nil {
@@ -106,14 +111,15 @@ func (r *Roles) ensurePoolerFunction(ctx context.Context, login PoolerLogin, dat
 	return err
 }
 
-// removePoolerLogin is done in one transaction, so that the function tells whether something is left to remove.
+// removePoolerLogin runs in one transaction, so that the function exists for as long as anything remains to be removed.
 const removePoolerLogin = `DO $$ DECLARE name text; BEGIN
   FOR name IN SELECT DISTINCT d.datname FROM pg_database d, aclexplode(d.datacl) a JOIN pg_roles r ON r.oid = a.grantee WHERE r.rolname = '%[2]s' LOOP
     EXECUTE format('REVOKE ALL ON DATABASE %%I FROM %[2]s', name);
   END LOOP;
 END $$; DROP ROLE IF EXISTS %[2]s; DROP FUNCTION %[1]s(text)`
 
-// HasPoolerLogin reports whether RemovePoolerLogin has something to remove. A role of that name alone was created by somebody else.
+// HasPoolerLogin reports whether RemovePoolerLogin has anything to remove. It checks only for the function: a role of
+// the same name without it was not created by ram.
 func (r *Roles) HasPoolerLogin(ctx context.Context, login PoolerLogin) (exists bool, err error) {
 	err = r.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
 		return conn.QueryRow(ctx, "SELECT to_regproc($1) IS NOT NULL", login.Function).Scan(&exists)
@@ -121,8 +127,8 @@ func (r *Roles) HasPoolerLogin(ctx context.Context, login PoolerLogin) (exists b
 	return exists, err
 }
 
-// RemovePoolerLogin removes what EnsurePoolerLogin has created. The databases in done have lost the function already. They are
-// returned with those that have lost it now, also with an error.
+// RemovePoolerLogin removes the objects that EnsurePoolerLogin created. done lists the databases from which the
+// function has already been dropped. It returns the updated list, even on error.
 func (r *Roles) RemovePoolerLogin(ctx context.Context, login PoolerLogin, done []string) (now []string, err error) {
 	var others []string
 	err = r.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {

@@ -19,8 +19,8 @@ import (
 	"github.com/ramhq/ram/pg/instance/serverlog"
 )
 
-// CheckPort returns an error if another process than the server on one of the data directories uses a
-// port that a server is to have. The error names that process.
+// CheckPort returns an error wrapping serverlog.ErrPortInUse if the address is in use by any process other than a
+// server on one of dataDirs. The error names that process.
 func CheckPort(host string, port int, dataDirs ...string) error {
 	for _, dir := range dataDirs {
 		if guard.Port(dir) == port && mayListen(guard.Postmaster(dir), host, port) {
@@ -30,8 +30,8 @@ func CheckPort(host string, port int, dataDirs ...string) error {
 	return checkPort(host, port)
 }
 
-// mayListen reports whether a process listens on an address, or whether that is not known. A server with the same port may listen
-// at other addresses of this host only.
+// mayListen reports whether a process listens on the address, or true if that cannot be determined. A server with the
+// same port might listen only on other addresses of this host.
 func mayListen(pid int, host string, port int) bool {
 	proc, err := procfs.NewProc(pid)
 	if err != nil {
@@ -66,8 +66,8 @@ func checkPort(host string, port int) error {
 	return fmt.Errorf("%w: %s%s; stop it or change ports.postgres", serverlog.ErrPortInUse, address, who)
 }
 
-// PortHolder describes the process that listens on an address, for example "process 4711,
-// postgres". It is empty if there is none. Only root sees processes of other users.
+// PortHolder describes the process that listens on an address, for example "process 4711, postgres". It returns an
+// empty string if there is none. Only root can identify the processes of other users.
 func PortHolder(host string, number int) string {
 	var sockets []string
 	for _, table := range socketTables {
@@ -85,8 +85,8 @@ func PortHolder(host string, number int) string {
 	return "a process of another user"
 }
 
-// programName returns the name of a process. The kernel cuts it off after 15 characters, so the
-// longer name from the command line is used if it begins the same.
+// programName returns the name of a process. The kernel truncates names to 15 characters, so the name from the command
+// line is preferred if it has that prefix.
 func programName(p procfs.Proc) string {
 	name, _ := p.Comm()
 	if args, _ := p.CmdLine(); len(args) > 0 && strings.HasPrefix(filepath.Base(args[0]), name) {
@@ -95,12 +95,13 @@ func programName(p procfs.Proc) string {
 	return name
 }
 
-// socketTables are the kernel's lists of TCP sockets. To make one, it searches a hash table that grows with the host's memory.
+// socketTables are the kernel's lists of TCP sockets. Reading one scans a hash table whose size grows with the host's
+// memory.
 var socketTables = []string{"/proc/net/tcp", "/proc/net/tcp6"}
 
-// listening returns the sockets in a table that listen on a port at an address, or at all addresses,
-// as the links in /proc/PID/fd name them. Listening sockets come first there, so it reads no further,
-// unlike procfs.FS.NetTCP, which parses every connection.
+// listening returns the sockets in table that listen on the port at host or at the wildcard address, in the format of
+// the links in /proc/PID/fd. Listening sockets come first in the table, so it stops at the first other entry, unlike
+// procfs.FS.NetTCP, which parses every connection.
 func listening(table, host string, number int) (sockets []string) {
 	const listen, lineLength = "0A", 256
 	f, err := os.Open(table)
@@ -109,7 +110,7 @@ func listening(table, host string, number int) (sockets []string) {
 	}
 	defer f.Close()
 	lines := bufio.NewScanner(f)
-	lines.Buffer(make([]byte, lineLength), bufio.MaxScanTokenSize) // the kernel searches until the buffer is full
+	lines.Buffer(make([]byte, lineLength), bufio.MaxScanTokenSize) // the kernel scans until the buffer is full
 	for heading := true; lines.Scan(); heading = false {
 		if heading {
 			continue
@@ -127,8 +128,8 @@ func listening(table, host string, number int) (sockets []string) {
 	return sockets
 }
 
-// covers reports whether a listening socket's address includes host. The kernel prints addresses in hexadecimal, in words whose
-// last byte comes first. Every address may be that of a host name.
+// covers reports whether the address of a listening socket includes host. The kernel prints addresses as hexadecimal
+// little-endian 32-bit words. A host name is assumed to match any address.
 func covers(address, host string) bool {
 	ip := net.ParseIP(host)
 	listens, err := hex.DecodeString(address)

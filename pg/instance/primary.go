@@ -27,13 +27,13 @@ func (repl *Replication) RestorePoint(ctx context.Context, name string) (pg.LSN,
 	return pg.ParseLSN(text)
 }
 
-// EffectiveSyncNames returns the value of synchronous_standby_names that is in force for all sessions,
-// and a position in the WAL from which on it is.
+// EffectiveSyncNames returns the value of synchronous_standby_names that is in effect for all sessions, and a WAL
+// position from which it applies.
 //
-// It reads the value in a new session. The postmaster opens no session while it passes on a
-// reload, so all WAL senders have been told about that value. Whether commits wait at all is
-// decided by the checkpointer. With settled, EffectiveSyncNames first does a checkpoint, before which
-// the checkpointer reloads its configuration. That is necessary if commits did not wait before.
+// It reads the value in a new session. The postmaster does not fork while it propagates a reload, so all WAL senders
+// have been signaled by then. Whether commits wait at all is determined by the checkpointer. If settled is true,
+// EffectiveSyncNames also performs a checkpoint, which makes the checkpointer reload its configuration. This is
+// required if synchronous replication was previously off.
 func (repl *Replication) EffectiveSyncNames(ctx context.Context, settled bool) (names string, end pg.LSN, err error) {
 	conn, err := repl.sessions.login().Connect(ctx)
 	if err != nil {

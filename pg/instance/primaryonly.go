@@ -15,13 +15,13 @@ import (
 )
 
 const (
-	// primaryOnlyTimeout is the time limit for PrimaryOnly. An operator waits for it.
+	// primaryOnlyTimeout bounds PrimaryOnly, for which an operator is waiting.
 	primaryOnlyTimeout = 2 * time.Second
-	// primaryOnlySessions is how many databases are asked at the same time.
+	// primaryOnlySessions is the number of databases that are queried concurrently.
 	primaryOnlySessions = 4
 )
 
-// From version 17 on, a standby takes over the logical slots that have failover set.
+// Since PostgreSQL 17, logical slots with the failover option are synchronized to standbys.
 const (
 	sessionsQuery = `
 SELECT (SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid() AND query ~* '^\s*listen\s'),
@@ -31,10 +31,10 @@ SELECT (SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backe
 SELECT coalesce(array_agg(slot_name::text ORDER BY slot_name), '{}') FROM pg_replication_slots
 WHERE slot_type = 'logical' AND NOT temporary`
 
-	// A database whose DROP was interrupted has the connection limit -2, and refuses every session.
+	// A database left invalid by an interrupted DROP DATABASE (datconnlimit -2) rejects all connections.
 	databasesQuery = `SELECT coalesce(array_agg(datname::text ORDER BY datname), '{}') FROM pg_database WHERE datallowconn AND datconnlimit <> -2`
 
-	// pg_table_size would wait for the end of an exclusive lock.
+	// pg_table_size would block on an exclusive lock.
 	unloggedTablesQuery = `
 SELECT quote_ident(n.nspname) || '.' || quote_ident(c.relname),
   CASE WHEN c.oid IN (SELECT relation FROM pg_locks WHERE mode = 'AccessExclusiveLock' AND relation IS NOT NULL) THEN 0
@@ -45,8 +45,9 @@ WHERE c.relpersistence = 'u' AND c.relkind = 'r' ORDER BY size DESC, 1`
 	temporaryObjectsQuery = `SELECT count(*) FROM pg_class WHERE relpersistence = 't' AND relkind IN ('r', 'p', 'f', 'S', 'v')`
 )
 
-// PrimaryOnly looks for what this server has and its standbys have not, in all databases that
-// accept connections. It takes two seconds at most.
+// PrimaryOnly returns the state that is not replicated to standbys, such as unlogged tables, from all databases that
+// accept connections. It takes at most two seconds. A failure in one database is reported in that database's Problem
+// field rather than as an error.
 func (mon *Monitor) PrimaryOnly(ctx context.Context) (found pg.PrimaryOnly, err error) {
 	ctx, cancel := context.WithTimeout(ctx, primaryOnlyTimeout)
 	defer cancel()
@@ -96,7 +97,7 @@ func (mon *Monitor) primaryOnlyObjects(ctx context.Context, role, database strin
 	if err != nil {
 		return found, err
 	}
-	// The server goes on with a query whose client has gone.
+	// The server keeps executing a query after its client has disconnected.
 	config.RuntimeParams["statement_timeout"] = strconv.FormatInt(primaryOnlyTimeout.Milliseconds(), 10)
 	conn, err := pgx.ConnectConfig(ctx, config)
 	if err != nil {
@@ -112,7 +113,7 @@ func (mon *Monitor) primaryOnlyObjects(ctx context.Context, role, database strin
 	return found, conn.SendBatch(ctx, batch).Close()
 }
 
-// describeTimeout replaces an error that comes from the time limit of ctx.
+// describeTimeout replaces err with a timeout message if the deadline of ctx has expired.
 func describeTimeout(ctx context.Context, err error) error {
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return fmt.Errorf("no answer within %s", primaryOnlyTimeout)

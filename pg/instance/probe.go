@@ -29,10 +29,9 @@ type Monitor struct {
 	statistics statistics
 }
 
-// cachedSession caches one session with the server and the results of slow queries. Its other fields
-// belong to the goroutine that has put a value into busy.
+// cachedSession caches one session with the server and the results of slow queries. Its fields are guarded by busy.
 type cachedSession struct {
-	// busy holds one value while a probe is running.
+	// busy is a lock. It holds one value while a probe is running.
 	busy chan struct{}
 	// sessionPID is the result of Monitor.SessionPID. Any goroutine may read it.
 	sessionPID atomic.Uint32
@@ -42,7 +41,7 @@ type cachedSession struct {
 	size    databaseSize
 	walWait walWait
 	crashes crashDetector
-	// programs compares those of the running server with the installed ones.
+	// programs compares the binaries of the running server with the installed ones.
 	programs program.Comparison
 	// warmedUp is the session in which warmUp has run.
 	warmedUp *pgx.Conn
@@ -77,13 +76,13 @@ func (m *cachedSession) close() {
 	m.drop()
 }
 
-// Probe reads the state of the server. It keeps a session open, so that most probes are one
-// round trip. names are the settings whose values the caller wants.
+// Probe reads the state of the server, including the settings listed in names. It keeps a session open, so that most
+// probes take one round trip.
 //
-// ctx should have a deadline: a server that does not answer until then is ServerUnresponsive. There is
-// an error if the server runs but refuses the query, for example because of a wrong password.
-// The fields below PID are unknown then. If the postmaster is dead and processes of it are
-// left, Probe kills them and reports ServerStopping until they are gone.
+// ctx should have a deadline: a server that does not respond in time is reported as ServerUnresponsive. Probe returns
+// an error if the server is running but rejects the query, for example because of a wrong password; the fields after
+// PID are then unknown. If the postmaster has died and left child processes behind, Probe kills them and reports
+// ServerStopping until they have exited.
 func (mon *Monitor) Probe(ctx context.Context, names []string) (pg.Server, error) {
 	if err := mon.sessions.cached.lock(ctx); err != nil {
 		return pg.Server{}, fmt.Errorf("another probe is still running: %w", err)
@@ -97,7 +96,7 @@ func (mon *Monitor) Probe(ctx context.Context, names []string) (pg.Server, error
 		if !errors.Is(err, errRefused) {
 			return server, err
 		}
-		// The postmaster may have died at this moment. Otherwise it has to refuse twice.
+		// The postmaster may have just died. If it has not, report only a second refusal.
 		select {
 		case <-time.After(refusedAgain):
 		case <-ctx.Done():
@@ -109,8 +108,9 @@ func (mon *Monitor) Probe(ctx context.Context, names []string) (pg.Server, error
 	}
 }
 
-// Ping returns the state of the server, using a new session. Unlike Probe it kills nothing and waits for no other
-// call, so it may run while the server is being changed. With pg.ServerStopped, processes of the server may be left.
+// Ping returns the state of the server, using a new session. Unlike Probe, it kills nothing and waits for no other
+// call, so it may run while the server is being changed. Server processes may remain even if it returns
+// pg.ServerStopped.
 func (mon *Monitor) Ping(ctx context.Context) pg.ServerState {
 	if pid, _ := mon.process.postmaster(); pid == 0 {
 		return pg.ServerStopped
@@ -130,7 +130,8 @@ func (mon *Monitor) Ping(ctx context.Context) pg.ServerState {
 // errRefused is returned when a postmaster reports that it is ready but refuses connections.
 var errRefused = errors.New("PostgreSQL reports that it is ready but refuses connections on its socket")
 
-// refusedAgain is longer than a killed postmaster takes to disappear.
+// refusedAgain is the delay before a refused connection is retried. It exceeds the time that a killed postmaster takes
+// to exit.
 const refusedAgain = 50 * time.Millisecond
 
 func (mon *Monitor) probeOnce(ctx context.Context, names []string) (pg.Server, error) {
@@ -171,10 +172,10 @@ func (mon *Monitor) probeOnce(ctx context.Context, names []string) (pg.Server, e
 	return answer, nil
 }
 
-// probeStopped handles a server without a postmaster. A lock file is left if the postmaster did
-// not shut down cleanly, and its other processes may still run: they are killed. But if the
-// process that wrote the lock file is alive, it has just started, for example by hand or in
-// single-user mode, and is left alone. So is all that runs on data that are not ram's.
+// probeStopped handles a server without a postmaster. A leftover lock file means that the postmaster did not shut down
+// cleanly, so any remaining child processes are killed. There are two exceptions: the process that wrote the lock file
+// is alive, which means that it was just started, for example manually or in single-user mode; or ram does not manage
+// the data directory.
 func (mon *Monitor) probeStopped(ctx context.Context) (pg.Server, error) {
 	stopped := pg.Server{State: pg.ServerStopped}
 	if !mon.hasLockFile() {
@@ -193,8 +194,7 @@ func (mon *Monitor) probeStopped(ctx context.Context) (pg.Server, error) {
 	return stopping, guard.KillLeftovers(ctx, mon.cfg.DataDir)
 }
 
-// queryServer runs query in the cached session. If the session has ended it tries once more in
-// a new one.
+// queryServer runs query in the cached session. If that fails, it retries once in a new session.
 func (mon *Monitor) queryServer(ctx context.Context, postmaster int, names []string) (pg.Server, error) {
 	m := &mon.sessions.cached
 	if m.conn != nil && !mon.sessions.entrance.IsLasting(m.conn) {
@@ -230,9 +230,8 @@ const (
 	sqlStateCrashShutdown    = "57P02"
 )
 
-// classifyFailure returns the state of a server whose query has failed. It uses the error and
-// the status in postmaster.pid. It returns an error only for what an operator must correct, not
-// for a server that starts, stops or hangs.
+// classifyFailure derives the state of a server from a failed query and the status in postmaster.pid. It returns an
+// error only for problems that an operator must correct, not for a server that is starting, stopping or hung.
 func (mon *Monitor) classifyFailure(ctx context.Context, failure error) (pg.ServerState, error) {
 	says := mon.readPostmasterPID().Status
 	if client := mon.process.runningGuard(); says == "stopping" || client != nil && client.Last().State != guard.Running {
@@ -242,7 +241,7 @@ func (mon *Monitor) classifyFailure(ctx context.Context, failure error) (pg.Serv
 	if errors.As(failure, &refusal) {
 		refusals := []string{sqlStateCannotConnectNow, sqlStateAdminShutdown, sqlStateCrashShutdown}
 		if slices.Contains(refusals, refusal.Code) {
-			// The status is also "ready" while the server recovers from the crash of a session.
+			// The status is also "ready" while the server recovers from a backend crash.
 			return pg.ServerStarting, nil
 		}
 		return pg.ServerRunning, fmt.Errorf("probe PostgreSQL: %w", failure)

@@ -18,14 +18,14 @@ import (
 type Process struct {
 	*installation
 
-	trying sync.Mutex // held by TryStart, which has one directory for all calls
+	trying sync.Mutex // serializes TryStart, whose calls share one directory
 
 	mu     sync.Mutex
 	server *guard.Client // nil while no guard is known
 }
 
-// Attach connects to the guard that an earlier ramd has started. It does nothing if there is
-// none.
+// Attach connects to a guard started by a previous ramd process. It does nothing if there is none, and returns an error
+// if the guard runs a server on another data directory.
 func (p *Process) Attach(ctx context.Context) error {
 	if p.runningGuard() != nil {
 		return nil
@@ -45,9 +45,8 @@ func (p *Process) Attach(ctx context.Context) error {
 	return nil
 }
 
-// keepGuard makes client the connection to this instance's guard and returns the connection to
-// use. If there is a connection to the same guard already, that one stays, because somebody may
-// wait for its Done.
+// keepGuard stores client as the connection to this instance's guard and returns the connection to use. An existing
+// connection to the same guard is preferred, because a caller may be waiting on its Done channel.
 func (p *Process) keepGuard(client *guard.Client) *guard.Client {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -70,8 +69,7 @@ func (p *Process) keepGuard(client *guard.Client) *guard.Client {
 	return p.server
 }
 
-// runningGuard returns the connection to the guard, or nil if there is no guard or its server
-// has ended.
+// runningGuard returns the connection to the guard, or nil if there is no guard or its server has exited.
 func (p *Process) runningGuard() *guard.Client {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -95,8 +93,8 @@ func (p *Process) postmaster() (pid int, isGuarded bool) {
 	return guard.Postmaster(p.cfg.DataDir), false
 }
 
-// PostmasterExited returns a channel that is closed as soon as the postmaster has ended. Other
-// processes of the server may still be running.
+// PostmasterExited returns a channel that is closed as soon as the postmaster exits. Other server processes may still
+// be running. The channel is nil if no guard is known.
 func (p *Process) PostmasterExited() <-chan struct{} {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -106,9 +104,8 @@ func (p *Process) PostmasterExited() <-chan struct{} {
 	return p.server.PostmasterExited()
 }
 
-// Exited returns a channel that is closed when all processes of the server have ended, or when
-// its guard was killed. Exit tells which. The channel belongs to the server that runs now. It
-// is nil if no guard is known.
+// Exited returns a channel that is closed when all processes of the current server have exited or its guard has been
+// killed; Exit distinguishes the two. The channel is nil if no guard is known.
 func (p *Process) Exited() <-chan struct{} {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -118,9 +115,8 @@ func (p *Process) Exited() <-chan struct{} {
 	return p.server.Done()
 }
 
-// Exit returns how the server ended last, from its guard or from the record that the guard
-// left. The error is guard.ErrLost if the guard was killed, and fs.ErrNotExist if nothing is
-// known.
+// Exit returns how the server last exited, according to its guard or the guard's exit file. It returns guard.ErrLost if
+// the guard was killed, and fs.ErrNotExist if no exit is recorded.
 func (p *Process) Exit() (guard.Exit, error) {
 	p.mu.Lock()
 	client := p.server
@@ -135,10 +131,9 @@ func (p *Process) Exit() (guard.Exit, error) {
 	return guard.ReadExit(p.exitFile())
 }
 
-// Stop stops the server and returns when all its processes have ended. After timeout the
-// shutdown becomes an immediate one and then a kill, even if ctx has ended and Stop has
-// returned. A timeout of zero waits without limit. If the server does not run, Stop does
-// nothing. The error is ErrNotAdopted if the server is not ram's.
+// Stop stops the server and waits until all its processes have exited. After timeout, the shutdown escalates to
+// immediate mode and then to a kill, even if ctx is done and Stop has returned. A zero timeout means no limit. Stop
+// does nothing if the server is not running, and returns ErrNotAdopted if ram does not manage it.
 func (p *Process) Stop(ctx context.Context, mode guard.Mode, timeout time.Duration) error {
 	if err := p.Attach(ctx); err != nil {
 		return err
@@ -156,11 +151,11 @@ func (p *Process) Stop(ctx context.Context, mode guard.Mode, timeout time.Durati
 	return p.awaitEnd(ctx, client)
 }
 
-// KillTree kills all processes of the server and returns when they have ended. The server
-// acknowledges nothing to clients after that. If the server does not run, KillTree does
-// nothing. The error is ErrNotAdopted if the server is not ram's.
+// KillTree kills all processes of the server and waits until they have exited. The server acknowledges nothing to
+// clients after that. KillTree does nothing if the server is not running, and returns ErrNotAdopted if ram does not
+// manage it.
 func (p *Process) KillTree(ctx context.Context) error {
-	// If the guard does not answer, the server is killed without it.
+	// If the guard does not respond, kill the server directly.
 	attaching, cancel := context.WithTimeout(ctx, time.Second)
 	err := p.Attach(attaching)
 	if client := p.runningGuard(); err == nil && client != nil {
@@ -177,7 +172,7 @@ func (p *Process) KillTree(ctx context.Context) error {
 	return guard.KillLeftovers(ctx, p.cfg.DataDir)
 }
 
-// ErrNotAdopted is returned when ramd is to stop a server that somebody else has set up, and that ram has not taken over.
+// ErrNotAdopted is returned on an attempt to stop a server that ram has neither created nor adopted.
 var ErrNotAdopted = errors.New("PostgreSQL was not set up by ram, which has not taken it over either, and does not stop it")
 
 // checkStoppable returns ErrNotAdopted if a server runs that does not belong to ram.
@@ -192,8 +187,9 @@ func (p *Process) checkStoppable() error {
 	return fmt.Errorf("%w (process %d on %s)", ErrNotAdopted, running[0].PID, p.cfg.DataDir)
 }
 
-// BelongsToRam reports whether ramd may stop the server: it runs under ramd's guard, or ram has made its data directory or taken it
-// over. If nobody can tell, for example because the files were deleted, ramd may: a primary that has to end must not go on.
+// BelongsToRam reports whether ramd may stop the server: it runs under ramd's guard, or ram has created or adopted its
+// data directory. If ownership cannot be determined, for example because the files were deleted, the result is true, so
+// that a primary can always be fenced.
 func (p *Process) BelongsToRam() bool {
 	if p.runningGuard() != nil {
 		return true
@@ -210,8 +206,8 @@ func ended(err error) bool {
 	return errors.As(err, &refusal) && refusal.Code == guard.CodeEnded
 }
 
-// awaitEnd waits until the guard reports that the server has ended. If the guard was killed,
-// awaitEnd kills the remaining processes.
+// awaitEnd waits until the guard reports that the server has exited. If the guard was killed, awaitEnd kills the
+// remaining processes.
 func (p *Process) awaitEnd(ctx context.Context, client *guard.Client) error {
 	select {
 	case <-client.Done():
@@ -224,13 +220,12 @@ func (p *Process) awaitEnd(ctx context.Context, client *guard.Client) error {
 	return nil
 }
 
-// Reload tells the server to reload its configuration files and does not wait for it. The error
-// is guard.ErrNotRunning if there is no server.
+// Reload signals the server to reload its configuration files, without waiting. It returns guard.ErrNotRunning if the
+// server is not running.
 func (p *Process) Reload() error { return guard.Reload(p.cfg.DataDir) }
 
-// Renew extends the lease of the server: it may run for ttl from this call on, as the primary
-// of a term. See guard.Client.Renew for the errors. The error is guard.ErrNotRunning if the
-// server has no guard.
+// Renew extends the server's lease, allowing it to run as the primary of term for ttl from the time of the call. It
+// returns guard.ErrNotRunning if the server has no guard; see guard.Client.Renew for other errors.
 func (p *Process) Renew(ctx context.Context, term uint64, ttl time.Duration) error {
 	client := p.runningGuard()
 	if client == nil {

@@ -14,8 +14,8 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
-// Replication changes the server's part in replication: it detaches and promotes a standby, and hands over
-// from a primary.
+// Replication changes the server's replication role: it detaches and promotes a standby, and shuts down a primary for a
+// switchover.
 type Replication struct {
 	*installation
 	clients  *Clients
@@ -24,19 +24,18 @@ type Replication struct {
 }
 
 const (
-	// promotePoll is how often the progress of a promotion is read. Clients do not wait for
-	// that, but it costs CPU time that the promotion needs.
+	// promotePoll is the interval at which the progress of a promotion is polled. Polling does not delay clients, but
+	// competes with the promotion for CPU time.
 	promotePoll = 10 * time.Millisecond
-	// promoteGrace is how long a promotion may make no progress before possible obstacles are
-	// removed.
+	// promoteGrace is how long a promotion may stall before possible blockers are removed.
 	promoteGrace = 100 * time.Millisecond
 
 	sqlStateNotInRecovery = "55000" // object_not_in_prerequisite_state
 )
 
-// Promote promotes a running standby and returns when it accepts writes. The standby first
-// replays all its WAL. Promote terminates sessions that block the replay. It does nothing if
-// the server is a primary already, and may be repeated after an interruption.
+// Promote promotes a running standby and waits until it accepts writes or ctx is done. The standby first replays all
+// its WAL; Promote terminates sessions that block replay. It does nothing if the server is already a primary, and may
+// be repeated after an interruption.
 func (repl *Replication) Promote(ctx context.Context) error {
 	conn, err := repl.sessions.acquireSession(ctx)
 	if err != nil {
@@ -51,11 +50,11 @@ func (repl *Replication) Promote(ctx context.Context) error {
 	return nil
 }
 
-// promotion is one call of Promote.
+// promotion holds the state of one call to Promote.
 type promotion struct {
 	*Replication
 	conn           *pgx.Conn
-	promotionState // the last progress, at moved
+	promotionState // the latest progress, observed at time moved
 	moved          time.Time
 }
 
@@ -83,8 +82,8 @@ func (p *promotion) run(ctx context.Context) error {
 	}
 }
 
-// trigger requests the promotion, which also wakes a startup process that waits to retry. It
-// resumes a paused replay first: after the request, the pause would end only within a second.
+// trigger requests the promotion, which also wakes a startup process that is waiting to retry. It resumes a paused
+// replay first, because after the request the pause could last up to another second.
 func (p *promotion) trigger(ctx context.Context, r walReaders) error {
 	if r.paused {
 		if err := p.inRecovery(ctx, "SELECT pg_wal_replay_resume()"); err != nil {
@@ -106,13 +105,12 @@ func (p *promotion) inRecovery(ctx context.Context, statement string) error {
 	_, err := p.conn.Exec(ctx, statement)
 	var refusal *pgconn.PgError
 	if errors.As(err, &refusal) && refusal.Code == sqlStateNotInRecovery {
-		return nil // the promotion may be finished; check will see
+		return nil // the promotion may have finished; check detects that
 	}
 	return err
 }
 
-// check reports whether the promotion is finished. If it makes no progress, check removes
-// possible obstacles.
+// check reports whether the promotion has finished. If it has stalled, check removes possible blockers.
 func (p *promotion) check(ctx context.Context) (done bool, err error) {
 	at, err := readPromoting(ctx, p.conn)
 	if err != nil || !at.recovery {

@@ -15,8 +15,7 @@ import (
 
 // cachedFacts are the results of slow queries, which are not repeated for each probe.
 type cachedFacts struct {
-	// settings are read again after the server has reloaded its configuration, when the caller
-	// wants other names, and at settingsDue.
+	// settings are refreshed after a configuration reload, when the caller requests other names, and at settingsDue.
 	settings    map[string]string
 	names       []string
 	loadedAt    time.Time
@@ -30,15 +29,15 @@ type cachedFacts struct {
 	pendingOf    time.Time
 	transactions pg.Transactions
 	oldestWAL    pg.LSN
-	// switchPoint is where the timeline switchPointOf branched off from the one before.
+	// switchPoint is the position at which timeline switchPointOf branched off from its parent.
 	switchPoint   pg.LSN
 	switchPointOf pg.Timeline
 }
 
 const settingsEvery = 10 * time.Second
 
-// These queries work in all versions since 13. serverQuery must find out whether a standby has
-// read all WAL before it reads the position.
+// These queries work in all versions since 13. serverQuery must check whether a standby has read all WAL before it
+// reads the position.
 const (
 	serverQuery = `
 SELECT s.r, pg_postmaster_start_time(), pg_conf_load_time(),
@@ -59,7 +58,7 @@ SELECT application_name, coalesce(state, ''), coalesce(sync_state, ''),
   coalesce(extract(epoch FROM replay_lag), 0)::float8, coalesce(host(client_addr), '')
 FROM pg_stat_replication ORDER BY application_name, pid`
 
-	// Before version 17 there is no column synced.
+	// The column synced was added in PostgreSQL 17.
 	slotsQuery = `
 SELECT slot_name, active, coalesce(restart_lsn::text, ''), coalesce(wal_status, ''), slot_type = 'logical',
   coalesce((to_jsonb(s) ->> 'synced')::boolean, false)
@@ -218,9 +217,8 @@ func scanSlots(rows pgx.Rows) (physical, logical []pg.Slot, err error) {
 	return physical, logical, err
 }
 
-// refreshSettings reads settings and other slow facts again if they may have changed, which the
-// load time of the configuration tells. If urgent is set, it leaves the slowest queries for
-// later.
+// refreshSettings rereads the settings and other cached facts if they are due or the configuration has been reloaded.
+// If urgent is set, it postpones the slowest queries.
 func (m *cachedSession) refreshSettings(ctx context.Context, names []string, loadedAt time.Time, urgent bool) error {
 	s := &m.slow
 	due := s.settings == nil || !slices.Equal(names, s.names) || !time.Now().Before(s.settingsDue)
@@ -267,7 +265,7 @@ func (m *cachedSession) readPending(ctx context.Context) error {
 	batch := &pgx.Batch{}
 	batch.Queue(pendingQuery).QueryRow(func(row pgx.Row) error { return row.Scan(&pending) })
 	defaults := m.slow.defaults
-	if defaults == (pg.StandbyMinimum{}) { // they stay the same while the server runs
+	if defaults == (pg.StandbyMinimum{}) { // constant while the server runs
 		batch.Queue(defaultsQuery).QueryRow(func(row pgx.Row) error {
 			return row.Scan(&defaults.MaxConnections, &defaults.MaxLocksPerTransaction, &defaults.MaxPreparedTransactions,
 				&defaults.MaxWALSenders, &defaults.MaxWorkerProcesses)
@@ -295,7 +293,7 @@ func scanTransactions(row pgx.Row) (t pg.Transactions, err error) {
 	return t, err
 }
 
-// segmentStart returns where a WAL segment begins. name has no timeline.
+// segmentStart returns the LSN at which a WAL segment begins. name is the file name without its timeline prefix.
 func segmentStart(name string, size int64) (pg.LSN, error) {
 	if name == "" {
 		return 0, nil
@@ -332,8 +330,8 @@ func (s *cachedFacts) switchPointFor(timeline pg.Timeline) pg.LSN {
 	return s.switchPoint
 }
 
-// warmUp runs, once in each cached session of a standby, the queries that a failover will need.
-// PostgreSQL takes ten times as long for the first execution of a statement in a session.
+// warmUp runs the queries needed for a failover, once per cached session of a standby. The first execution of a
+// statement in a session takes ten times as long as later ones.
 func (mon *Monitor) warmUp(ctx context.Context) {
 	m := &mon.sessions.cached
 	if m.warmedUp == m.conn {

@@ -17,12 +17,12 @@ const retryWaitEvent = "RecoveryRetrieveRetryInterval"
 // minSegmentSize divides every WAL segment size.
 const minSegmentSize = 1 << 20
 
-// inspectReplay sets ReplayPending and DamagedUpTo for a standby that does not stream. received is
-// pg_last_wal_receive_lsn(). It reads no file if the standby has replayed exactly what it received, which is the usual
-// case in a failover. The caller has locked the monitor.
+// inspectReplay sets ReplayPending and DamagedUpTo for a standby that is not streaming. received is
+// pg_last_wal_receive_lsn(). It reads no files if the standby has replayed exactly the WAL that it received, which is
+// the usual case in a failover. The caller must hold the lock of the cached session.
 func (mon *Monitor) inspectReplay(ctx context.Context, s *pg.Server, received pg.LSN) error {
 	behind := received > s.ReplayLSN
-	// After a start, PostgreSQL has no received position, and then uses the start of the segment that it requests.
+	// After a start, PostgreSQL has no received position and reports the start of the segment that it requests.
 	endUnknown := s.AllWALRead && (received < s.ReplayLSN || received%minSegmentSize == 0)
 	if !behind && !endUnknown {
 		return nil
@@ -46,7 +46,7 @@ func (mon *Monitor) inspectReplay(ctx context.Context, s *pg.Server, received pg
 			s.DamagedUpTo = pg.WALBeyondDamage(wal, s.ReplayLSN)
 		}
 	case pg.RecordDamaged:
-		// PostgreSQL has to agree: replay may have advanced since, and the segment may have been recycled.
+		// Confirm with PostgreSQL: replay may have advanced in the meantime, and the segment may have been recycled.
 		now, err := readPromoting(ctx, mon.sessions.cached.conn)
 		if err != nil {
 			return err

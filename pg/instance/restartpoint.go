@@ -20,9 +20,9 @@ const (
 )
 
 // AwaitRestartpoint prepares a standby for a base backup, which begins at the last restartpoint and must not span two
-// timelines. After a failover, PostgreSQL takes minutes for the first checkpoint of the new timeline, and until then
-// standbys have no restartpoint on it. In that case AwaitRestartpoint requests a checkpoint on the primary and waits until the
-// standby has replayed it. On a primary it does nothing.
+// timelines. After a failover, the first checkpoint on the new timeline can take minutes, and until then standbys have
+// no restartpoint on it. In that case AwaitRestartpoint requests a checkpoint on the primary and waits until the
+// standby has replayed it; it returns an error if that takes more than five minutes. On a primary it does nothing.
 func (repl *Replication) AwaitRestartpoint(ctx context.Context, primary pg.Conninfo) error {
 	return repl.sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		isBehind, err := restartpointIsBehind(ctx, conn)
@@ -46,14 +46,14 @@ func (repl *Replication) AwaitRestartpoint(ctx context.Context, primary pg.Conni
 	})
 }
 
-// restartpointIsBehind does a restartpoint if one is due, and reports whether the last one is on an earlier timeline than the
-// standby replays, or receives and will replay during the backup.
+// restartpointIsBehind performs a restartpoint if one is due, and reports whether the last restartpoint is on an
+// earlier timeline than the one that the standby is replaying or receiving.
 func restartpointIsBehind(ctx context.Context, conn *pgx.Conn) (isBehind bool, err error) {
 	if err := conn.QueryRow(ctx, "SELECT pg_is_in_recovery()").Scan(&isBehind); err != nil || !isBehind {
 		return false, err
 	}
-	// PostgreSQL writes the replayed timeline to the control file when no restartpoint is due, which is so at the second
-	// attempt.
+	// PostgreSQL writes the replayed timeline to the control file only when no restartpoint is due, which is the case
+	// at the second attempt.
 	for range 2 {
 		if _, err := conn.Exec(ctx, "CHECKPOINT"); err != nil {
 			return false, fmt.Errorf("restartpoint: %w", err)

@@ -43,8 +43,8 @@ func (r *Roles) EnsureRole(ctx context.Context, role session.Role) error {
 	})
 }
 
-// RoleState reads the state of a role. It may be called often: a password is compared only after it
-// was changed.
+// RoleState reads the state of a role. It is cheap to call repeatedly, because the password is verified only after it
+// has changed.
 func (r *Roles) RoleState(ctx context.Context, role session.Role) (state session.RoleState, err error) {
 	err = r.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
 		state, err = role.State(ctx, conn, r.passwords.Verifies)
@@ -53,7 +53,7 @@ func (r *Roles) RoleState(ctx context.Context, role session.Role) (state session
 	return state, err
 }
 
-// DatabaseState says whether clients can connect to a database.
+// DatabaseState indicates whether clients can connect to a database.
 type DatabaseState string
 
 const (
@@ -85,7 +85,7 @@ func databaseState(ctx context.Context, conn *pgx.Conn) (DatabaseState, error) {
 	return DatabaseValid, nil
 }
 
-// EnsureDatabase creates pg.Database if it was dropped, and lets clients connect to it.
+// EnsureDatabase recreates pg.Database if it was dropped, and allows connections to it.
 func (r *Roles) EnsureDatabase(ctx context.Context) error {
 	return r.sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		state, err := databaseState(ctx, conn)
@@ -94,7 +94,7 @@ func (r *Roles) EnsureDatabase(ctx context.Context) error {
 		}
 		statement := "ALTER DATABASE " + pg.Database + " ALLOW_CONNECTIONS true"
 		if state == DatabaseMissing {
-			// Nobody is connected to template0. The superuser that initdb made has the OID 10.
+			// template0 never has sessions that would block the copy. The bootstrap superuser has OID 10.
 			err = conn.QueryRow(ctx, "SELECT format('CREATE DATABASE %I TEMPLATE template0 OWNER %I', $1::text, rolname) FROM pg_authid WHERE oid = 10",
 				pg.Database).Scan(&statement)
 		}
@@ -110,7 +110,7 @@ func (r *Roles) EnsureDatabase(ctx context.Context) error {
 	})
 }
 
-// CheckSuperuser returns an error unless a role is a superuser that can log in.
+// CheckSuperuser returns an error unless role is a superuser with the LOGIN attribute.
 func (r *Roles) CheckSuperuser(ctx context.Context, role string) error {
 	return r.sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		var is bool

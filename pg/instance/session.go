@@ -23,11 +23,12 @@ type Sessions struct {
 	cached      cachedSession
 }
 
-// SetOutsideRole names the superuser of a server that somebody else has set up on the data directory, and that ram is to take
-// over. Without one, ramd does not log in to such a server.
+// SetOutsideRole sets the superuser with which ramd logs in to an externally managed server that is to be adopted. If
+// no role is set, ramd does not log in to such a server.
 func (ss *Sessions) SetOutsideRole(role string) { ss.outsideRole.Store(&role) }
 
-// Outside returns the server that runs on the data directory if somebody else than ramd has started it, with sockets of its own.
+// Outside returns the server that is running on the data directory if it was not started by ramd and uses another
+// socket directory. The boolean reports whether there is such a server.
 func (ss *Sessions) Outside() (outside.Server, bool) {
 	if ss.process.runningGuard() != nil {
 		return outside.Server{}, false
@@ -36,7 +37,7 @@ func (ss *Sessions) Outside() (outside.Server, bool) {
 	return s, found && s.SocketDir != ss.SocketDir()
 }
 
-// login returns how ramd logs in to the server.
+// login returns the connection parameters for the server.
 func (ss *Sessions) login() session.Config {
 	former := ""
 	if role := ss.outsideRole.Load(); role != nil && *role != "" {
@@ -52,7 +53,7 @@ func (ss *Sessions) login() session.Config {
 	}
 }
 
-// RunningSettings reads the settings with which ramd's server runs.
+// RunningSettings returns the current settings of the server started by ramd.
 func (ss *Sessions) RunningSettings(ctx context.Context) ([]pg.RunningSetting, error) {
 	login := session.Config{SocketDir: ss.SocketDir(), Port: ss.cfg.Port, Major: ss.cfg.Major, Role: pg.OwnSuperuser, As: ss.dir.User, Plain: true}
 	conn, err := login.Connect(ctx)
@@ -63,12 +64,12 @@ func (ss *Sessions) RunningSettings(ctx context.Context) ([]pg.RunningSetting, e
 	return outside.Settings(ctx, conn)
 }
 
-// ConnectTo opens a session in any database. The caller closes it.
+// ConnectTo opens a superuser session in the given database. The caller must close it.
 func (ss *Sessions) ConnectTo(ctx context.Context, database string) (*pgx.Conn, error) {
 	return ss.login().ConnectTo(ctx, database)
 }
 
-// withSession runs fn in a new session, so that fn may take long without delaying probes.
+// withSession runs fn in a new session, so that a slow fn does not delay probes.
 func (ss *Sessions) withSession(ctx context.Context, fn func(*pgx.Conn) error) error {
 	conn, err := ss.login().Connect(ctx)
 	if err != nil {
@@ -78,13 +79,12 @@ func (ss *Sessions) withSession(ctx context.Context, fn func(*pgx.Conn) error) e
 	return fn(conn)
 }
 
-// SetSuperuserPassword says with which password ramd logs in from now on. It does not change the role.
+// SetSuperuserPassword sets the password for ramd's future logins. It does not alter the role.
 func (ss *Sessions) SetSuperuserPassword(password string) { ss.password.Store(&password) }
 
 func (ss *Sessions) superuserPassword() string { return *ss.password.Load() }
 
-// acquireSession takes the cached session, or opens one, which costs PostgreSQL a fork. Return
-// it with releaseSession.
+// acquireSession takes the cached session or, at the cost of a fork, opens a new one. Return it with releaseSession.
 func (ss *Sessions) acquireSession(ctx context.Context) (*pgx.Conn, error) {
 	m := &ss.cached
 	if err := m.lock(ctx); err != nil {
@@ -106,7 +106,7 @@ func (ss *Sessions) releaseSession(conn *pgx.Conn) {
 	m := &ss.cached
 	m.busy <- struct{}{}
 	defer m.unlock()
-	// A probe may have opened another one, or an ended context may have closed this one.
+	// A probe may have opened another session, or a canceled context may have closed this one.
 	if m.conn != nil || conn.IsClosed() || !ss.entrance.IsLasting(conn) {
 		session.Close(conn)
 		return

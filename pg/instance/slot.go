@@ -19,22 +19,23 @@ type Slots struct {
 var (
 	// ErrSlotActive is returned by DropSlot while a standby streams through the slot.
 	ErrSlotActive = errors.New("the replication slot is in use")
-	// ErrSlotKind is returned by CreateSlot when a logical slot has this name.
+	// ErrSlotKind is returned by CreateSlot if a logical slot has the requested name.
 	ErrSlotKind = errors.New("the replication slot is a logical one")
 )
 
-// slotState is what CreateSlot and DropSlot need to know about a slot.
+// slotState is a subset of a row of pg_replication_slots.
 type slotState struct {
 	kind      string
 	activePID *int32
 }
 
-// CreateSlot creates a physical replication slot that keeps WAL from now on, unless it exists.
+// CreateSlot creates a physical replication slot that reserves WAL immediately. It does nothing if the slot exists, and
+// returns ErrSlotKind if a logical slot has that name.
 func (sl *Slots) CreateSlot(ctx context.Context, name string) error {
 	return sl.createSlot(ctx, name, true)
 }
 
-// CreateUnusedSlot is like CreateSlot, but the slot keeps no WAL before a standby uses it.
+// CreateUnusedSlot is like CreateSlot, but the slot reserves no WAL until a standby first uses it.
 func (sl *Slots) CreateUnusedSlot(ctx context.Context, name string) error {
 	return sl.createSlot(ctx, name, false)
 }
@@ -56,11 +57,12 @@ func (sl *Slots) createSlot(ctx context.Context, name string, keepsWAL bool) err
 	})
 }
 
-// LogicalSlot describes a logical replication slot that is to be created.
+// LogicalSlot describes a logical replication slot to create.
 type LogicalSlot struct{ Name, Plugin, Database string }
 
-// CreateLogicalSlot creates a logical replication slot on a primary. From PostgreSQL 17 on, standbys can keep
-// a copy of it. It waits until the transactions that run now have ended, or ctx does.
+// CreateLogicalSlot creates a logical replication slot on a primary, and does nothing on a standby. On PostgreSQL 17
+// and later it sets the failover option, so that standbys can synchronize the slot. It blocks until all running
+// transactions have finished or ctx is done.
 func (sl *Slots) CreateLogicalSlot(ctx context.Context, s LogicalSlot) error {
 	conn, err := sl.sessions.ConnectTo(ctx, s.Database)
 	if err != nil {
@@ -71,7 +73,7 @@ func (sl *Slots) CreateLogicalSlot(ctx context.Context, s LogicalSlot) error {
 	if sl.cfg.Major >= 17 {
 		options = ", failover => true"
 	}
-	// The server may have become a standby since the caller has looked.
+	// The server may have become a standby since the caller checked.
 	create := "SELECT pg_create_logical_replication_slot($1, $2" + options + ") WHERE NOT pg_is_in_recovery()"
 	if _, err := conn.Exec(ctx, create, s.Name, s.Plugin); err != nil {
 		return fmt.Errorf("create logical replication slot %s: %w", s.Name, err)
@@ -93,7 +95,7 @@ func findSlot(ctx context.Context, conn *pgx.Conn, name string) (*slotState, err
 	return &s, nil
 }
 
-// DropSlot drops a replication slot if it exists. The error is ErrSlotActive if the slot is in use.
+// DropSlot drops a replication slot if it exists. It returns ErrSlotActive if the slot is in use.
 func (sl *Slots) DropSlot(ctx context.Context, name string) error {
 	return sl.sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		have, err := findSlot(ctx, conn, name)
@@ -111,8 +113,8 @@ func (sl *Slots) DropSlot(ctx context.Context, name string) error {
 	})
 }
 
-// FreeSlot ends the connection that uses a slot, so that the slot can be dropped before the
-// client reconnects.
+// FreeSlot terminates the connection that is using a slot, so that the slot can be dropped before the client
+// reconnects.
 func (sl *Slots) FreeSlot(ctx context.Context, name string) error {
 	return sl.sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		_, err := conn.Exec(ctx, `SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots
@@ -124,10 +126,9 @@ func (sl *Slots) FreeSlot(ctx context.Context, name string) error {
 	})
 }
 
-// AdvanceSlot advances an inactive slot to a position, so that it does not keep WAL that its
-// node already has. PostgreSQL never moves a slot backwards, nor beyond what this server has
-// replayed or flushed. AdvanceSlot does nothing if the slot does not exist, is in use or has
-// never reserved WAL.
+// AdvanceSlot advances an inactive physical slot to the given position, so that it does not retain WAL that its node
+// already has. PostgreSQL never moves a slot backwards, or beyond the position that this server has replayed or
+// flushed. AdvanceSlot does nothing if the slot does not exist, is in use or has never reserved WAL.
 func (sl *Slots) AdvanceSlot(ctx context.Context, name string, to pg.LSN) error {
 	return sl.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
 		_, err := conn.Exec(ctx, `SELECT pg_replication_slot_advance(slot_name, $2::text::pg_lsn) FROM pg_replication_slots

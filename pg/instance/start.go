@@ -17,26 +17,25 @@ import (
 	"github.com/ramhq/ram/pg/instance/serverlog"
 )
 
-// StartOptions say how to start the server.
+// StartOptions are the options of Process.Start.
 type StartOptions struct {
 	// Args are settings for the command line, where neither files nor ALTER SYSTEM can change
 	// them. Port and socket directory are added.
 	Args map[string]string
-	// SocketDirs are more directories for a socket, where clients look for it. The server does not
-	// start if it cannot use one of them; see UnusableSocketDirs.
+	// SocketDirs lists additional socket directories for clients. The server fails to start if any of them is unusable;
+	// see UnusableSocketDirs.
 	SocketDirs []string
 	// Timeout is how long the server may take to accept connections, including crash recovery.
 	// The default is one minute.
 	Timeout time.Duration
-	// Lease is how long the server may run, counted from the call of Start, until the first
-	// Renew. Term is the term of the lease. Zero starts the server without a lease, as a
-	// standby.
+	// Lease is how long the server may run before the first Renew, measured from the call to Start. Zero starts the
+	// server without a lease, as for a standby. Term is the term of the lease.
 	Lease time.Duration
 	Term  uint64
-	// LeaveWaiting has Start return ErrStillStarting as soon as the server waits for WAL, which a
-	// standby gets only if somebody has it.
+	// LeaveWaiting makes Start return ErrStillStarting as soon as the server is waiting for WAL, which may never become
+	// available.
 	LeaveWaiting bool
-	// Hold makes new clients wait until the server accepts them. Nil refuses them.
+	// Hold makes new connections wait until the server accepts them. If it is nil, they are refused.
 	Hold *guard.Hold
 	// Watchdog is the kernel watchdog, such as /dev/watchdog, that the guard uses while there
 	// is a lease. It may be empty.
@@ -45,12 +44,14 @@ type StartOptions struct {
 
 const defaultStartTimeout = time.Minute
 
-// pollEvery is how often postmaster.pid is read while the server starts.
+// pollEvery is the interval at which postmaster.pid is polled during startup.
 const pollEvery = 5 * time.Millisecond
 
-// Start starts the server under a guard and waits until it accepts connections. If the server
-// ends before, the error is a *StartError. If it takes longer than Timeout, the error is
-// ErrStillStarting and the server keeps starting.
+// Start starts the server under a guard and waits until it accepts connections.
+//
+// If the server exits first, Start returns a *StartError. If it is not ready within o.Timeout, Start returns
+// ErrStillStarting and startup continues. The server is not started if the error is datadir.ErrRunning,
+// datadir.ErrForeign, datadir.ErrRewinding or serverlog.ErrPortInUse.
 func (p *Process) Start(ctx context.Context, o StartOptions) error {
 	if o.Timeout == 0 {
 		o.Timeout = defaultStartTimeout
@@ -71,7 +72,7 @@ func (p *Process) Start(ctx context.Context, o StartOptions) error {
 	}
 	client, err := guard.Spawn(ctx, p.cfg.GuardCommand, p.guardConfig(o))
 	if errors.Is(err, guard.ErrNoGuard) {
-		// The server had ended before the guard could be reached.
+		// The server exited before the guard could be reached.
 		if _, exitErr := guard.ReadExit(p.exitFile()); exitErr == nil {
 			return p.startError(logged)
 		}
@@ -136,11 +137,11 @@ func (p *Process) guardConfig(o StartOptions) guard.Config {
 	}
 }
 
-// ErrStillStarting is returned when the server was not ready in time but keeps starting, for
-// example because it replays much WAL, or waits for some.
+// ErrStillStarting is returned when the server is not ready in time but is still starting, for example because it is
+// replaying or waiting for WAL.
 var ErrStillStarting = errors.New("PostgreSQL does not accept connections yet")
 
-// awaitReady waits until postmaster.pid says that the server accepts connections.
+// awaitReady waits until postmaster.pid shows that the server accepts connections.
 func (p *Process) awaitReady(ctx context.Context, client *guard.Client, logged int64, leaveWaiting bool) error {
 	wait := walWait{looked: time.Now()}
 	tick := time.NewTicker(pollEvery)
@@ -171,16 +172,15 @@ func credential(u program.User) *guard.Credential {
 	return &guard.Credential{UID: u.UID, GID: u.GID, Groups: u.Groups}
 }
 
-// StartError is returned when the server ended before it accepted connections.
+// StartError is returned when the server exits before it accepts connections.
 type StartError struct {
 	// Reason is one of the errors of package serverlog, or nil if the reason is unknown.
 	Reason error
-	// Parameter is the wrong setting if Reason is serverlog.ErrConfiguration and the log names
-	// it.
+	// Parameter is the invalid setting if Reason is serverlog.ErrConfiguration and the log names it.
 	Parameter string
 	// Lines are the relevant lines of the server's log since the start.
 	Lines []string
-	// Exit is how the postmaster ended.
+	// Exit describes how the postmaster exited.
 	Exit guard.Exit
 	// Log is the path of the server's log.
 	Log string
@@ -208,8 +208,8 @@ func (e *StartError) Error() string {
 // Unwrap returns Reason.
 func (e *StartError) Unwrap() error { return e.Reason }
 
-// startError makes a StartError from what the server has logged since it was started. since is
-// the size of the log at that time.
+// startError builds a StartError from the messages that the server has logged since it was started. since is the size
+// of the log at that time, in bytes.
 func (p *Process) startError(since int64) error {
 	e := &StartError{Log: p.LogFile()}
 	e.Exit, _ = guard.ReadExit(p.exitFile())

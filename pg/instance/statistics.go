@@ -13,17 +13,18 @@ import (
 
 // Statistic is one row of PostgreSQL's statistics.
 type Statistic struct {
-	// View is the view that it is from, such as pg_stat_database.
+	// View is the name of the source view, such as pg_stat_database.
 	View string
-	// Database is empty for what concerns the whole server. Kind tells rows of one database apart: a state in
-	// pg_stat_activity, and a mode in pg_locks.
+	// Database is empty for server-wide statistics. Kind distinguishes the rows of one database: it is the state for
+	// pg_stat_activity, and the mode for pg_locks.
 	Database, Kind string
-	// Values are by the names of columns. What is not a number is left out.
+	// Values maps column names to values. Non-numeric columns are omitted.
 	Values map[string]float64
 }
 
-// statisticsQuery reads what the well-known boards show. Columns differ between versions, therefore rows come as JSON. Nothing
-// here looks at files or tables, so it takes a few milliseconds, however large the databases are.
+// statisticsQuery reads the statistics that common dashboards display. Rows are returned as JSON because the columns
+// differ between versions. The query accesses no user tables or files, so it takes a few milliseconds regardless of
+// database size.
 const statisticsQuery = `
 SELECT 'pg_stat_database', datname::text, '', to_jsonb(d) FROM pg_stat_database d WHERE datname IS NOT NULL
 UNION ALL SELECT 'pg_stat_bgwriter', '', '', to_jsonb(b) FROM pg_stat_bgwriter b
@@ -39,8 +40,8 @@ UNION ALL SELECT 'pg_settings', '', '', jsonb_object_agg(name, current_setting(n
 UNION ALL SELECT 'pg_settings', '', '', jsonb_object_agg(name || '_bytes', pg_size_bytes(current_setting(name)))
   FROM unnest('{shared_buffers,effective_cache_size,work_mem,maintenance_work_mem,max_wal_size}'::text[]) name`
 
-// In PostgreSQL 17 the statistics of checkpoints moved from pg_stat_bgwriter to pg_stat_checkpointer. Boards and alerts may
-// know either, so every version has the names of both.
+// PostgreSQL 17 moved the checkpoint statistics from pg_stat_bgwriter to pg_stat_checkpointer. Dashboards and alerts
+// may use either, so both sets of names are reported for every version.
 const (
 	checkpointsQuery = `
 UNION ALL SELECT 'pg_stat_checkpointer', '', '', to_jsonb(c) FROM pg_stat_checkpointer c
@@ -53,25 +54,26 @@ UNION ALL SELECT 'pg_stat_checkpointer', '', '', jsonb_build_object('num_timed',
 )
 
 const (
-	// statisticsTimeout is how long PostgreSQL may take. A server that is slower has other worries.
+	// statisticsTimeout is the statement timeout of the statistics query.
 	statisticsTimeout = 500 * time.Millisecond
-	// statisticsAge is how old the answer to one client may be and also be given to another.
+	// statisticsAge is how long a result is cached.
 	statisticsAge = time.Second
-	// statisticsIdle is how long the session stays open when nobody asks any more.
+	// statisticsIdle is how long the session stays open after the last query.
 	statisticsIdle = time.Minute
 )
 
-// statistics reads them in a session of its own, because probes must wait for nobody. It stays open, since a login costs more
-// than the query.
+// statistics reads the statistics in a dedicated session, so that probes are never delayed. The session stays open
+// because a login costs more than the query.
 type statistics struct {
-	mu   sync.Mutex // guards what follows; held while they are read, so that there is one session at a time
+	mu   sync.Mutex // guards the fields below; held during a query, so that there is only one session
 	conn *pgx.Conn
 	idle *time.Timer // closes conn
 	at   time.Time
 	rows []Statistic
 }
 
-// Statistics returns PostgreSQL's statistics, which are at most a second old.
+// Statistics returns PostgreSQL's statistics. Results are cached for one second and shared between callers, which must
+// not modify them. It returns an error if it cannot connect, or if the query fails or times out.
 func (mon *Monitor) Statistics(ctx context.Context) ([]Statistic, error) {
 	s := &mon.statistics
 	s.mu.Lock()
@@ -86,7 +88,7 @@ func (mon *Monitor) Statistics(ctx context.Context) ([]Statistic, error) {
 		query = statisticsQuery + checkpointsQueryBefore17
 	}
 	rows, err := s.read(ctx, query)
-	if s.conn == nil || s.conn.IsClosed() { // the first time, and after a restart of the server
+	if s.conn == nil || s.conn.IsClosed() { // on first use, and after a server restart
 		if s.conn, err = mon.sessions.login().Connect(ctx); err != nil {
 			return nil, err
 		}
@@ -108,7 +110,7 @@ func (mon *Monitor) Statistics(ctx context.Context) ([]Statistic, error) {
 
 var errNoSession = errors.New("there is no session yet")
 
-// read reads the statistics in the open session. The caller holds mu.
+// read reads the statistics in the open session. The caller must hold mu.
 func (s *statistics) read(ctx context.Context, query string) ([]Statistic, error) {
 	if s.conn == nil {
 		return nil, errNoSession
@@ -120,7 +122,7 @@ func (s *statistics) read(ctx context.Context, query string) ([]Statistic, error
 	return pgx.CollectRows(rows, scanStatistic)
 }
 
-// drop closes the session. The caller holds mu.
+// drop closes the session. The caller must hold mu.
 func (s *statistics) drop() {
 	if s.conn != nil {
 		session.Close(s.conn)

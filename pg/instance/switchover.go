@@ -11,10 +11,10 @@ import (
 	"github.com/ramhq/ram/pg/guard"
 )
 
-// ShutDownForSwitchover shuts down a primary cleanly for a switchover. It returns as soon as the shutdown
-// checkpoint is on disk. No client is connected then, but WAL senders may run until all
-// standbys have received everything. A shutdown that takes longer than timeout is escalated as
-// by Stop, also after ShutDownForSwitchover has returned. If the server does not run, ShutDownForSwitchover does nothing.
+// ShutDownForSwitchover shuts down a primary cleanly and returns as soon as the shutdown checkpoint is on disk. No
+// clients are connected by then, but WAL senders may keep running until all standbys have received all WAL. A shutdown
+// that exceeds timeout is escalated as in Stop, even after the call has returned. It does nothing if the server is not
+// running.
 func (repl *Replication) ShutDownForSwitchover(ctx context.Context, timeout time.Duration) error {
 	if err := repl.clients.checkpointFirst(ctx); err != nil {
 		repl.logger.Warn().Err(err).Msg("could not do a checkpoint before the shutdown, which may take longer")
@@ -38,14 +38,15 @@ func (repl *Replication) ShutDownForSwitchover(ctx context.Context, timeout time
 }
 
 const (
-	// shortCheckpoint is less than any client notices. The next checkpoint takes about as long at most.
+	// shortCheckpoint is a checkpoint duration that clients do not notice. The next checkpoint is unlikely to take
+	// longer.
 	shortCheckpoint = 500 * time.Millisecond
-	// maxCheckpoints limits them on a server that never does a short one.
+	// maxCheckpoints limits the attempts on a server whose checkpoints are never short.
 	maxCheckpoints = 3
 )
 
-// PrepareShutdown does a checkpoint while clients work, so that a shutdown soon after has little to write. If that takes
-// long, clients have changed much in the meantime, and it does another one.
+// PrepareShutdown performs a checkpoint while clients are still active, so that a subsequent shutdown has little to
+// write. A slow checkpoint is repeated, because clients will have dirtied many buffers in the meantime.
 func (repl *Replication) PrepareShutdown(ctx context.Context) error {
 	return repl.sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		for range maxCheckpoints {
@@ -61,15 +62,15 @@ func (repl *Replication) PrepareShutdown(ctx context.Context) error {
 	})
 }
 
-// shutdownPoll is how often the state of a shutdown, or of a standby that catches up, is read.
+// shutdownPoll is the polling interval during a shutdown and while a standby catches up.
 const shutdownPoll = 2 * time.Millisecond
 
 // catchUpTimeout is how long a standby may take to receive the last WAL. The leader waits a
 // little longer for the promises.
 const catchUpTimeout = 4 * time.Second
 
-// CatchUpTo waits until a standby has received the shutdown checkpoint of its primary, which begins
-// at last. It also returns if the standby has no walreceiver any more or takes too long.
+// CatchUpTo waits until a standby has received its primary's shutdown checkpoint, which begins at last. It also returns
+// nil if the walreceiver has exited or the wait times out.
 func (repl *Replication) CatchUpTo(ctx context.Context, last pg.LSN) error {
 	err := repl.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
 		for deadline := time.Now().Add(catchUpTimeout); time.Now().Before(deadline); {

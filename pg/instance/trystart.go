@@ -17,20 +17,20 @@ import (
 )
 
 var (
-	// ErrWouldNotStart is returned by TryStart if PostgreSQL would surely not start.
+	// ErrWouldNotStart is returned by TryStart if PostgreSQL would certainly fail to start.
 	ErrWouldNotStart = errors.New("PostgreSQL would not start")
-	// ErrTrialFailed is returned by TryStart if the trial failed for an unknown reason. It may
-	// be one that only a trial has. If other settings pass, these settings are the reason.
+	// ErrTrialFailed is returned by TryStart if the dry run failed for an unknown reason, which may be specific to dry
+	// runs. If a dry run with other settings succeeds, the settings are the cause.
 	ErrTrialFailed = errors.New("a trial start of PostgreSQL failed")
 )
 
-// TryStart finds out whether the server would start with other configuration files. It touches
-// neither the data directory nor the server, which may be running. After an error other than
-// ErrWouldNotStart and ErrTrialFailed nothing was found out.
+// TryStart performs a dry run to check whether the server would start with the given configuration files. It affects
+// neither the data directory nor the server, which may be running. Any error other than ErrWouldNotStart and
+// ErrTrialFailed means that the check was inconclusive.
 //
-// TryStart runs the postmaster on an empty directory, up to the point at which it has read its
-// configuration, loaded its libraries and certificates, and knows how much memory it needs.
-// Whether there is enough memory is not tried, because the running server has it.
+// TryStart runs the postmaster on an empty directory until it has read its configuration, loaded its libraries and
+// certificates, and computed its shared memory size. It does not check that enough memory is available, because the
+// running server occupies it.
 func (p *Process) TryStart(ctx context.Context, files pg.ConfigFiles) error {
 	p.trying.Lock()
 	defer p.trying.Unlock()
@@ -67,8 +67,8 @@ const (
 	// earlyMemorySize is the first major version that computes and prints the size of its shared
 	// memory (postgres -C) after it has loaded its libraries.
 	earlyMemorySize = 15
-	// trialEnd is how a trial of an older version ends if all is well: this is the first directory
-	// that it needs when it has its configuration and its shared memory.
+	// trialEnd is the error with which a successful dry run exits on older versions: pg_notify is the first directory
+	// that the postmaster opens after it has read its configuration and created shared memory.
 	trialEnd = `could not open directory "pg_notify"`
 )
 
@@ -80,8 +80,7 @@ func (p *Process) trialArgs(dir string) []string {
 	return append(args, "-c", "unix_socket_directories=", "-c", "shared_buffers=1MB", "-c", "huge_pages=off")
 }
 
-// prepareTrial makes a directory that the postmaster takes for its data directory as long as it
-// reads only its configuration.
+// prepareTrial creates a minimal data directory that is sufficient for the postmaster to read its configuration.
 func (p *Process) prepareTrial(dir string, files pg.ConfigFiles) error {
 	if err := p.dir.PrepareState(); err != nil {
 		return err
@@ -110,8 +109,8 @@ func (p *Process) prepareTrial(dir string, files pg.ConfigFiles) error {
 	return p.linkForeignFiles(dir)
 }
 
-// linkForeignFiles makes the files that are not PostgreSQL's own, such as certificates, appear
-// in the directory of a trial: the configuration may name them relative to the data directory.
+// linkForeignFiles symlinks the files that are not PostgreSQL's own, such as certificates, into the dry-run directory,
+// because the configuration may refer to them by relative path.
 func (p *Process) linkForeignFiles(dir string) error {
 	entries, err := p.dir.User.ReadDir(p.cfg.DataDir)
 	if err != nil {
@@ -128,7 +127,7 @@ func (p *Process) linkForeignFiles(dir string) error {
 	return nil
 }
 
-// serverFiles are the directories of a data directory, as initdb makes them.
+// serverFiles are the entries of a data directory that PostgreSQL itself creates.
 var serverFiles = []string{
 	"base", "global", "pg_commit_ts", "pg_dynshmem", "pg_logical", "pg_multixact", "pg_notify", "pg_replslot", "pg_serial", "pg_snapshots",
 	"pg_stat", "pg_stat_tmp", "pg_subtrans", "pg_tblspc", "pg_twophase", "pg_wal", "pg_xact", "PG_VERSION", "backup_label", "tablespace_map",
@@ -140,9 +139,8 @@ func isServerFile(name string) bool {
 		strings.HasSuffix(name, ".signal") || strings.HasPrefix(name, "ram.")
 }
 
-// checkHugePages returns ErrWouldNotStart if the server must have huge pages and the kernel has
-// too few, even if no other process used any. needed is their number as PostgreSQL prints it;
-// an older version prints nothing.
+// checkHugePages returns ErrWouldNotStart if the server requires huge pages and the kernel has too few in total. needed
+// is the required number as printed by PostgreSQL; it is empty for older versions.
 func (p *Process) checkHugePages(files pg.ConfigFiles, needed string) error {
 	entries, err := pg.ParseConf(files.Managed)
 	if err != nil {
@@ -161,8 +159,8 @@ func (p *Process) checkHugePages(files pg.ConfigFiles, needed string) error {
 	return fmt.Errorf("%w: with huge_pages = on it needs %d huge pages, and the kernel has %d: raise vm.nr_hugepages, or write huge_pages = try", ErrWouldNotStart, max(count, 1), there)
 }
 
-// hugePagesOfKernel returns how many huge pages of the default size there can be. It returns
-// false if the kernel does not tell.
+// hugePagesOfKernel returns the maximum number of huge pages of the default size. It returns false if the kernel does
+// not report it.
 func hugePagesOfKernel() (number int, known bool) {
 	text, err := os.ReadFile("/proc/sys/vm/nr_hugepages")
 	if err != nil {

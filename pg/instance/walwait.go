@@ -13,27 +13,28 @@ import (
 )
 
 const (
-	// walWaitTime is how long the startup process must have been at the same segment without work to
-	// count as waiting for WAL. While it replays a segment, it runs or waits for the disk.
+	// walWaitTime is how long the startup process must be idle at the same segment to count as waiting for WAL. While
+	// it replays a segment, it is either running or waiting for disk I/O.
 	walWaitTime = 2 * time.Second
-	// walWaitInterval is the time between two looks at the processes, each of which takes some milliseconds.
+	// walWaitInterval is the interval between process scans, each of which takes a few milliseconds.
 	walWaitInterval = 400 * time.Millisecond
 )
 
-// walWait finds out whether a standby that is not consistent yet waits for WAL. It accepts no
-// connections, so the title of its startup process has to tell. The zero value has not looked yet.
+// walWait detects that a standby that has not yet reached consistency is waiting for WAL. Such a server accepts no
+// connections, so the title of its startup process is the only evidence. The zero value is ready to use.
 type walWait struct {
 	reads startupProcess
-	since time.Time // when the process was first seen to sleep at this segment; zero while it works
-	// awake is set if the last look found the process at work. It wakes up to try again, so a single
-	// such look says nothing.
+	since time.Time // when the process was first seen sleeping at this segment; zero while it is active
+	// awake is set if the process was active at the last scan. It wakes periodically to retry, so a single such
+	// observation is inconclusive.
 	awake  bool
 	looked time.Time
-	// waited is the last startup process that waited for WAL. It may need more before the server is consistent.
+	// waited is the process ID of the last startup process that waited for WAL. It may need more WAL before the server
+	// is consistent.
 	waited int
 }
 
-// lasts looks at the server, and reports whether it waits for WAL.
+// lasts scans the server's processes if a scan is due, and reports whether the server is waiting for WAL.
 func (w *walWait) lasts(dataDir string) bool {
 	now := time.Now()
 	if now.Sub(w.looked) >= walWaitInterval {
@@ -53,8 +54,8 @@ func (w *walWait) lasts(dataDir string) bool {
 // startupProcess is a server's startup process at one WAL segment.
 type startupProcess struct {
 	pid int
-	// segment is the name of the segment without its timeline: the process tries one timeline after the
-	// other. It is empty if update_process_title is off.
+	// segment is the segment name without its timeline, because the process tries each timeline in turn. It is empty if
+	// update_process_title is off.
 	segment string
 }
 
@@ -78,9 +79,9 @@ func findStartupProcess(dataDir string) (found startupProcess, sleeping bool) {
 	return startupProcess{}, false
 }
 
-// awaitedWAL returns the beginning of the segment that a starting server needs or replays, from the first time that it
-// has waited for WAL; zero before. If the server does not name the segment, it returns a position that the server has
-// yet to reach. The caller has locked the monitor.
+// awaitedWAL returns the start of the segment that a starting server is waiting for or replaying. It returns zero until
+// the server has waited for WAL at least once. If the process title names no segment, it returns a position that the
+// server has yet to reach. The caller must hold the lock of the cached session.
 func (mon *Monitor) awaitedWAL(ctx context.Context) pg.LSN {
 	w := &mon.sessions.cached.walWait
 	if w.lasts(mon.cfg.DataDir) {

@@ -7,9 +7,9 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
-// WriteProbe opens a new session and, on a primary, commits a record that must reach the local
-// disk. It does not wait for standbys. If the server or its disk hangs, WriteProbe fails when
-// ctx ends. It shares no session and no lock with Probe, so neither delays the other.
+// WriteProbe opens a new session and, on a primary, commits a WAL record that must be flushed to the local disk. It
+// does not wait for standbys. If the server or its disk hangs, WriteProbe returns an error when ctx is done. It shares
+// no session or lock with Probe, so neither delays the other.
 func (mon *Monitor) WriteProbe(ctx context.Context) error {
 	conn, err := mon.sessions.login().Connect(ctx)
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 
 var asidePattern = regexp.MustCompile(`\.ram-aside-(\d+)$`)
 
-// asides lists the replaced data directories, and the highest number in their names.
+// asides returns the paths of the replaced data directories, and the highest sequence number in their names.
 func (d *Dir) asides() (paths []string, highest int, err error) {
 	parent, base := filepath.Split(d.Path)
 	entries, err := d.User.ReadDir(filepath.Clean(parent))
@@ -53,24 +53,25 @@ func (d *Dir) asideName() (string, error) {
 	return fmt.Sprintf("%s.ram-aside-%d", d.Path, highest+1), err
 }
 
-// HasReplaced reports whether a replaced data directory is left for RemoveReplaced.
+// HasReplaced reports whether a replaced data directory is awaiting RemoveReplaced.
 func (d *Dir) HasReplaced() bool {
 	paths, _, err := d.asides()
 	return err == nil && len(paths) > 0
 }
 
-// KeepWAL says which WAL of a replaced data directory is kept: that with transactions which the cluster lacks.
+// KeepWAL controls whether the diverged WAL of a replaced data directory is preserved. WAL is diverged if it contains
+// transactions that the cluster lacks.
 type KeepWAL struct {
-	// Why is the reason. If it is empty, none is kept.
+	// Why is the reason to record with the WAL. If it is empty, no WAL is preserved.
 	Why string
-	// Timeline is the one on which the cluster is.
+	// Timeline is the cluster's current timeline.
 	Timeline pg.Timeline
-	// MinGeneration is the lowest generation whose WAL is kept. An operator has given up older ones.
+	// MinGeneration is the lowest generation whose WAL is preserved. Older generations were discarded by an operator.
 	MinGeneration uint64
 }
 
-// RemoveReplaced removes the data directories that were replaced. Call it when the new one is
-// known to stream. It never removes what Retire has renamed.
+// RemoveReplaced removes the replaced data directories, after preserving their diverged WAL as specified by keep. Call
+// it once the new directory is known to be streaming. It never removes a directory renamed by Retire.
 func (d *Dir) RemoveReplaced(ctx context.Context, keep KeepWAL) error {
 	d.changing.Lock()
 	defer d.changing.Unlock()
@@ -93,8 +94,8 @@ func (d *Dir) RemoveReplaced(ctx context.Context, keep KeepWAL) error {
 	return nil
 }
 
-// keepWALOf keeps the WAL of a replaced data directory that the cluster lacks, if it has transactions. The
-// control file of the present one does not tell the timeline: it may come from an old backup.
+// keepWALOf preserves the diverged WAL of a replaced data directory if it contains transactions. The cluster's timeline
+// is not taken from the current control file, which may come from an old backup.
 func (d *Dir) keepWALOf(ctx context.Context, path string, keep KeepWAL) error {
 	mark, _, err := ReadMarker(d.User, path)
 	if err != nil || keep.Why == "" || mark.Generation < keep.MinGeneration {
@@ -106,7 +107,7 @@ func (d *Dir) keepWALOf(ctx context.Context, path string, keep KeepWAL) error {
 		wal, err = d.Diverged(ctx, path, present)
 	}
 	if err != nil {
-		// For example, an interrupted rewind has left no control file. That has kept the WAL before.
+		// An interrupted rewind, for example, may leave no control file. The rewind has already preserved the WAL.
 		d.Logger.Warn().Err(err).Str("path", path).Msg("could not see whether a replaced data directory has WAL that only this node has")
 		return ctx.Err()
 	}
@@ -116,8 +117,8 @@ func (d *Dir) keepWALOf(ctx context.Context, path string, keep KeepWAL) error {
 	return d.KeepWAL(ctx, path, wal, keep.Why)
 }
 
-// RemoveFormer removes a data directory at another path, from which the data of this node has moved to Path.
-// It leaves a directory alone that is not this node's, and fails while a server runs there.
+// RemoveFormer removes this node's previous data directory at path, after the data has moved to Path. It leaves a
+// directory that belongs to another node untouched, and returns ErrRunning if a server is running there.
 func (d *Dir) RemoveFormer(path string) error {
 	d.changing.Lock()
 	defer d.changing.Unlock()
@@ -141,9 +142,11 @@ func (d *Dir) RemoveFormer(path string) error {
 	return nil
 }
 
-// Retire takes the data directory out of use: it renames it and returns the new path. ram
-// never removes it. Retire fails while a server runs on the directory, and returns an empty
-// path if there is none.
+// Retire takes the data directory out of service by renaming it, and returns the new path, or an empty string if there
+// is no data directory. ram never removes a retired directory automatically.
+//
+// Retire returns ErrRunning if a server is running on the directory, ErrForeign if it is not a data directory, and
+// ErrPlace if it cannot be renamed.
 func (d *Dir) Retire(ctx context.Context, at time.Time, reason string) (string, error) {
 	d.changing.Lock()
 	defer d.changing.Unlock()
@@ -171,7 +174,7 @@ func (d *Dir) Retire(ctx context.Context, at time.Time, reason string) (string, 
 	return path, errors.Join(d.User.SyncDir(filepath.Dir(path)), d.removeState(rewindFile))
 }
 
-// markRemoved writes into the data directory why it is taken out of use and kept.
+// markRemoved records in the marker when and why the data directory is retired.
 func (d *Dir) markRemoved(at time.Time, why string, diverged *pg.DivergedWAL) error {
 	m, _, err := ReadMarker(d.User, d.Path)
 	if err != nil {
@@ -181,7 +184,7 @@ func (d *Dir) markRemoved(at time.Time, why string, diverged *pg.DivergedWAL) er
 	return d.WriteMarker(d.Path, m)
 }
 
-// freeName returns a path that is not in use, from its beginning and a time.
+// freeName returns an unused path that consists of prefix and a timestamp.
 func (d *Dir) freeName(prefix string, at time.Time) (string, error) {
 	base := prefix + at.UTC().Format("20060102T150405Z")
 	path := base

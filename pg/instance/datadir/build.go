@@ -20,20 +20,23 @@ import (
 
 // Build describes a new data directory.
 type Build struct {
-	// Marker says whose directory it is. Fill may still change it.
+	// Marker identifies the owner of the directory. Fill may modify it.
 	Marker *Marker
 	// Fill writes the data into the empty directory dir.
 	Fill func(dir string) error
-	// Files is the configuration. It replaces what Fill has written.
+	// Files is the configuration. It replaces any configuration files written by Fill.
 	Files pg.ConfigFiles
-	// Retain is why the replaced directory is kept for good, as Retire does. If it is empty, that one is
-	// kept until RemoveReplaced. Diverged is the WAL in it that the cluster lacks; nil for none.
+	// Retain is the reason for keeping the replaced directory permanently, as Retire does. If it is empty, the
+	// directory is kept only until RemoveReplaced. Diverged describes the WAL in it that the cluster lacks, or is nil.
 	Retain   string
 	Diverged *pg.DivergedWAL
 }
 
-// Replace builds a new data directory beside the old one and then swaps the two. The old one is
-// kept until RemoveReplaced, or for good. Call Replace within Change.
+// Replace builds a new data directory next to the old one and then swaps the two. The old one is kept until
+// RemoveReplaced, or permanently if b.Retain is set. Replace must be called within Change.
+//
+// It returns ErrRunning if a server is running on the old directory, ErrPlace if that directory cannot be renamed, and
+// ErrBuilding if another process is building one.
 func (d *Dir) Replace(b Build) error {
 	defer d.endBuild()
 	if err := d.prepareBuild(*b.Marker); err != nil {
@@ -48,8 +51,8 @@ func (d *Dir) Replace(b Build) error {
 	return d.install(*b.Marker, b.Files)
 }
 
-// DiscardFailed removes what a failed Fill has written, including tablespaces. The next attempt
-// starts from nothing, and the disk space may be needed before.
+// DiscardFailed removes the files written by a failed Fill, including tablespaces. The next attempt starts from
+// scratch, and the disk space may be needed in the meantime.
 func (d *Dir) DiscardFailed() error { return errors.Join(d.ClearTablespaces(), d.discardBuild()) }
 
 // buildDir is the directory in which a new data directory is built. It contains the marker and,
@@ -58,8 +61,8 @@ func (d *Dir) buildDir() string { return d.Path + ".ram-new" }
 
 func (d *Dir) buildData() string { return filepath.Join(d.buildDir(), "data") }
 
-// prepareBuild checks that the data directory can be replaced and creates an empty one in
-// buildDir. The caller holds changing.
+// prepareBuild checks that the data directory can be replaced and creates an empty one in buildDir. The caller must
+// hold changing.
 func (d *Dir) prepareBuild(m Marker) error {
 	if err := d.finishSwap(); err != nil {
 		return err
@@ -94,7 +97,7 @@ func (d *Dir) prepareBuild(m Marker) error {
 	return d.User.MakeDir(d.buildData())
 }
 
-// endBuild lets other processes build.
+// endBuild releases the build lock.
 func (d *Dir) endBuild() {
 	if d.buildLock != nil {
 		d.buildLock.Close()
@@ -102,8 +105,8 @@ func (d *Dir) endBuild() {
 	}
 }
 
-// install writes the configuration and the marker into the new data directory and swaps it in. The certificate and the disk of the
-// WAL stay those of the old one.
+// install writes the configuration and the marker into the new data directory and swaps it in. The new directory
+// inherits the certificate and the WAL file system of the old one.
 func (d *Dir) install(m Marker, files pg.ConfigFiles) error {
 	if err := d.writeConfigTo(d.buildData(), files); err != nil {
 		return err
@@ -123,9 +126,8 @@ func (d *Dir) install(m Marker, files pg.ConfigFiles) error {
 	return errors.Join(d.finishWAL(), d.forgetCertificate())
 }
 
-// discardBuild removes buildDir. The marker is removed last, so that the rest is always known
-// to be ram's. It tries again for a second, because a program of a killed attempt may still
-// write.
+// discardBuild removes buildDir. The marker is removed last, so that the remaining files can always be identified as
+// ram's. It retries for a second, because a process from a killed attempt may still be writing.
 func (d *Dir) discardBuild() error {
 	if err := d.checkOwnBuild(); err != nil {
 		return err
@@ -143,8 +145,8 @@ func (d *Dir) discardBuild() error {
 	return fmt.Errorf("remove the files of an earlier attempt: %w", err)
 }
 
-// checkOwnBuild returns an error if buildDir exists and was not made for this node. A directory
-// with only an unfinished marker counts as this node's.
+// checkOwnBuild returns an error if buildDir exists and was not created for this node. A directory that contains only a
+// partially written marker counts as this node's.
 func (d *Dir) checkOwnBuild() error {
 	entries, err := d.User.ReadDir(d.buildDir())
 	if errors.Is(err, os.ErrNotExist) {
@@ -168,9 +170,9 @@ func (d *Dir) checkOwnBuild() error {
 	return nil
 }
 
-// endOrphans kills programs that an earlier ramd started and that still write to buildDir. When
-// ramd is killed the kernel kills its direct children, but not the child of pg_basebackup,
-// which would occupy the replication slot for ever.
+// endOrphans kills processes that a previous ramd started and that are still writing to buildDir. When ramd is killed,
+// the kernel kills its direct children but not the child of pg_basebackup, which would hold the replication slot
+// forever.
 func (d *Dir) endOrphans() {
 	processes, _ := procfs.AllProcs()
 	found := false

@@ -10,16 +10,17 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// An operator's certificate and key are in the data directory by default. They name this host, and pg_rewind and pg_basebackup would
-// put those of another one in their place. So they wait in ramd's directory meanwhile.
+// By default, an operator's certificate and key are in the data directory. They are specific to this host, but
+// pg_rewind and pg_basebackup would replace them with those of the source, so they are saved in ramd's directory in the
+// meantime.
 
 // certificateDefaults are the settings that name these files, with PostgreSQL's defaults.
 var certificateDefaults = map[string]string{"ssl_cert_file": "server.crt", "ssl_key_file": "server.key"}
 
 func (d *Dir) savedCertificateDir() string { return filepath.Join(d.StateDir, "own-certificate") }
 
-// certificateFiles returns the certificate and the key of a configuration that are in the data directory, by their settings. The
-// paths are relative to it.
+// certificateFiles returns the certificate and key files that are inside the data directory, as a map from setting name
+// to relative path.
 func (d *Dir) certificateFiles(files pg.ConfigFiles) map[string]string {
 	entries, err := pg.ParseConf(files.Managed)
 	settings, inside := pg.EffectiveConf(entries), map[string]string{}
@@ -38,8 +39,8 @@ func (d *Dir) certificateFiles(files pg.ConfigFiles) map[string]string {
 	return inside
 }
 
-// SaveCertificate keeps a copy of the certificate and the key in the data directory, for RestoreCertificate. After a rewind that was
-// interrupted it leaves the copy that is there. Call it within Change.
+// SaveCertificate saves the certificate and key in the data directory for RestoreCertificate. After an interrupted
+// rewind, it keeps the files saved earlier. It must be called within Change.
 func (d *Dir) SaveCertificate(files pg.ConfigFiles) error {
 	mark, _, err := ReadMarker(d.User, d.Path)
 	if err != nil {
@@ -66,12 +67,12 @@ func (d *Dir) SaveCertificate(files pg.ConfigFiles) error {
 	return nil
 }
 
-// targetSuffix ends the name of a file beside a saved one, if the setting names a link. It has the path to which that leads, as seen
-// from the data directory.
+// targetSuffix is the suffix of a companion to a saved file whose setting names a symlink. The companion holds the
+// target of the link, relative to the data directory.
 const targetSuffix = ".target"
 
-// followInside follows a link as long as it leads to a place in the data directory, where its target does not outlast a rewind. Both
-// paths are relative to that directory.
+// followInside resolves symlinks as long as their targets are inside the data directory, where they would not survive a
+// rewind. The argument and the result are relative to that directory.
 func (d *Dir) followInside(relative string) string {
 	const maxLinks = 40 // as in Linux
 	for range maxLinks {
@@ -92,7 +93,8 @@ func (d *Dir) followInside(relative string) string {
 	return relative
 }
 
-// relative returns a path as seen from the data directory, and whether it is in there. Links before its last element are followed.
+// relative returns path relative to the data directory, and whether it is inside it. Symlinks are resolved in all but
+// the last element.
 func (d *Dir) relative(path string) (relative string, inside bool) {
 	dir, err := Resolve(filepath.Dir(path))
 	if err == nil {
@@ -101,8 +103,8 @@ func (d *Dir) relative(path string) (relative string, inside bool) {
 	return relative, err == nil && filepath.IsLocal(relative)
 }
 
-// RemoveCertificate removes from the data directory what SaveCertificate has kept. pg_rewind fails at a file that it may not write,
-// and at a link.
+// RemoveCertificate removes the files saved by SaveCertificate from the data directory, because pg_rewind fails on
+// read-only files and on symlinks.
 func (d *Dir) RemoveCertificate(files pg.ConfigFiles) error {
 	return d.withSavedCertificate(d.Path, files, func(_, path, target string) error {
 		return errors.Join(d.removeIfThere(path), d.removeIfThere(target))
@@ -116,7 +118,7 @@ func (d *Dir) removeIfThere(path string) error {
 	return nil
 }
 
-// RestoreCertificate puts what SaveCertificate has kept into the data directory again.
+// RestoreCertificate copies the files saved by SaveCertificate back into the data directory.
 func (d *Dir) RestoreCertificate(files pg.ConfigFiles) error {
 	return d.restoreCertificateTo(d.Path, files)
 }
@@ -131,8 +133,8 @@ func (d *Dir) restoreCertificateTo(dir string, files pg.ConfigFiles) error {
 	})
 }
 
-// withSavedCertificate calls fn with each file that SaveCertificate has kept, and with two places in a data directory: the one that
-// the setting names, and the one of the file. They differ if the first is a link.
+// withSavedCertificate calls fn for each file saved by SaveCertificate, with two paths in dir: the one that the setting
+// names, and that of the actual file. They differ if the former is a symlink.
 func (d *Dir) withSavedCertificate(dir string, files pg.ConfigFiles, fn func(saved, path, target string) error) error {
 	for name, relative := range d.certificateFiles(files) {
 		saved, target := filepath.Join(d.savedCertificateDir(), name), relative
@@ -140,7 +142,7 @@ func (d *Dir) withSavedCertificate(dir string, files pg.ConfigFiles, fn func(sav
 			continue
 		}
 		text, _, err := d.User.ReadFile(saved + targetSuffix)
-		if filepath.IsLocal(string(text)) { // PostgreSQL's user could have written it
+		if filepath.IsLocal(string(text)) { // untrusted: PostgreSQL's user could have written it
 			target = string(text)
 		}
 		if err == nil {
@@ -155,8 +157,10 @@ func (d *Dir) withSavedCertificate(dir string, files pg.ConfigFiles, fn func(sav
 
 func (d *Dir) forgetCertificate() error { return d.User.WithRoot().RemoveAll(d.savedCertificateDir()) }
 
-// copyPrivately copies a link, or a file for PostgreSQL's user alone. A key of root's may be readable by a group, and one of that user
-// must not.
+// copyPrivately copies a symlink as is, or a regular file with access for PostgreSQL's user only. PostgreSQL accepts a
+// group-readable key only if it is owned by root.
+//
+// See https://www.postgresql.org/docs/current/ssl-tcp.html.
 func (d *Dir) copyPrivately(from, to string) error {
 	content, regular, err := d.User.ReadFile(from)
 	switch {

@@ -83,8 +83,7 @@ func (d *Dir) writeIfChanged(path string, content []byte) error {
 	return d.User.WriteFile(path, content)
 }
 
-// SetSignalFile creates or removes a file such as standby.signal, which PostgreSQL looks for
-// when it starts.
+// SetSignalFile creates or removes a signal file such as standby.signal, which PostgreSQL checks for at startup.
 func (d *Dir) SetSignalFile(signal string, present bool) error {
 	if present {
 		return d.writeIfChanged(signal, nil)

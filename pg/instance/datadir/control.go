@@ -19,8 +19,9 @@ func (d *Dir) ReadControl(ctx context.Context) (pg.ControlData, error) {
 	return d.ReadControlIn(ctx, d.Path)
 }
 
-// ReadControlIn reads the control file of another data directory of the same major version. It
-// tries again when the server was writing the file at that moment.
+// ReadControlIn reads the control file of the data directory dir, which must have the same major version. It retries a
+// checksum mismatch, which occurs if the server is writing the file concurrently. It returns fs.ErrNotExist if the file
+// is missing, and pg.ErrControlDamaged if the mismatch persists.
 func (d *Dir) ReadControlIn(ctx context.Context, dir string) (pg.ControlData, error) {
 	path := filepath.Join(dir, "global", "pg_control")
 	for tries := 1; ; tries++ {
@@ -54,7 +55,7 @@ func (d *Dir) ReadControlIn(ctx context.Context, dir string) (pg.ControlData, er
 
 const controlTries = 10
 
-// dumpControl reads a control file through pg_controldata, for formats that pg does not know.
+// dumpControl reads a control file with pg_controldata, for formats that package pg does not support.
 func (d *Dir) dumpControl(ctx context.Context, dir string) (pg.ControlData, error) {
 	var out, complaints bytes.Buffer
 	err := d.Run(ctx, program.Command{Program: "pg_controldata", Args: []string{"-D", dir}, Stdout: &out, Line: func(text string) bool {

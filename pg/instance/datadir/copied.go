@@ -29,8 +29,8 @@ func (d *Dir) LabelStart() (pg.LSN, error) {
 	return pg.ParseLSN(string(match[1]))
 }
 
-// nextWAL returns the beginning of the segment with which a standby would begin to receive WAL. That is the last of those that
-// it has without a gap, because nobody knows whether it is complete.
+// nextWAL returns the start of the segment from which a standby would begin streaming. That is the last of its
+// contiguous segments, because that segment may be incomplete.
 func (d *Dir) nextWAL(control pg.ControlData, labelled bool) (pg.LSN, error) {
 	at := control.CheckpointRedo
 	if labelled {
@@ -60,7 +60,8 @@ func (d *Dir) nextWAL(control pg.ControlData, labelled bool) (pg.LSN, error) {
 	}
 }
 
-// beginsAt reports whether a segment has the WAL that its name says. PostgreSQL gives old segments the names of coming ones.
+// beginsAt reports whether the first page of a segment has the address at. PostgreSQL recycles old segments under
+// future names, so the name alone is not sufficient.
 func (d *Dir) beginsAt(name string, at pg.LSN) bool {
 	file, err := d.User.OpenRegular(filepath.Join(d.Path, "pg_wal", name))
 	if err != nil {
@@ -75,8 +76,8 @@ func (d *Dir) beginsAt(name string, at pg.LSN) bool {
 // errIncomplete is returned for a data directory that lacks files, or shares them with another server.
 var errIncomplete = errors.New("the copy is not complete")
 
-// CheckCopied returns an error if a data directory that was copied here has its WAL or its tablespaces in places that are missing, or that
-// another server of this host uses.
+// CheckCopied returns an error if the WAL directory or a tablespace of a pre-seeded data directory is missing, or is in
+// use by another server on this host.
 func (d *Dir) CheckCopied() error {
 	if _, err := d.User.ReadDir(filepath.Join(d.Path, "pg_wal")); err != nil {
 		return fmt.Errorf("%w: %w", errIncomplete, err)
@@ -118,7 +119,8 @@ func (d *Dir) checkWAL(wal string) error {
 	return nil
 }
 
-// copiedTablespaces returns the directories of the tablespaces. PostgreSQL makes the links anew from tablespace_map, if that exists.
+// copiedTablespaces returns the tablespace directories. If tablespace_map exists, it takes precedence, because
+// PostgreSQL recreates the symlinks from it.
 func (d *Dir) copiedTablespaces() (places []string, err error) {
 	text, exists, err := d.User.ReadFile(filepath.Join(d.Path, "tablespace_map"))
 	if err != nil {
@@ -139,13 +141,14 @@ func (d *Dir) copiedTablespaces() (places []string, err error) {
 	return places, err
 }
 
-// UseCopied makes a stopped data directory this node's standby that was copied here. The marker is written last: if that is
-// interrupted, it has to be called again. term is set for a primary's directory that can follow the primary of that term as it is.
+// UseCopied turns a stopped, pre-seeded data directory into this node's standby. The marker is written last, so an
+// interrupted call must be repeated. term is nonzero for a primary's directory that can follow the primary of that term
+// without a rewind.
 func (d *Dir) UseCopied(generation, term uint64, control pg.ControlData) error {
 	if err := d.SetSignalFile(filepath.Join(d.Path, StandbySignal), true); err != nil {
 		return err
 	}
-	// Those of the server from which the copy was made.
+	// These files belong to the source server.
 	for _, name := range []string{"recovery.signal", "postmaster.pid"} {
 		if err := d.User.Remove(filepath.Join(d.Path, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err

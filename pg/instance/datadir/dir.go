@@ -27,34 +27,34 @@ type Config struct {
 	// Cluster and Node are written into the marker of the data directory.
 	Cluster string
 	Node    string
-	// Path is the data directory. Symbolic links are resolved (see Resolve).
+	// Path is the path of the data directory, with symbolic links resolved (see Resolve).
 	Path string
 	// StateDir is ramd's own directory, for state files, sockets and password files.
 	StateDir string
 	// Major is PostgreSQL's major version.
 	Major int
-	// SuperuserPassword returns the password that Init gives to the role pg.Superuser. pg.OwnSuperuser has
-	// the same.
+	// SuperuserPassword returns the password that Init sets for the role pg.Superuser. pg.OwnSuperuser has the same
+	// password.
 	SuperuserPassword func() string
 	// Runner runs PostgreSQL's programs.
 	program.Runner
 	Logger zerolog.Logger
-	// Step is called with the name of each step of a change before the step begins. Tests kill
-	// the process there. It may be nil.
+	// Step, if not nil, is called with the name of each step of a change, before the step begins. Tests use it to kill
+	// the process at that point.
 	Step func(name string)
 }
 
-// Dir is one data directory. Its methods may be called concurrently.
+// Dir is one data directory. Its methods are safe for concurrent use.
 type Dir struct {
 	Config
 
 	// changing is held while the data directory is written, built or renamed.
 	changing  sync.Mutex
-	buildLock *os.File // keeps other processes from building; nil while nothing is built
-	retain    *Build   // says whether the replaced directory is kept for good; guarded by changing
+	buildLock *os.File // excludes builds by other processes; nil when no build is in progress
+	retain    *Build   // the build being installed, for its Retain field; guarded by changing
 }
 
-// New returns a data directory. It touches nothing.
+// New returns a Dir for c. It does not access the file system.
 func New(c Config) *Dir {
 	if c.Step == nil {
 		c.Step = func(string) {}
@@ -62,14 +62,15 @@ func New(c Config) *Dir {
 	return &Dir{Config: c}
 }
 
-// Locked runs fn while no other method changes the data directory.
+// Locked runs fn while holding the lock that serializes changes to the data directory.
 func (d *Dir) Locked(fn func() error) error {
 	d.changing.Lock()
 	defer d.changing.Unlock()
 	return fn()
 }
 
-// Change is like Locked, but first finishes an interrupted swap.
+// Change is like Locked, but first finishes an interrupted swap. It returns ErrBuilding if another process is building
+// a data directory.
 func (d *Dir) Change(fn func() error) error {
 	return d.Locked(func() error {
 		if err := d.finishSwap(); err != nil {
@@ -80,21 +81,21 @@ func (d *Dir) Change(fn func() error) error {
 }
 
 var (
-	// ErrForeign is returned when the path of the data directory holds something else.
+	// ErrForeign is returned when the path is neither empty nor a PostgreSQL data directory.
 	ErrForeign = errors.New("is not empty and is not a PostgreSQL data directory")
-	// ErrExists is returned by Init when there is a data directory already.
+	// ErrExists is returned by Init when a data directory already exists.
 	ErrExists = errors.New("already holds a PostgreSQL cluster")
 	// ErrWrongSystem is returned for a server or data directory of another cluster. ram does
 	// not touch it.
 	ErrWrongSystem = errors.New("belongs to another cluster")
 	// ErrRunning is returned when a server runs on a data directory that must not be in use.
 	ErrRunning = errors.New("a server runs on the data directory")
-	// ErrPlace is returned when the data directory cannot be renamed, which replacing it needs.
+	// ErrPlace is returned when the data directory cannot be renamed, and therefore cannot be replaced.
 	ErrPlace = errors.New("cannot hold a data directory that ram replaces as a whole")
 )
 
-// Resolve returns an absolute path without symbolic links, as far as the path exists. A data
-// directory is renamed later, and that must not rename a link to it.
+// Resolve returns an absolute path in which the symbolic links of all existing elements are resolved. A data directory
+// may be renamed later, and the rename must apply to the directory rather than to a link to it.
 func Resolve(path string) (string, error) {
 	if path == "" {
 		return "", errors.New("no data directory is given; set data_dir")
@@ -119,11 +120,12 @@ func Resolve(path string) (string, error) {
 	return path, nil
 }
 
-// ErrBuilding is returned when another process builds a data directory here.
+// ErrBuilding is returned when another process is building a data directory at the same path.
 var ErrBuilding = errors.New("another ramd is building a data directory here")
 
-// Lock locks a directory for this process. The kernel releases the lock when the process ends,
-// so a lock that can be taken proves that no other process builds there.
+// Lock takes an exclusive lock on a directory; close the returned file to release it. It returns ErrBuilding if the
+// lock is already held. The kernel releases the lock when its holder exits, so acquiring it proves that no other
+// process is building there.
 func Lock(as sysuser.User, path string) (*os.File, error) {
 	dir, err := as.OpenDir(path)
 	if err != nil {
@@ -139,7 +141,7 @@ func Lock(as sysuser.User, path string) (*os.File, error) {
 	return dir, nil
 }
 
-// CheckStopped returns ErrRunning if a PostgreSQL process works on the data directory.
+// CheckStopped returns ErrRunning if any PostgreSQL process is using the data directory.
 func (d *Dir) CheckStopped() error {
 	found, err := guard.Processes(d.Path)
 	if err != nil {
@@ -170,7 +172,7 @@ func (d *Dir) checkPlace() error {
 	return d.User.CheckReach(parent)
 }
 
-// TryPlace finds out whether a data directory can be made at Path. It leaves nothing behind.
+// TryPlace returns an error if a data directory cannot be created at Path. It leaves no files behind.
 func (d *Dir) TryPlace() error {
 	parent := filepath.Dir(d.Path)
 	for {
@@ -205,14 +207,15 @@ func unescapeMount(s string) string {
 	return strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace(s)
 }
 
-// WrongSystem returns an ErrWrongSystem with the two system identifiers. what names the server
-// or directory.
+// WrongSystem returns an error that wraps ErrWrongSystem and includes both system identifiers. The argument what names
+// the server or directory.
 func WrongSystem(what string, have, want pg.SystemID) error {
 	return fmt.Errorf("%s %w: its system identifier is %s and not %s", what, ErrWrongSystem, have, want)
 }
 
-// IsReplaceableDamage reports whether a copy of the given generation may replace the data directory although Describe
-// failed with err: a file is missing, or the marker identifies the directory as an earlier copy of this node.
+// IsReplaceableDamage reports whether a clone of the given generation may replace the data directory although Describe
+// failed with err. That is the case if a file is missing, or if the marker identifies the directory as an earlier
+// generation of this node.
 func (d *Dir) IsReplaceableDamage(err error, generation uint64) bool {
 	if err == nil {
 		return false
@@ -221,9 +224,9 @@ func (d *Dir) IsReplaceableDamage(err error, generation uint64) bool {
 	return errors.Is(err, fs.ErrNotExist) || own != 0 && own < generation
 }
 
-// CheckReplaceable reports whether the data directory already is the copy of this generation.
-// It returns an error if the directory must not be replaced: it is no data directory, or it
-// belongs to another cluster than system.
+// CheckReplaceable reports whether the data directory already has the given generation. It returns an error if the
+// directory must not be replaced: ErrForeign if it is not a data directory, and ErrWrongSystem if its system identifier
+// is not system.
 func (d *Dir) CheckReplaceable(ctx context.Context, generation uint64, system pg.SystemID) (done bool, err error) {
 	state, err := StateOf(d.User, d.Path)
 	if err != nil || state == pg.DirAbsent {

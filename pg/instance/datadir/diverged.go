@@ -16,8 +16,9 @@ import (
 	"github.com/ramhq/ram/pg/instance/program"
 )
 
-// HistoryIn returns the history of the timeline that a data directory is on. The control file has that
-// timeline only after the first checkpoint, so the end of recovery counts too.
+// HistoryIn returns the history of the current timeline of the data directory dir. The checkpoint in the control file
+// has a new timeline only after the first checkpoint on it, so the timeline of the minimum recovery point is considered
+// too.
 func (d *Dir) HistoryIn(ctx context.Context, dir string) (pg.TimelineHistory, error) {
 	control, err := d.ReadControlIn(ctx, dir)
 	if err != nil {
@@ -38,8 +39,8 @@ func (d *Dir) readHistory(dir string, timeline pg.Timeline) (pg.TimelineHistory,
 	return pg.ParseTimelineHistory(timeline, string(text))
 }
 
-// Diverged returns what a data directory has written since its history has parted from another one. It
-// has no transactions if nothing is lost without that WAL.
+// Diverged summarizes the WAL that the data directory dir has written since its history diverged from other. If the
+// result has no transactions, that WAL can be discarded without loss.
 func (d *Dir) Diverged(ctx context.Context, dir string, other pg.TimelineHistory) (pg.DivergedWAL, error) {
 	own, err := d.HistoryIn(ctx, dir)
 	if err != nil {
@@ -58,7 +59,8 @@ func (d *Dir) Diverged(ctx context.Context, dir string, other pg.TimelineHistory
 	return dump.DivergedWAL, nil
 }
 
-// DumpWAL has pg_waldump read the WAL of a timeline from a position on, up to where it ends.
+// DumpWAL runs pg_waldump on one timeline, from the given position to the end of valid WAL, and adds the records to
+// dump. It returns an error only if ctx is done or pg_waldump is missing.
 func (d *Dir) DumpWAL(ctx context.Context, dir string, from pg.Switchpoint, dump *pg.WALDump) error {
 	in, out := io.Pipe()
 	read := make(chan struct{})
@@ -79,11 +81,11 @@ func (d *Dir) DumpWAL(ctx context.Context, dir string, from pg.Switchpoint, dump
 	if ctx.Err() != nil || errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("read the WAL of %s: %w", dir, err)
 	}
-	return nil // pg_waldump always ends with an error, because no valid record follows the last one
+	return nil // pg_waldump always fails at the end of WAL, where no valid record follows
 }
 
-// KeepWAL copies WAL that only this node has, with the history of its timeline, from a data directory into
-// a directory beside Path. ram never removes that by itself. It does nothing if the WAL is kept already.
+// KeepWAL copies diverged WAL and the timeline history files from the data directory dir to a new directory next to
+// Path, which ram never removes automatically. It does nothing if that WAL has already been preserved.
 func (d *Dir) KeepWAL(ctx context.Context, dir string, wal pg.DivergedWAL, why string) error {
 	kept, err := d.Kept()
 	if err != nil || slices.ContainsFunc(kept, func(k pg.KeptFiles) bool {
@@ -118,10 +120,10 @@ func (d *Dir) KeepWAL(ctx context.Context, dir string, wal pg.DivergedWAL, why s
 	return d.User.SyncDir(filepath.Dir(path))
 }
 
-// unfinishedWAL is the directory in which KeepWAL works.
+// unfinishedWAL is the staging directory of KeepWAL.
 func (d *Dir) unfinishedWAL() string { return d.Path + keptWAL + "new" }
 
-// copyWAL copies the segments with the given WAL, and all histories.
+// copyWAL copies the segments that contain wal, and all timeline history files.
 func (d *Dir) copyWAL(dir, to string, wal pg.DivergedWAL, segmentSize int64) error {
 	entries, err := d.User.ReadDir(filepath.Join(dir, "pg_wal"))
 	if err != nil {
@@ -133,7 +135,7 @@ func (d *Dir) copyWAL(dir, to string, wal pg.DivergedWAL, segmentSize int64) err
 			continue
 		}
 		begin := file.StartLSN(segmentSize)
-		// PostgreSQL prepares segments that follow the end of the WAL.
+		// PostgreSQL preallocates segments beyond the end of WAL.
 		if file.Kind != pg.TimelineHistoryFile && (begin+pg.LSN(segmentSize) <= wal.From || begin > wal.To) {
 			continue
 		}

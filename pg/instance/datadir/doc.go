@@ -1,3 +1,3 @@
-// Package datadir is the data directory of one PostgreSQL server: its configuration
-// files, whose it is, and how a new one is built beside it and swapped in.
+// Package datadir manages the data directory of one PostgreSQL server: its configuration files, its ownership marker,
+// and its crash-safe replacement with a newly built directory.
 package datadir

@@ -12,11 +12,11 @@ import (
 	"github.com/ramhq/ram/pg/instance/program"
 )
 
-// FormerConfigDir is the directory of ramd's in which the configuration files are kept that were in the data directory before ram took
-// its server over. They are not in the data directory, where a new copy of the data would replace them.
+// FormerConfigDir returns the directory that holds the server's configuration files from before its adoption. It is in
+// StateDir, because a clone would overwrite anything in the data directory.
 func (d *Dir) FormerConfigDir() string { return filepath.Join(d.StateDir, "before-ram") }
 
-// ConfigNames returns the names of the configuration files that are in the data directory and that ramd would replace.
+// ConfigNames returns the names of the existing configuration files in the data directory that ramd would overwrite.
 func (d *Dir) ConfigNames() (names []string, err error) {
 	for _, file := range configTexts(&pg.ConfigFiles{}) {
 		_, err := d.User.Lstat(filepath.Join(d.Path, file.name))
@@ -31,8 +31,8 @@ func (d *Dir) ConfigNames() (names []string, err error) {
 	return names, nil
 }
 
-// Adopt makes a data directory ram's that somebody else has made: it keeps a copy of the configuration files, and then writes
-// the marker. The server may be running.
+// Adopt places an existing data directory under ram's management: it saves the named configuration files in
+// FormerConfigDir and then writes the marker. The server may be running.
 func (d *Dir) Adopt(names []string, generation uint64) error {
 	return d.Locked(func() error {
 		if err := d.keepFormer(names); err != nil {
@@ -42,12 +42,12 @@ func (d *Dir) Adopt(names []string, generation uint64) error {
 	})
 }
 
-// keepFormer copies files of the data directory to FormerConfigDir, all or none.
+// keepFormer atomically copies the named files from the data directory to FormerConfigDir.
 func (d *Dir) keepFormer(names []string) error {
 	if err := d.PrepareState(); err != nil {
 		return err
 	}
-	own := d.User.WithRoot() // the directory is ramd's, even if the data are where root does nothing
+	own := d.User.WithRoot() // the directory is ramd's, even if root privileges are not used for the data directory
 	dir := d.FormerConfigDir() + ".new"
 	if err := errors.Join(own.RemoveAll(dir), own.MakeDir(dir)); err != nil {
 		return err
@@ -57,7 +57,7 @@ func (d *Dir) keepFormer(names []string) error {
 			return err
 		}
 	}
-	if err := errors.Join(d.User.SyncDir(dir), own.RemoveAll(d.FormerConfigDir())); err != nil { // of an attempt that failed
+	if err := errors.Join(d.User.SyncDir(dir), own.RemoveAll(d.FormerConfigDir())); err != nil { // left by a failed attempt
 		return err
 	}
 	if err := own.Rename(dir, d.FormerConfigDir()); err != nil {
@@ -66,8 +66,8 @@ func (d *Dir) keepFormer(names []string) error {
 	return program.User{}.SyncDir(d.StateDir)
 }
 
-// FormerConfig returns where a configuration file is that the server had before ram took it over. It was replaced if its own path is
-// one that ramd writes.
+// FormerConfig returns the current location of the configuration file that was at path before the adoption. replaced
+// reports whether ramd overwrites path, in which case the original is in FormerConfigDir.
 func (d *Dir) FormerConfig(path string) (former string, replaced bool) {
 	dir, err := Resolve(filepath.Dir(path))
 	isAt := func(file configText) bool { return file.name == filepath.Base(path) }
@@ -77,11 +77,12 @@ func (d *Dir) FormerConfig(path string) (former string, replaced bool) {
 	return filepath.Join(d.FormerConfigDir(), filepath.Base(path)), true
 }
 
-// GiveBack undoes Adopt and all that was written since: names are the configuration files that were there before.
+// GiveBack rolls back Adopt and all later configuration changes. names lists the configuration files that existed
+// before the adoption. It does nothing if the directory has no marker.
 func (d *Dir) GiveBack(names []string) error {
 	return d.Locked(func() error {
 		if _, marked, err := ReadMarker(d.User, d.Path); err != nil || !marked {
-			return err // an interrupted call has done it, and the files may have been changed since
+			return err // an earlier call completed the rollback, and the files may have been edited since
 		}
 		for _, file := range configTexts(&pg.ConfigFiles{}) {
 			path := filepath.Join(d.Path, file.name)

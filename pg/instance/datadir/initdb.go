@@ -14,16 +14,17 @@ import (
 type InitOptions struct {
 	// Generation is written into the marker.
 	Generation uint64
-	// Locale is passed to initdb. If it is empty, initdb gets C.UTF-8 where the system has it,
-	// otherwise C.
+	// Locale is passed to initdb. The default is C.UTF-8 if the system has it, and C otherwise.
 	Locale string
 	// Files replace the configuration files that initdb writes.
 	Files pg.ConfigFiles
 }
 
-// Init creates a new cluster with initdb, with page checksums, SCRAM passwords and encoding
-// UTF8. It fails with ErrExists or ErrForeign if anything is in the way, except the result of
-// an earlier Init for the same cluster, node and generation.
+// Init creates a new cluster with initdb, with data checksums, SCRAM authentication and UTF8 encoding. It does nothing
+// if an earlier Init succeeded for the same cluster, node and generation. Otherwise it returns ErrExists or ErrForeign
+// if the path is not empty.
+//
+// See https://www.postgresql.org/docs/current/app-initdb.html.
 func (d *Dir) Init(ctx context.Context, o InitOptions) error {
 	return d.Change(func() error {
 		m := Marker{Cluster: d.Cluster, Node: d.Node, Generation: o.Generation}
@@ -36,8 +37,8 @@ func (d *Dir) Init(ctx context.Context, o InitOptions) error {
 	})
 }
 
-// checkFree reports whether an earlier call has created the directory already, and fails if
-// anything else is in the way.
+// checkFree reports whether an earlier call has already created the directory. It returns an error if the path contains
+// anything else.
 func (d *Dir) checkFree(m Marker) (done bool, err error) {
 	state, err := StateOf(d.User, d.Path)
 	if err != nil {
@@ -53,7 +54,7 @@ func (d *Dir) checkFree(m Marker) (done bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	// Later changes of the marker do not matter here.
+	// Later changes to other fields of the marker are irrelevant here.
 	if current.Cluster == m.Cluster && current.Node == m.Node && current.Generation == m.Generation && current.Removed == "" {
 		return true, nil
 	}

@@ -16,9 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Inspect describes the data directory. It changes nothing, with one exception: if ramd was
-// killed between the two renames of a swap, it finishes the swap first. While another method
-// replaces the data directory, Inspect describes what is there at that moment.
+// Inspect describes the data directory. It modifies nothing, except that it first finishes a swap if ramd was killed
+// between the two renames. It does not wait for a concurrent replacement, but describes the state at that moment.
 func (d *Dir) Inspect(ctx context.Context) (pg.DataDirectory, error) {
 	if d.changing.TryLock() {
 		err := d.finishSwap()
@@ -30,7 +29,7 @@ func (d *Dir) Inspect(ctx context.Context) (pg.DataDirectory, error) {
 	return d.Read(ctx)
 }
 
-// Read is Inspect within Change: it does not look for an interrupted swap.
+// Read is like Inspect, but does not check for an interrupted swap. Use it within Change.
 func (d *Dir) Read(ctx context.Context) (pg.DataDirectory, error) {
 	state, err := StateOf(d.User, d.Path)
 	if err != nil {
@@ -42,8 +41,8 @@ func (d *Dir) Read(ctx context.Context) (pg.DataDirectory, error) {
 	return d.Describe(ctx, d.Path)
 }
 
-// StateOf reports what is at a path, as PostgreSQL's user sees it. initdb and pg_basebackup write elsewhere, so a directory
-// that has PG_VERSION is complete.
+// StateOf classifies the contents of path, as seen by PostgreSQL's user. initdb and pg_basebackup write to a staging
+// directory, so a directory that has PG_VERSION is complete.
 func StateOf(as sysuser.User, path string) (pg.DirState, error) {
 	empty, err := as.IsEmptyOrAbsent(path)
 	if err != nil {
@@ -94,7 +93,7 @@ func (d *Dir) Describe(ctx context.Context, dir string) (pg.DataDirectory, error
 	if _, err := d.User.Lstat(filepath.Join(dir, StandbySignal)); err == nil {
 		found.Standby = true
 	}
-	// This comes before the control file, because a server writes that file first and then
+	// Check the label before reading the control file, because the server updates the control file first and then
 	// removes the label.
 	if _, err := d.User.Lstat(filepath.Join(dir, "backup_label")); err == nil {
 		found.BackupLabel = true

@@ -14,17 +14,18 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// These begin the names of the directories beside Path that ram does not remove by itself: data
-// directories that are out of use, and WAL that only this node has.
+// Name infixes of the directories next to Path that ram never removes automatically: retired data directories and
+// diverged WAL.
 const (
 	removedData = ".ram-removed-"
 	keptWAL     = ".ram-wal-"
 )
 
-// removedText is Marker.Removed.
+// removedText formats the value of Marker.Removed.
 func removedText(at time.Time, why string) string { return at.UTC().Format(time.RFC3339) + ": " + why }
 
-// Kept lists what this node has on disk and does not use, the oldest first. The sizes are not set.
+// Kept lists the unused files that this node retains on disk: retired data directories, diverged WAL and leftover
+// tablespaces, oldest first, followed by the directories that await RemoveReplaced. Sizes are not set; see KeptSize.
 func (d *Dir) Kept() ([]pg.KeptFiles, error) {
 	var kept []pg.KeptFiles
 	for _, kind := range []string{removedData, keptWAL} {
@@ -67,8 +68,8 @@ func (d *Dir) Kept() ([]pg.KeptFiles, error) {
 	return kept, err
 }
 
-// RemoveKept removes some of what Kept lists, with the tablespaces of data directories, because an operator
-// wants that. It removes nothing while the node has no other data, and nothing that a running server uses.
+// RemoveKept removes the given entries of Kept at an operator's request, including the tablespaces of data directories.
+// It returns an error if the node has no current data directory, and never removes files that a running server uses.
 func (d *Dir) RemoveKept(paths []string) error {
 	if state, err := StateOf(d.User, d.Path); err != nil || state != pg.DirCluster {
 		return fmt.Errorf("there is no data directory at %s, so what is kept may be the only copy: delete it by hand if nobody needs it", d.Path)
@@ -117,11 +118,11 @@ func (d *Dir) removeKept(path string) error {
 	return d.User.RemoveAll(path)
 }
 
-// isBeside reports whether a path is one of those that ram makes beside the data directory. Others are
-// tablespaces.
+// isBeside reports whether path is one of the directories that ram creates next to the data directory, as opposed to a
+// tablespace.
 func (d *Dir) isBeside(path string) bool { return strings.HasPrefix(path, d.Path+".ram-") }
 
-// placesOf returns the directories of the tablespaces that something kept consists of, or has.
+// placesOf returns the tablespace and WAL directories of an entry of Kept, or the entry itself if it is one.
 func (d *Dir) placesOf(path string) ([]string, error) {
 	if !d.isBeside(path) {
 		return []string{path}, nil
@@ -129,7 +130,8 @@ func (d *Dir) placesOf(path string) ([]string, error) {
 	return placesOutside(d.User, path)
 }
 
-// KeptSize returns the size of something that is kept, with its tablespaces. It reads whole directories.
+// KeptSize returns the size of an entry of Kept, including its tablespaces. It walks the directory trees, so it can be
+// slow.
 func (d *Dir) KeptSize(ctx context.Context, path string) (pg.Bytes, error) {
 	places, err := d.placesOf(path)
 	if err != nil {
@@ -141,7 +143,7 @@ func (d *Dir) KeptSize(ctx context.Context, path string) (pg.Bytes, error) {
 	var size pg.Bytes
 	add := func(_ string, entry fs.DirEntry, err error) error {
 		if errors.Is(err, fs.ErrNotExist) {
-			return nil // it was deleted meanwhile
+			return nil // deleted concurrently
 		}
 		if err != nil || ctx.Err() != nil {
 			return cmp.Or(err, ctx.Err())

@@ -15,8 +15,8 @@ import (
 	"github.com/ramhq/ram/pg/guard"
 )
 
-// leftFile is a state file with the tablespaces that replaced data directories have left on disk: their
-// directories, each with the time.
+// leftFile is the state file that lists the tablespace directories left behind by replaced data directories, each with
+// a timestamp.
 const leftFile = "tablespaces-left.json"
 
 func (d *Dir) leftTablespaces() (map[string]time.Time, error) {
@@ -28,7 +28,7 @@ func (d *Dir) leftTablespaces() (map[string]time.Time, error) {
 	return left, nil
 }
 
-// noteLeft adds tablespaces to those that are left, and takes others off. The caller holds changing.
+// noteLeft adds and removes entries in leftFile. The caller must hold changing.
 func (d *Dir) noteLeft(add, remove []string) error {
 	left, err := d.leftTablespaces()
 	if err != nil {
@@ -45,8 +45,8 @@ func (d *Dir) noteLeft(add, remove []string) error {
 	return d.WriteState(leftFile, left)
 }
 
-// removeTablespaces removes the tablespaces of a replaced data directory whose directories this node has
-// made, or filled when they were empty. Another server of this host may use the others, which are noted.
+// removeTablespaces removes those tablespaces of a replaced data directory whose directories this node created or found
+// empty. The others may be in use by another server on this host, and are recorded in leftFile.
 func (d *Dir) removeTablespaces(dir string) error {
 	links, err := placesOutside(d.User, dir)
 	if err != nil || len(links) == 0 {
@@ -77,14 +77,14 @@ func (d *Dir) removeTablespaces(dir string) error {
 	return d.noteLeft(left, nil)
 }
 
-// removeTablespace removes what servers of this major version have in the directory of a tablespace, or of WAL. The
-// directory goes as well if nothing else is in it, unless it is a mount point.
+// removeTablespace removes the files of this major version from a tablespace or WAL directory. It also removes the
+// directory if that leaves it empty, unless it is a mount point.
 func (d *Dir) removeTablespace(place string) error {
 	version := fmt.Sprintf("PG_%d_", d.Major)
 	wal := d.holdsWAL(place)
 	if wal {
 		if r, taken := ReserveOf(d.User, place); taken > 0 {
-			_ = r.GiveUp() // it only takes space
+			_ = r.GiveUp() // a failure only wastes space
 		}
 	}
 	if err := d.clearTablespace(place, func(name string) bool { return strings.HasPrefix(name, version) || wal && isWAL(name) }); err != nil {
@@ -97,8 +97,8 @@ func (d *Dir) removeTablespace(place string) error {
 	return err
 }
 
-// usedOnHost returns the tablespaces of all servers that run on this host, and of all data directories of
-// this node except one.
+// usedOnHost returns the tablespace and WAL directories of all servers running on this host, and of all of this node's
+// data directories other than except.
 func (d *Dir) usedOnHost(except string) (map[string]bool, error) {
 	used, err := d.TablespacesInUse(except)
 	if err != nil {

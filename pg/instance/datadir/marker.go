@@ -10,18 +10,19 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// MarkerFile is the name of ramd's own file in a data directory. While a new directory is
-// built, the file also stands beside it.
+// MarkerFile is the name of the file in a data directory that holds its Marker. While a new data directory is being
+// built, its parent has one too.
 const MarkerFile = "ram.json"
 
-// Marker says which node a data directory belongs to and how it was made.
+// Marker records which node a data directory belongs to and how it was created.
 type Marker struct {
 	Cluster    string `json:"cluster"`
 	Node       string `json:"node"`
 	Generation uint64 `json:"generation"`
-	// Complete is only set beside a new data directory: it is finished and may be swapped in.
+	// Complete is set only in the marker of the build directory. It means that the new data directory is ready to be
+	// swapped in.
 	Complete bool `json:"complete,omitempty"`
-	// RewoundForTerm is the term for whose primary the directory was rewound last.
+	// RewoundForTerm is the term of the primary to which the directory was last rewound.
 	RewoundForTerm uint64 `json:"rewound_for_term,omitempty"`
 	// RewoundState and RewoundCheckpoint are copied from the control file after the rewind.
 	// They no longer match once a server has run on the directory as a primary.
@@ -29,16 +30,15 @@ type Marker struct {
 	RewoundCheckpoint pg.LSN `json:"rewound_checkpoint,omitempty"`
 	// Restored is where the recovery of a restored directory ended.
 	Restored *Recovered `json:"restored,omitempty"`
-	// Tablespaces are the directories outside of the data directory that a clone fills. They
-	// were empty before.
+	// Tablespaces lists the external directories that a clone populates. They were empty beforehand.
 	Tablespaces []string `json:"tablespaces,omitempty"`
-	// Removed is the time and reason for which ram no longer uses the directory, and keeps it.
+	// Removed holds the time at which the directory was retired and the reason, as "RFC 3339 time: reason".
 	Removed string `json:"removed,omitempty"`
 	// Diverged is the WAL in the directory that no other server has.
 	Diverged *pg.DivergedWAL `json:"diverged,omitempty"`
 }
 
-// made reports whether ramd has made the data directory with this marker for this node.
+// made reports whether m marks a data directory of this node.
 func (d *Dir) made(m Marker) bool { return m.Cluster == d.Cluster && m.Node == d.Node }
 
 // OwnGeneration returns the generation in the marker of the data directory, or zero if the marker is unreadable or
@@ -77,7 +77,7 @@ func (d *Dir) WriteMarker(dir string, m Marker) error {
 	return nil
 }
 
-// Recovered is where a recovery has ended.
+// Recovered is the point at which a recovery ended.
 type Recovered struct {
 	// LSN is the end of the last replayed record, where Timeline begins.
 	LSN pg.LSN `json:"lsn"`

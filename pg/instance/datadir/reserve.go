@@ -12,8 +12,8 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// Reserve is a file that keeps space on a file system, to be given up when PostgreSQL needs it. The file is beside a
-// directory and not inside, so that no copy of the data contains it. The zero Reserve is none.
+// Reserve is a file that reserves space on a file system, to be freed when PostgreSQL needs it. The file is next to a
+// directory rather than inside it, so that clones and backups do not include it. The zero value means no reserve.
 type Reserve struct {
 	Path string
 	as   sysuser.User
@@ -21,8 +21,8 @@ type Reserve struct {
 
 const reserveSuffix = ".ram-reserve"
 
-// ReserveOf returns the reserve of a data directory or of its pg_wal, and the space that it takes
-// now. It is zero if the directory is a mount point: what is beside it is on another file system.
+// ReserveOf returns the reserve for a data directory or its pg_wal, and the space that it currently occupies. It
+// returns the zero Reserve if dir is a mount point, because a sibling file would be on another file system.
 func ReserveOf(as sysuser.User, dir string) (r Reserve, taken pg.Bytes) {
 	dir, err := filepath.EvalSymlinks(dir)
 	var inside, beside, file unix.Stat_t
@@ -39,8 +39,8 @@ func ReserveOf(as sysuser.User, dir string) (r Reserve, taken pg.Bytes) {
 	return r, taken
 }
 
-// Make takes space for the reserve. It fails on a file system that cannot promise space without
-// writing to it, and then takes none.
+// Make allocates size bytes with fallocate(2). If that fails, for example because the file system does not support it,
+// Make removes the file and returns an error.
 func (r Reserve) Make(size int64) error {
 	file, err := r.as.OpenOrCreate(r.Path)
 	if err != nil {
@@ -53,7 +53,7 @@ func (r Reserve) Make(size int64) error {
 	return nil
 }
 
-// GiveUp frees the space. It is no error if there is no reserve.
+// GiveUp frees the reserved space. It does nothing if the file does not exist.
 func (r Reserve) GiveUp() error {
 	if err := r.as.Remove(r.Path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("give up reserved disk space: %w", err)

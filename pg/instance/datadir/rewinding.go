@@ -9,9 +9,9 @@ import (
 
 const rewindFile = "rewinding.json"
 
-// RewindNote is a state file that exists while pg_rewind may have changed the directory. Before
-// and After are the generations of the directory before and after the rewind, and Term is the
-// term that it is rewound for. Both servers have the same SystemID.
+// RewindNote is the content of a state file that exists while pg_rewind may have modified the directory. Before and
+// After are the generations of the directory before and after the rewind, and Term is the term of the source primary.
+// SystemID is common to both servers.
 type RewindNote struct {
 	Before   uint64      `json:"before"`
 	After    uint64      `json:"after"`
@@ -27,7 +27,7 @@ func (d *Dir) Rewinding(mark Marker) (note RewindNote, is bool, err error) {
 		return note, true, err
 	}
 	if is && note == (RewindNote{}) {
-		return note, true, nil // the file is damaged, and there is none without a rewind
+		return note, true, nil // the file is damaged, but it exists only during a rewind
 	}
 	own := d.made(mark)
 	replaced := own && mark.Generation != note.Before && mark.Generation != note.After
@@ -35,8 +35,8 @@ func (d *Dir) Rewinding(mark Marker) (note RewindNote, is bool, err error) {
 	return note, is && !replaced && !finished, nil
 }
 
-// BeginRewind writes, durably, the note that a rewind for a term begins. It also clears the
-// term in the marker, so that a marker with the new term proves that the rewind is finished.
+// BeginRewind durably records that a rewind for term is starting. It also clears the term in the marker, so that a
+// marker with the new term proves that the rewind has finished.
 func (d *Dir) BeginRewind(generation, term uint64, system pg.SystemID) error {
 	mark, _, err := ReadMarker(d.User, d.Path)
 	if err != nil {
@@ -51,12 +51,12 @@ func (d *Dir) BeginRewind(generation, term uint64, system pg.SystemID) error {
 	return d.WriteState(rewindFile, RewindNote{Before: mark.Generation, After: generation, Term: term, SystemID: system})
 }
 
-// CancelRewind removes the note of a rewind that has changed nothing.
+// CancelRewind removes the RewindNote of a rewind that has modified nothing.
 func (d *Dir) CancelRewind() error { return d.removeState(rewindFile) }
 
-// EndRewind turns the rewound directory into this node's standby. pg_rewind has copied the
-// primary's configuration, certificate and marker, so it writes this node's own, with the tablespaces as before. The note is
-// removed last.
+// EndRewind turns the rewound directory into this node's standby. pg_rewind has copied the primary's configuration,
+// certificate and marker, so EndRewind restores this node's own, with the given tablespaces in the marker. The
+// RewindNote is removed last.
 func (d *Dir) EndRewind(ctx context.Context, generation, term uint64, files pg.ConfigFiles, tablespaces []string) error {
 	files.Standby = true
 	if err := errors.Join(d.writeConfigTo(d.Path, files), d.RestoreCertificate(files)); err != nil {

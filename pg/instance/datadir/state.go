@@ -20,8 +20,8 @@ func (d *Dir) SocketDir() string { return filepath.Join(d.StateDir, "run") }
 // so the name is quoted: it may contain a comma or a space.
 func (d *Dir) SocketDirSetting() string { return pg.QuoteListItem(d.SocketDir()) }
 
-// PrepareState creates the directories below StateDir. PostgreSQL's user owns SocketDir, and
-// may pass through StateDir but not read it.
+// PrepareState creates the directories below StateDir. PostgreSQL's user owns SocketDir, and may traverse StateDir but
+// not list it.
 func (d *Dir) PrepareState() error {
 	if err := os.MkdirAll(d.StateDir, 0o700); err != nil {
 		return fmt.Errorf("create ramd's directory: %w", err)
@@ -37,8 +37,8 @@ func (d *Dir) PrepareState() error {
 	return d.User.CheckReach(d.SocketDir())
 }
 
-// CheckStatePlace returns an error if PostgreSQL's user could replace StateDir or what is in it. That directory has the cluster's
-// secrets, and root makes nothing for the user in such a place.
+// CheckStatePlace returns an error if PostgreSQL's user could replace StateDir or its contents. The directory holds the
+// cluster's secrets, and ramd does not use root privileges in a location that this user controls.
 func (d *Dir) CheckStatePlace() error {
 	if !d.User.Decides(d.SocketDir()) {
 		return nil
@@ -60,8 +60,8 @@ func (d *Dir) WriteState(name string, value any) error {
 	return ramd.WriteFile(filepath.Join(d.StateDir, name), append(text, '\n'))
 }
 
-// ReadState reads a state file. It returns false if there is none. A damaged file leaves value as it is: the node must
-// not stay down for it, and it is written again.
+// ReadState decodes a state file into value, and reports whether the file exists. Malformed JSON is not an error and
+// leaves value unchanged: the file will be rewritten, and must not keep the node down.
 func (d *Dir) ReadState(name string, value any) (bool, error) {
 	path := filepath.Join(d.StateDir, name)
 	text, err := os.ReadFile(path)

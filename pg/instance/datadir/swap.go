@@ -9,8 +9,8 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// swapIn renames the old data directory and gives its name to the new one. ramd may be killed
-// after any step: DESIGN.md says why the order makes that safe.
+// swapIn renames the old data directory and moves the new one into place. ramd may be killed after any step; DESIGN.md
+// explains why the order is safe.
 func (d *Dir) swapIn(m Marker) error {
 	m.Complete = true
 	d.Step("new directory built")
@@ -33,7 +33,6 @@ func (d *Dir) swapIn(m Marker) error {
 	return d.moveIn()
 }
 
-// moveAside gives the old data directory another name.
 func (d *Dir) moveAside() error {
 	aside, err := d.asideName()
 	if err != nil {
@@ -50,7 +49,7 @@ func (d *Dir) moveAside() error {
 	return nil
 }
 
-// moveIn gives the new data directory its name. The rename replaces an empty directory there.
+// moveIn renames the new data directory to Path, replacing an empty directory if there is one.
 func (d *Dir) moveIn() error {
 	if err := d.User.Rename(d.buildData(), d.Path); err != nil {
 		return fmt.Errorf("rename the new data directory: %w", err)
@@ -65,9 +64,8 @@ func (d *Dir) moveIn() error {
 	return d.discardBuild()
 }
 
-// finishSwap finishes a swap that was interrupted after the old data directory was renamed. If
-// a build was interrupted earlier, it kills the programs that still write. The caller holds
-// changing.
+// finishSwap finishes a swap that was interrupted after the old data directory was renamed. If a build was interrupted
+// at an earlier stage, it kills the processes that are still writing. The caller must hold changing.
 func (d *Dir) finishSwap() error {
 	if _, err := d.User.Lstat(d.buildDir()); errors.Is(err, os.ErrNotExist) {
 		return nil
@@ -83,7 +81,7 @@ func (d *Dir) finishSwap() error {
 	}
 	if !marked {
 		if d.checkOwnBuild() != nil {
-			return nil // not ram's: an error only when something is built here
+			return nil // not ram's; this is an error only when a build starts
 		}
 		return d.discardBuild() // ramd was killed right after creating or before removing it
 	}

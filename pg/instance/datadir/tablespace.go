@@ -14,9 +14,8 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// PlaceTablespaces returns a function that chooses the directory of each tablespace of a new
-// data directory. It is the location at the source or, if that is in use on this host, a new
-// directory beside it.
+// PlaceTablespaces returns a function that chooses the directory for each tablespace of a new data directory: the same
+// location as on the source or, if that is in use on this host, a new directory next to it.
 func (d *Dir) PlaceTablespaces(generation uint64) func(location string) string {
 	taken := map[string]bool{}
 	return func(location string) string {
@@ -32,7 +31,8 @@ func (d *Dir) PlaceTablespaces(generation uint64) func(location string) string {
 	}
 }
 
-// isUnknown reports whether the user may not see what is at a path. It will be told when it is to use it.
+// isUnknown reports whether PostgreSQL's user lacks permission to stat path. The error is reported later, when the path
+// is used.
 func (d *Dir) isUnknown(path string) bool {
 	_, err := d.User.WithoutRoot().Lstat(path)
 	return errors.Is(err, fs.ErrPermission)
@@ -46,8 +46,8 @@ func (d *Dir) isFree(path string) bool {
 // chosenPlace matches the end of the paths that PlaceTablespaces creates.
 var chosenPlace = regexp.MustCompile(`[./]ram-[^/.]+-[0-9.]+$`)
 
-// besideTablespace returns the beginning of a path beside a tablespace. If that is a mount
-// point the path is inside, to stay on the same file system.
+// besideTablespace returns the prefix for a path next to a tablespace. If the tablespace is a mount point, the path is
+// inside it, to stay on the same file system.
 func (d *Dir) besideTablespace(location string) string {
 	location = chosenPlace.ReplaceAllString(location, "")
 	if mounted, err := isMountPoint(location); mounted && err == nil {
@@ -56,8 +56,8 @@ func (d *Dir) besideTablespace(location string) string {
 	return location + ".ram-"
 }
 
-// MakeTablespaces creates the directories for the tablespaces of a clone. It returns the arguments with which
-// pg_basebackup uses them.
+// MakeTablespaces creates the tablespace directories for a clone. places maps source locations to local ones. It
+// returns the corresponding arguments for pg_basebackup.
 func (d *Dir) MakeTablespaces(places map[string]string) (args []string, err error) {
 	escape := strings.NewReplacer("=", `\=`)
 	for _, from := range slices.Sorted(maps.Keys(places)) {
@@ -72,8 +72,9 @@ func (d *Dir) MakeTablespaces(places map[string]string) (args []string, err erro
 	return args, nil
 }
 
-// MakeTablespace creates the directory of a tablespace. Its place comes from the source of the clone, so a superuser in
-// SQL may have chosen any. Root lends its rights only for a copy beside a tablespace that the user has already.
+// MakeTablespace creates a tablespace directory. The path comes from the source of the clone, where a database
+// superuser can choose it freely. Root privileges are therefore used only for a sibling of a tablespace that
+// PostgreSQL's user already owns.
 func (d *Dir) MakeTablespace(place string) error {
 	as := d.User.WithoutRoot()
 	if d.hasCopyBeside(place) {
@@ -85,8 +86,8 @@ func (d *Dir) MakeTablespace(place string) error {
 	return nil
 }
 
-// hasCopyBeside reports whether a path is one that PlaceTablespaces makes beside a tablespace, and the user has that or
-// another copy of it there.
+// hasCopyBeside reports whether place is a sibling path chosen by PlaceTablespaces, and PostgreSQL's user owns the
+// original tablespace or another such sibling.
 func (d *Dir) hasCopyBeside(place string) bool {
 	original := chosenPlace.ReplaceAllString(place, "")
 	if original == place {
@@ -96,7 +97,8 @@ func (d *Dir) hasCopyBeside(place string) bool {
 	return slices.ContainsFunc(append(copies, original), d.User.Owns)
 }
 
-// TablespaceLinks returns the targets of the links in pg_tblspc by their names.
+// TablespaceLinks returns the targets of the symlinks in pg_tblspc, keyed by link name. It returns nil if pg_tblspc
+// does not exist.
 func TablespaceLinks(as sysuser.User, dir string) (map[string]string, error) {
 	entries, err := as.ReadDir(filepath.Join(dir, "pg_tblspc"))
 	if errors.Is(err, os.ErrNotExist) {
@@ -119,9 +121,8 @@ func TablespaceLinks(as sysuser.User, dir string) (map[string]string, error) {
 	return links, nil
 }
 
-// AllowTablespaces allows or forbids a server to create tablespaces in a data directory. When
-// CREATE TABLESPACE is replayed it uses the original location, where another server of this
-// host may have its files.
+// AllowTablespaces allows or prevents the creation of tablespaces in a data directory. Replay of CREATE TABLESPACE uses
+// the original location, which may hold the files of another server on this host.
 func AllowTablespaces(as sysuser.User, dir string, open bool) error {
 	mode := os.FileMode(0o500)
 	if open {
@@ -130,8 +131,8 @@ func AllowTablespaces(as sysuser.User, dir string, open bool) error {
 	return as.Chmod(filepath.Join(dir, "pg_tblspc"), mode)
 }
 
-// TablespacesInUse returns the tablespace directories of the current data directory and of all
-// replaced ones, except the data directory except. Where a pg_wal leads counts as one.
+// TablespacesInUse returns the tablespace directories of the current and all replaced data directories, other than
+// except. The target of a symlinked pg_wal counts as a tablespace.
 func (d *Dir) TablespacesInUse(except string) (map[string]bool, error) {
 	dirs, err := d.User.Beginning(d.Path + ".ram-")
 	if err != nil {
@@ -156,8 +157,8 @@ func (d *Dir) TablespacesInUse(except string) (map[string]bool, error) {
 // versionDir matches the directory that PostgreSQL creates in a tablespace's directory.
 var versionDir = regexp.MustCompile(`^PG_\d+_\d+$`)
 
-// ClearTablespaces removes the tablespaces of an interrupted clone or restore, whose
-// directories were empty before. It leaves those that another data directory uses.
+// ClearTablespaces removes the tablespace files of an interrupted clone or restore, from directories that were empty
+// beforehand. It skips directories that another data directory uses.
 func (d *Dir) ClearTablespaces() error {
 	m, marked, err := ReadMarker(d.User, d.buildDir())
 	if err != nil || !marked || m.Restored == nil && len(m.Tablespaces) == 0 || !d.made(m) {
@@ -187,7 +188,7 @@ func (d *Dir) ClearTablespaces() error {
 	return nil
 }
 
-// clearTablespace removes those directories in the directory of a tablespace whose names match.
+// clearTablespace removes the entries of a tablespace directory whose names match.
 func (d *Dir) clearTablespace(place string, matches func(name string) bool) error {
 	as := d.User.WithoutRoot()
 	entries, err := as.ReadDir(place)

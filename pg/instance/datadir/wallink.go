@@ -10,12 +10,12 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// An operator may have made pg_wal a link to another disk. The directory there is treated like that of a tablespace: a new copy of the
-// data gets one beside it.
+// pg_wal may be a symlink to another disk. Its target is treated like a tablespace: a new clone gets a sibling
+// directory.
 
 const walDir = "pg_wal"
 
-// linkedWAL returns the directory outside of a data directory that its pg_wal leads to, or an empty string.
+// linkedWAL returns the target of pg_wal if it is a symlink that points outside the data directory, or an empty string.
 func linkedWAL(as sysuser.User, dir string) (place string) {
 	link := filepath.Join(dir, walDir)
 	if _, err := as.Readlink(link); err != nil {
@@ -43,8 +43,8 @@ func placesOutside(as sysuser.User, dir string) (places []string, err error) {
 	return places, err
 }
 
-// linkWAL moves the WAL of a new data directory to the disk on which the present one has it. If that disk does not take it, the WAL
-// stays where it is: the node is needed all the same.
+// linkWAL moves the WAL of a new data directory to the disk that holds the WAL of the current one. If the copy fails,
+// the WAL stays in the data directory, so that the node can still start.
 func (d *Dir) linkWAL(generation uint64) error {
 	former := linkedWAL(d.User, d.Path)
 	if former == "" {
@@ -67,11 +67,12 @@ func (d *Dir) linkWAL(generation uint64) error {
 	return d.User.SyncDir(d.buildData())
 }
 
-// unfinishedMark is a file with the path of the data directory for which a directory of WAL is being filled. Other servers of the host
-// may have their WAL under similar names, and nothing else tells them apart. Its name comes last, so it is removed last.
+// unfinishedMark is a file in a WAL directory that is being populated. It holds the path of the data directory, which
+// is the only way to distinguish it from similarly named WAL directories of other servers on the host. Its name sorts
+// last, so it is removed last.
 const unfinishedMark = "unfinished-copy"
 
-// copyWALTo copies a pg_wal to a place where nothing is yet.
+// copyWALTo copies a pg_wal directory to place, which must be empty or absent.
 func (d *Dir) copyWALTo(from, place string) error {
 	if err := d.MakeTablespace(place); err != nil {
 		return err
@@ -85,7 +86,7 @@ func (d *Dir) copyWALTo(from, place string) error {
 	return d.copyTree(from, place)
 }
 
-// finishWAL removes the mark of copyWALTo when the new data directory is in its place.
+// finishWAL removes unfinishedMark once the new data directory is in place.
 func (d *Dir) finishWAL() error {
 	if err := d.User.WithoutRoot().Remove(filepath.Join(d.Path, walDir, unfinishedMark)); !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -93,13 +94,13 @@ func (d *Dir) finishWAL() error {
 	return nil
 }
 
-// clearUnfinishedWAL removes what attempts that were interrupted have copied beside a directory of WAL.
+// clearUnfinishedWAL removes the partial copies that interrupted attempts have left next to a WAL directory.
 func (d *Dir) clearUnfinishedWAL(beside string) error {
 	used, err := d.TablespacesInUse("")
 	if err != nil {
 		return err
 	}
-	places, _ := d.User.Beginning(d.besideTablespace(beside) + d.Node + "-") // what cannot be listed stays
+	places, _ := d.User.Beginning(d.besideTablespace(beside) + d.Node + "-") // if listing fails, nothing is removed
 	for _, place := range places {
 		if mark, _, _ := d.User.WithoutRoot().ReadFile(filepath.Join(place, unfinishedMark)); string(mark) != d.Path || used[place] {
 			continue
@@ -111,7 +112,7 @@ func (d *Dir) clearUnfinishedWAL(beside string) error {
 	return nil
 }
 
-// copyTree copies what is in a directory into another one, durably.
+// copyTree durably copies the contents of one directory into another.
 func (d *Dir) copyTree(from, to string) error {
 	as := d.User.WithoutRoot()
 	entries, err := as.ReadDir(from)
@@ -132,7 +133,8 @@ func (d *Dir) copyTree(from, to string) error {
 	return as.SyncDir(to)
 }
 
-// archiveStatus is in every pg_wal, and in no archive of WAL. Its name comes after those of the WAL files, so it is removed after them.
+// archiveStatus exists in every pg_wal, but not in a WAL archive. Its name sorts after those of the WAL files, so it is
+// removed after them.
 const archiveStatus = "archive_status"
 
 // holdsWAL reports whether a directory is or was the pg_wal of a server.
@@ -141,7 +143,7 @@ func (d *Dir) holdsWAL(place string) bool {
 	return err == nil
 }
 
-// isWAL reports whether PostgreSQL or copyWALTo has made something in pg_wal.
+// isWAL reports whether name is an entry that PostgreSQL or copyWALTo creates in pg_wal.
 func isWAL(name string) bool {
 	_, err := pg.ParseWALFile(name)
 	return err == nil || name == archiveStatus || name == "summaries" || name == unfinishedMark

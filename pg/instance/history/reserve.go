@@ -17,9 +17,9 @@ const reservedHistory = "# reserved by ramd: this timeline was given to another 
 // IsReserved reports whether a history file was written by Reserve.
 func IsReserved(history []byte) bool { return string(history) == reservedHistory }
 
-// Reserve makes the next promotion begin timeline next or a later one. PostgreSQL takes the
-// first number that has no history file, so Reserve writes one for each free number below next.
-// Zero reserves nothing.
+// Reserve ensures that the next promotion creates timeline next or a later one. PostgreSQL chooses the first number
+// that has no history file, so Reserve writes one for each free number below next. If next is zero, it reserves
+// nothing.
 func Reserve(user program.User, dataDir string, next pg.Timeline) error {
 	for timeline := pg.Timeline(2); timeline < next; timeline++ {
 		path := Path(dataDir, timeline)
@@ -37,10 +37,13 @@ func Reserve(user program.User, dataDir string, next pg.Timeline) error {
 	return nil
 }
 
-// RemoveUnfollowed removes the history files of timelines later than the given one, and of which the data directory has
-// no WAL. A standby that starts would follow the newest of them. It could not follow one that Reserve has blocked. And if
-// it has WAL from beyond the point where the newest one begins, PostgreSQL would replay that WAL, and then go on as if it
-// belonged to that timeline. Without the file, the standby learns of the timeline from its primary, and notices it.
+// RemoveUnfollowed removes the history files of timelines that are later than followed and later than any WAL segment
+// in the data directory.
+//
+// At startup, a standby would follow the newest of them. That fails for a timeline blocked by Reserve. Worse, if the
+// standby has WAL beyond the switchpoint of that timeline, PostgreSQL would replay it and then continue as if it
+// belonged to the new timeline. Without the file, the standby receives the history from its primary and detects the
+// divergence.
 func RemoveUnfollowed(user program.User, dataDir string, followed pg.Timeline) error {
 	dir := filepath.Join(dataDir, "pg_wal")
 	entries, err := user.ReadDir(dir)
@@ -60,7 +63,7 @@ func RemoveUnfollowed(user program.User, dataDir string, followed pg.Timeline) e
 	}
 	for _, f := range histories {
 		if f.Timeline <= followed {
-			continue // a standby asks its primary for the history of every timeline up to the current one
+			continue // a standby requests the history of every timeline up to the current one from its primary
 		}
 		if err := user.Remove(Path(dataDir, f.Timeline)); err != nil {
 			return err
@@ -69,8 +72,8 @@ func RemoveUnfollowed(user program.User, dataDir string, followed pg.Timeline) e
 	return nil
 }
 
-// Remove removes the files of a timeline that PostgreSQL has prepared but not begun: a copy of
-// the last WAL segment, and perhaps the history. A standby would try to follow that timeline.
+// Remove removes the files of a timeline that PostgreSQL has prepared but not switched to: a copy of the last WAL
+// segment, and possibly the history file. A standby would otherwise try to follow that timeline.
 func Remove(user program.User, dataDir string, timeline pg.Timeline) error {
 	made, err := user.Beginning(filepath.Join(dataDir, "pg_wal", fmt.Sprintf("%08X", uint32(timeline))))
 	if err != nil {

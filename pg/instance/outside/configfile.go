@@ -7,18 +7,19 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// ConfigFile is a configuration file of a server that stops being ram's.
+// ConfigFile is a configuration file to be written when a server is released from ram's management.
 type ConfigFile struct {
 	Path string      `json:"path"`
 	Text []byte      `json:"text,omitempty"`
 	Mode fs.FileMode `json:"mode,omitempty"`
-	// Former is set instead for a copy of the file that the server had before it was taken over.
+	// Former, if set, is the path of the file saved before the adoption. It is copied to Path instead of Text.
 	Former string `json:"former,omitempty"`
-	// Replaced is what the file has of the user's. It is nil if that is nothing, and not if the file is empty.
+	// Replaced is the user's content that Write overwrites. It is nil if there is none, and empty but not nil for an
+	// empty file.
 	Replaced []byte `json:"replaced"`
 }
 
-// Write puts the file into its place.
+// Write writes the file to Path.
 func (f ConfigFile) Write(as sysuser.User) error {
 	if f.Former != "" {
 		return as.Copy(f.Former, f.Path)
@@ -26,7 +27,7 @@ func (f ConfigFile) Write(as sysuser.User) error {
 	return writeWithMode(as, f.Path, f.Text, f.Mode)
 }
 
-// PutBack undoes Write for a file of the user's.
+// PutBack undoes Write by restoring Replaced. It does nothing if Replaced is nil.
 func (f ConfigFile) PutBack(as sysuser.User) error {
 	if f.Replaced == nil {
 		return nil
@@ -34,7 +35,7 @@ func (f ConfigFile) PutBack(as sysuser.User) error {
 	return writeWithMode(as, f.Path, f.Replaced, f.Mode)
 }
 
-// KeepReplaced writes what the user had in the file beside it, unless that is still in there.
+// KeepReplaced saves Replaced next to the file with the suffix ".before-ram", unless Text contains it.
 func (f ConfigFile) KeepReplaced(as sysuser.User) error {
 	if bytes.Contains(f.Text, f.Replaced) {
 		return nil

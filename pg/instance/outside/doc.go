@@ -1,3 +1,3 @@
-// Package outside looks at a PostgreSQL server that somebody else than ramd has started: how it was started, with which settings
-// it runs, and which other programs would start or stop it. It can start the server again as it was.
+// Package outside inspects a PostgreSQL server that was not started by ramd: its command line, its settings, and the
+// other software that would start or stop it. It can also restart the server as it was originally started.
 package outside

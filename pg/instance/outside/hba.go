@@ -10,16 +10,18 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// HBARule is a rule of pg_hba.conf that a server has read, with the lists that it takes from other files written out.
+// HBARule is a rule of pg_hba.conf as parsed by the server, with included name lists expanded.
+//
+// See https://www.postgresql.org/docs/current/view-pg-hba-file-rules.html.
 type HBARule struct {
-	Text   string // as people write it, up to Method
+	Text   string // in pg_hba.conf syntax, up to and including Method
 	Method string
-	// File and Line are where it is, with its options. The server tells these only as it reads them, which pg_hba.conf does not take
-	// again: include_realm=true means include_realm=0 there, and some are missing.
+	// File and Line locate the rule, so that its options can be read from the file. The server reports options in a
+	// form that is not valid input: some are missing, and include_realm=true would be parsed as include_realm=0.
 	File string
 	Line int
-	// Error is why the server cannot read the line, whose Text and Method are empty then. It goes on with the rules that it had
-	// read before.
+	// Error is set if the server cannot parse the line; Text and Method are then empty. The server keeps using the
+	// rules that it loaded previously.
 	Error string
 }
 
@@ -32,8 +34,8 @@ FROM pg_hba_file_rules ORDER BY `
 	includesSince = 16
 )
 
-// HBARules returns the rules in the order in which the server compares them. PostgreSQL has read the included files, and removed
-// all quotes.
+// HBARules returns the rules in the order in which the server evaluates them. PostgreSQL has expanded included files
+// and removed all quotes.
 func HBARules(ctx context.Context, conn *pgx.Conn, major int) (rules []HBARule, err error) {
 	query := strings.Replace(hbaQuery, "FILE", "current_setting('hba_file')", 1) + "line_number"
 	if major >= includesSince {
@@ -74,7 +76,7 @@ func hbaList(names []string) string {
 
 var plainWord = regexp.MustCompile(`^[^\s,#"@]+$`)
 
-// hbaWord quotes a word if PostgreSQL would read it as something else otherwise.
+// hbaWord quotes a word if PostgreSQL would otherwise misinterpret it.
 func hbaWord(word string) string {
 	if plainWord.MatchString(word) {
 		return word
@@ -82,7 +84,7 @@ func hbaWord(word string) string {
 	return `"` + strings.ReplaceAll(word, `"`, `""`) + `"`
 }
 
-// hbaAddress returns an address with the length of its mask, if the mask has one.
+// hbaAddress returns an address in CIDR notation if the mask is contiguous, or followed by the mask otherwise.
 func hbaAddress(address, mask string) string {
 	if mask == "" {
 		return address

@@ -15,16 +15,16 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// Manager is a running program that manages a server, and may make it or another one the primary: Patroni or repmgrd. The zero
-// Manager is none.
+// Manager is a running Patroni or repmgrd process, which manages a server and may promote it or another one. The zero
+// value means no manager.
 type Manager struct {
 	Name string `json:"name"`
 	PID  int    `json:"pid"`
 	// Unit is the systemd service in which it runs. It is empty if there is none.
 	Unit string `json:"unit,omitempty"`
-	// Paused is set while it neither starts nor stops the server, and makes no other one the primary.
+	// Paused is set while the manager does not start, stop or promote servers.
 	Paused bool `json:"paused"`
-	// ConfigFile and Database are those of repmgrd.
+	// ConfigFile and Database are set only for repmgrd.
 	ConfigFile string `json:"config_file,omitempty"`
 	Database   string `json:"database,omitempty"`
 
@@ -36,13 +36,13 @@ const (
 	repmgrd = "repmgrd"
 )
 
-// FindManager returns the program that manages the server on a data directory.
+// FindManager returns the manager of the server on dataDir, and whether there is one.
 func FindManager(as sysuser.User, dataDir string) (Manager, bool) {
 	found, _ := findManager(as, dataDir)
 	return found, found.PID != 0
 }
 
-// findManager also returns a program of which nobody knows what it manages.
+// findManager is like FindManager, but also returns a manager whose data directory cannot be determined.
 func findManager(as sysuser.User, dataDir string) (found, unknown Manager) {
 	for _, find := range []func(sysuser.User, string) (found, unknown Manager){findPatroni, findRepmgrd} {
 		m, other := find(as, dataDir)
@@ -65,11 +65,12 @@ func isSameDir(as sysuser.User, a, b string) bool {
 	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
 }
 
-// String names the program and its process.
+// String returns the name and process ID of the manager.
 func (m Manager) String() string { return fmt.Sprintf("%s (process %d)", m.Name, m.PID) }
 
-// obstacle returns why a manager is in the way of a take-over, or an empty string. One that is paused lets somebody else restart the
-// server. Meanwhile Patroni answers load balancers and keeps synchronous replication as it is.
+// obstacle returns the reason why the manager blocks an adoption, or an empty string. A paused manager allows ramd to
+// restart the server. While paused, Patroni still serves load balancer health checks and leaves synchronous replication
+// unchanged.
 func (m Manager) obstacle() string {
 	if m.Paused {
 		return ""
@@ -81,7 +82,8 @@ func (m Manager) obstacle() string {
 	return fmt.Sprintf("%s manages this server and is not paused, so it would %s: run %s, and plan again", m, does, m.pauseCommand)
 }
 
-// comesBack returns why a service that would start a manager again is in the way of a take-over, or an empty string.
+// comesBack returns the adoption blocker for a unit that would restart a manager at boot, or an empty string if unit is
+// empty.
 func comesBack(name, unit string) string {
 	if unit == "" {
 		return ""
@@ -99,11 +101,12 @@ func enabledUnit(ctx context.Context, pattern string) string {
 	return unit
 }
 
-// Hold stops the process of a paused manager for the moment in which the primary is restarted: with no standby connected, Patroni
-// would end synchronous replication, and write its own configuration over the new one. Load balancers get their answer later.
+// Hold suspends a paused manager with SIGSTOP while the primary is restarted. With no standby connected, Patroni would
+// otherwise disable synchronous replication and overwrite the new configuration. Its responses to load balancers are
+// delayed in the meantime.
 func (m Manager) Hold() error { return ignoreGone(syscall.Kill(m.PID, syscall.SIGSTOP)) }
 
-// GoOn lets a manager go on after Hold.
+// GoOn resumes a manager after Hold.
 func (m Manager) GoOn() error { return ignoreGone(syscall.Kill(m.PID, syscall.SIGCONT)) }
 
 func ignoreGone(err error) error {
@@ -113,13 +116,14 @@ func ignoreGone(err error) error {
 	return err
 }
 
-// endTimeout is how long a manager may take to end when it is told to.
+// endTimeout is how long a manager may take to exit after a signal.
 const endTimeout = 5 * time.Second
 
-// End ends a manager and keeps it from coming back at the next boot. PostgreSQL goes on. An error says what is left to do by hand.
+// End terminates a manager and prevents it from starting at the next boot. PostgreSQL keeps running. An error describes
+// the remaining manual steps.
 func (m Manager) End(ctx context.Context) error {
 	problem := m.KeepAway(ctx)
-	// A Patroni that is not paused any more would stop PostgreSQL if it were asked to end.
+	// On SIGTERM, a Patroni that is no longer paused would stop PostgreSQL.
 	signal := syscall.SIGKILL
 	if m.Paused {
 		signal = syscall.SIGTERM
@@ -127,7 +131,7 @@ func (m Manager) End(ctx context.Context) error {
 	return errors.Join(problem, m.signal(signal))
 }
 
-// signal sends a signal to a manager and waits for its end. If that takes too long, it is killed.
+// signal sends a signal to a manager and waits for it to exit. After endTimeout, it sends SIGKILL.
 func (m Manager) signal(signal syscall.Signal) error {
 	process, err := unix.PidfdOpen(m.PID, 0)
 	if errors.Is(err, unix.ESRCH) {
@@ -141,7 +145,7 @@ func (m Manager) signal(signal syscall.Signal) error {
 		if err := unix.PidfdSendSignal(process, signal, nil, 0); err != nil && !errors.Is(err, unix.ESRCH) {
 			return fmt.Errorf("end %s: %w: end it by hand", m, err)
 		}
-		if err := m.GoOn(); err != nil { // it may be on hold, and hears of the signal only then
+		if err := m.GoOn(); err != nil { // a suspended process handles the signal only once it is resumed
 			return fmt.Errorf("end %s: %w", m, err)
 		}
 		ended := []unix.PollFd{{Fd: int32(process), Events: unix.POLLIN}}
@@ -152,7 +156,7 @@ func (m Manager) signal(signal syscall.Signal) error {
 	return fmt.Errorf("%s does not end", m)
 }
 
-// KeepAway keeps the service of a manager from starting it again. It does not end it.
+// KeepAway disables the manager's service, so that it is not started again. It does not stop the running process.
 func (m Manager) KeepAway(ctx context.Context) error {
 	if m.Name == repmgrd {
 		if err := disableInDebian(m.ConfigFile); err != nil {
@@ -162,8 +166,8 @@ func (m Manager) KeepAway(ctx context.Context) error {
 	return m.disableUnit(ctx)
 }
 
-// disableUnit disables and masks the systemd service. A unit file of an administrator cannot be masked; then nothing starts it at the
-// next boot either, and neither if there is no unit file any more.
+// disableUnit disables and masks the systemd service. It ignores two failures after which nothing starts the service at
+// boot either: a unit file installed by an administrator cannot be masked, and the unit file may no longer exist.
 func (m Manager) disableUnit(ctx context.Context) error {
 	if m.Unit == "" {
 		return nil

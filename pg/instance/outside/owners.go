@@ -16,8 +16,8 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// Owners returns what would start the server again behind ramd's back, stop it, or make another server the primary. Each text
-// says what the operator does about it. settings are those of the server.
+// Owners returns the adoption blockers caused by other software that would start or stop the server, or promote another
+// one. Each message includes the action that the operator must take. settings are the server's current settings.
 func Owners(ctx context.Context, as sysuser.User, s Server, dataDir string, settings pg.ExistingServer) []string {
 	var found []string
 	add := func(text string) {
@@ -43,15 +43,15 @@ func Owners(ctx context.Context, as sysuser.User, s Server, dataDir string, sett
 	for _, p := range all {
 		add(p.owns(parent == p.pid))
 	}
-	// A manager's own service leaves the server alone as long as the manager does.
+	// The manager's own service does not act on the server unless the manager does.
 	if unit := unitOf(s.PID); unit != "" && unit != manager.Unit {
 		add(unitObstacle(unit, showUnit(ctx, unit)))
 	}
 	return found
 }
 
-// process is one of the host's processes that have not ended. Names are cut off after 15 characters. A program in Python has its
-// own name.
+// process is a live process on this host. Its name is truncated to 15 characters. For a Python interpreter, it is the
+// name of the script.
 type process struct {
 	pid, parent int
 	name        string
@@ -73,7 +73,7 @@ func processes() (found []process) {
 	return found
 }
 
-// scriptOf returns the name of the script that an interpreter runs, which is its first argument that is no option.
+// scriptOf returns the name of the script that an interpreter runs: its first non-option argument.
 func scriptOf(proc procfs.Proc) string {
 	args, _ := proc.CmdLine()
 	for i, arg := range args {
@@ -84,7 +84,8 @@ func scriptOf(proc procfs.Proc) string {
 	return ""
 }
 
-// owns returns why a process is in the way, or an empty string. isParent is set if it is the parent of the server.
+// owns returns the reason why a process blocks an adoption, or an empty string. isParent is set if it is the parent of
+// the postmaster.
 func (p process) owns(isParent bool) string {
 	switch p.name {
 	case "pg_autoctl", "supervisord", "runsv", "s6-supervise":
@@ -127,7 +128,6 @@ func serviceIn(groups []string) string {
 	return ""
 }
 
-// systemctlTimeout is how long systemd may take.
 const systemctlTimeout = 5 * time.Second
 
 func systemctl(ctx context.Context, args ...string) (output string, err error) {
@@ -137,7 +137,7 @@ func systemctl(ctx context.Context, args ...string) (output string, err error) {
 	return string(out), err
 }
 
-// showUnit returns the properties of a unit that matter here. It is nil if systemd does not answer.
+// showUnit returns the relevant properties of a unit, or nil if systemctl fails.
 func showUnit(ctx context.Context, unit string) map[string]string {
 	text, err := systemctl(ctx, "show", "--property=ExecStop,Restart,UnitFileState", unit)
 	if err != nil {
@@ -151,8 +151,9 @@ func showUnit(ctx context.Context, unit string) map[string]string {
 	return properties
 }
 
-// unitObstacle returns why the service in which the server runs is in the way, or an empty string. When the server ends, systemd
-// runs ExecStop, and most of those find the next server by the data directory and stop it.
+// unitObstacle returns the reason why the server's systemd service blocks an adoption, or an empty string. When the
+// server exits, systemd runs ExecStop, which typically locates the server by its data directory and would stop the new
+// one.
 func unitObstacle(unit string, properties map[string]string) string {
 	restarts := properties["Restart"] != "" && properties["Restart"] != "no"
 	switch {
@@ -165,5 +166,6 @@ func unitObstacle(unit string, properties map[string]string) string {
 	return ""
 }
 
-// dropIn returns the file that keeps systemd from stopping or starting the server of a unit while it is ram's.
+// dropIn returns the path of the drop-in file that prevents systemd from stopping or restarting a unit's server while
+// ram manages it.
 func dropIn(unit string) string { return filepath.Join("/run/systemd/system", unit+".d", "ram.conf") }

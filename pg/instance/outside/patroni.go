@@ -13,11 +13,12 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// patroniDynamic is a file that Patroni keeps in every data directory that it manages. It has the configuration that all members
-// share, as Patroni acted on it last.
+// patroniDynamic is a file that Patroni keeps in every data directory that it manages. It holds the cluster-wide
+// dynamic configuration that Patroni last applied.
 const patroniDynamic = "patroni.dynamic.json"
 
-// findPatroni returns the Patroni that manages the server on a data directory, or one of which nobody knows what it manages.
+// findPatroni returns the Patroni process that manages dataDir or, failing that, one whose data directory cannot be
+// determined.
 func findPatroni(as sysuser.User, dataDir string) (found, unknown Manager) {
 	text, exists, err := as.ReadFile(filepath.Join(dataDir, patroniDynamic))
 	if err != nil || !exists {
@@ -36,7 +37,7 @@ func findPatroni(as sysuser.User, dataDir string) (found, unknown Manager) {
 			var dynamic struct {
 				Pause bool `json:"pause"`
 			}
-			_ = json.Unmarshal(text, &dynamic) // an unreadable file does not say that it is paused
+			_ = json.Unmarshal(text, &dynamic) // a malformed file counts as not paused
 			return Manager{Name: patroni, PID: p.pid, Unit: unitOf(p.pid), Paused: dynamic.Pause, pauseCommand: "patronictl pause --wait"}, Manager{}
 		}
 	}
@@ -45,7 +46,7 @@ func findPatroni(as sysuser.User, dataDir string) (found, unknown Manager) {
 
 func (p process) isPatroni() bool { return p.name == "patroni" || p.name == "patroni.py" }
 
-// managedBy returns the data directory that a Patroni process was told to manage. It is empty if that cannot be read.
+// managedBy returns the data directory configured for a Patroni process, or an empty string if it cannot be read.
 func managedBy(as sysuser.User, pid int) string {
 	proc, err := procfs.NewProc(pid)
 	if err != nil {
@@ -90,7 +91,8 @@ func configFiles(as sysuser.User, path string) []string {
 	return files
 }
 
-// dataDirIn returns the data directory that a configuration file of Patroni names, or otherwise.
+// dataDirIn returns the data directory set in a Patroni configuration file. If there is none, it returns the argument
+// otherwise.
 func dataDirIn(as sysuser.User, file, otherwise string) string {
 	text, _, err := as.ReadFile(file)
 	var config struct {
@@ -104,7 +106,8 @@ func dataDirIn(as sysuser.User, file, otherwise string) string {
 	return config.PostgreSQL.DataDir
 }
 
-// formerPatroni returns why a Patroni that does not run at the moment would be in the way after the next boot, or an empty string.
+// formerPatroni returns the adoption blocker for a Patroni that is not running but would start at the next boot, or an
+// empty string.
 func formerPatroni(ctx context.Context, as sysuser.User, dataDir string) string {
 	if _, err := as.Lstat(filepath.Join(dataDir, patroniDynamic)); err != nil {
 		return ""

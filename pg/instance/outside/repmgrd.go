@@ -20,11 +20,12 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// findRepmgrd returns the repmgrd that manages the server on a data directory, or one of which nobody knows what it manages.
+// findRepmgrd returns the repmgrd process that manages dataDir or, failing that, one whose data directory cannot be
+// determined.
 func findRepmgrd(as sysuser.User, dataDir string) (found, unknown Manager) {
 	all := processes()
 	for _, p := range all {
-		// One below another is about to run a command for it.
+		// A child of another repmgrd is a fork that is about to execute a command.
 		if p.name != repmgrd || slices.ContainsFunc(all, func(other process) bool { return other.pid == p.parent && other.name == repmgrd }) {
 			continue
 		}
@@ -44,13 +45,14 @@ func findRepmgrd(as sysuser.User, dataDir string) (found, unknown Manager) {
 	return Manager{}, unknown
 }
 
-// pauseCommand returns what pauses the repmgrd of all nodes. repmgr is beside repmgrd, and refuses to run as root.
+// pauseCommand returns the command that pauses repmgrd on all nodes. repmgr is installed next to repmgrd, and does not
+// run as root.
 func pauseCommand(as sysuser.User, pid int, file string) string {
 	program, _ := os.Readlink(filepath.Join("/proc", strconv.Itoa(pid), "exe"))
 	return fmt.Sprintf("runuser -u %s -- %s -f %s service pause", as.Name, filepath.Join(filepath.Dir(program), "repmgr"), file)
 }
 
-// configOfRepmgrd returns the configuration file that a repmgrd was started with, or else the one that it finds by itself.
+// configOfRepmgrd returns the configuration file on the command line of a repmgrd process, or else the default one.
 func configOfRepmgrd(as sysuser.User, pid int) string {
 	proc, err := procfs.NewProc(pid)
 	if err != nil {
@@ -58,7 +60,7 @@ func configOfRepmgrd(as sysuser.User, pid int) string {
 	}
 	args, _ := proc.CmdLine()
 	env, _ := proc.Environ()
-	startedIn := "/" // its working directory is another one by now
+	startedIn := "/" // its working directory has changed since it started
 	for _, variable := range env {
 		if dir, is := strings.CutPrefix(variable, "PWD="); is {
 			startedIn = dir
@@ -96,7 +98,7 @@ func configOption(args []string) (file string) {
 	return file
 }
 
-// readRepmgrConf returns the settings in a configuration file of repmgr, which is written like that of PostgreSQL.
+// readRepmgrConf returns the settings in a repmgr configuration file, which has the syntax of postgresql.conf.
 func readRepmgrConf(as sysuser.User, file string) map[string]string {
 	if file == "" {
 		return nil
@@ -111,8 +113,8 @@ func databaseIn(conninfo string) string {
 	return cmp.Or(info["dbname"], info["user"], pg.Database)
 }
 
-// isRepmgrdPaused reports whether a server has noted that its repmgrd is paused. The number of the node is noted as well, because
-// copies of the data have the file too.
+// isRepmgrdPaused reports whether the server's state file records that its repmgrd is paused. The node ID is compared
+// too, because clones inherit the file.
 func isRepmgrdPaused(as sysuser.User, dataDir, nodeID string) bool {
 	text, _, err := as.ReadFile(filepath.Join(dataDir, "pg_stat", "repmgrd_state.txt"))
 	return err == nil && strings.TrimRight(string(text), "\x00\n") == nodeID+":1"
@@ -123,8 +125,9 @@ const (
 	noticeInterval = 50 * time.Millisecond
 )
 
-// AwaitPaused is called after the restart of a standby. Until a paused repmgrd has connected again, it takes itself for one that is
-// not paused, and would promote the standby if the primary did not answer (findings/paused-repmgrd-promotes.sh shows it).
+// AwaitPaused waits until a paused repmgrd has reconnected after the restart of a standby. Until then, repmgrd behaves
+// as if it were not paused, and would promote the standby if the primary did not respond (see
+// findings/paused-repmgrd-promotes.sh). It returns an error after 20 seconds, and does nothing for other managers.
 func (m Manager) AwaitPaused(ctx context.Context, connect func(ctx context.Context, database string) (*pgx.Conn, error)) error {
 	if m.Name != repmgrd || !m.Paused {
 		return nil
@@ -147,7 +150,7 @@ func (m Manager) AwaitPaused(ctx context.Context, connect func(ctx context.Conte
 	}
 }
 
-// What Debian's init script reads, and what starts repmgrd there.
+// repmgrdDefaults is the file that controls whether Debian's init script starts repmgrd.
 const repmgrdDefaults = "/etc/default/repmgrd"
 
 func readRepmgrdDefaults() string {
@@ -157,8 +160,8 @@ func readRepmgrdDefaults() string {
 
 var startsRepmgrd = regexp.MustCompile(`(?m)^(\s*REPMGRD_ENABLED=)["']?[Yy].*$`)
 
-// startedByDebian returns the configuration file with which Debian's init script starts repmgrd, by the text of repmgrdDefaults. It
-// is empty if the script does not start it.
+// startedByDebian returns the configuration file with which Debian's init script starts repmgrd, given the content of
+// repmgrdDefaults. It returns an empty string if repmgrd is disabled.
 func startedByDebian(text string) (configFile string) {
 	if !startsRepmgrd.MatchString(text) {
 		return ""
@@ -185,12 +188,13 @@ func disableInDebian(configFile string) error {
 	return nil
 }
 
-// letsRepmgrdRun reports whether a server has the library without which its repmgrd ends.
+// letsRepmgrdRun reports whether a server preloads the repmgr library, without which repmgrd exits.
 func letsRepmgrdRun(found pg.ExistingServer) bool {
 	return slices.Contains(pg.SplitList(found.Setting("shared_preload_libraries")), "repmgr")
 }
 
-// formerRepmgrd returns why a repmgrd that does not run at the moment would be in the way after the next boot, or an empty string.
+// formerRepmgrd returns the adoption blocker for a repmgrd that is not running but would start at the next boot, or an
+// empty string.
 func formerRepmgrd(ctx context.Context, as sysuser.User, dataDir string, found pg.ExistingServer) string {
 	if !letsRepmgrdRun(found) {
 		return ""

@@ -8,7 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// DropRoles drops those of some roles that exist. What belongs to them in any database goes to the role of the session.
+// DropRoles drops the named roles, if they exist. Their objects in all databases are reassigned to the current user.
 func DropRoles(ctx context.Context, conn *pgx.Conn, wanted ...string) error {
 	rows, err := conn.Query(ctx, "SELECT quote_ident(rolname) FROM pg_roles WHERE rolname = ANY($1)", wanted)
 	if err != nil {

@@ -24,7 +24,7 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// Server is a running server, and how it was started. The zero Server is none.
+// Server describes a running server and how it was started. The zero value means no server.
 type Server struct {
 	PID int `json:"pid"`
 	// Port and SocketDir name its first Unix socket. SocketDir is empty if it has none.
@@ -35,14 +35,14 @@ type Server struct {
 	Env  []string `json:"env"`
 	// Log is the file to which it writes its standard error. It is empty if that is not a file.
 	Log string `json:"log,omitempty"`
-	// started is set by Start, and logged is the size that Log had then.
+	// started is set by Start, and logged is the size of Log at that time.
 	started time.Time
 	logged  int64
-	// Ready is set once it has its port, and is a standby or accepts connections.
+	// Ready is set once the server has bound its port, and is a standby or accepts connections.
 	Ready bool `json:"-"`
 }
 
-// Find returns the server that runs on a data directory, whoever has started it.
+// Find returns the server that is running on dataDir, regardless of how it was started, and whether there is one.
 func Find(as sysuser.User, dataDir string) (Server, bool) {
 	s := Server{PID: guard.Postmaster(dataDir)}
 	text, exists, err := as.ReadFile(filepath.Join(dataDir, "postmaster.pid"))
@@ -57,12 +57,14 @@ func Find(as sysuser.User, dataDir string) (Server, bool) {
 	return s, true
 }
 
-// Login returns how ramd logs in to the server: as its system user, and with a role that needs no password there.
+// Login returns the connection parameters for the server: ramd connects as the system user, with a role that needs no
+// password.
 func (s Server) Login(as sysuser.User, role string, major int) session.Config {
 	return session.Config{SocketDir: s.SocketDir, Port: s.Port, Major: major, Role: role, As: as}
 }
 
-// ReadCommand adds to a server how it was started. dataDir is its data directory, and configFile its setting config_file.
+// ReadCommand sets Args, Env and Log from /proc. dataDir is the server's data directory, and configFile is its
+// config_file setting. It returns an error if the process has exited or cannot be inspected.
 func (s *Server) ReadCommand(dataDir, configFile string) error {
 	proc, err := procfs.NewProc(s.PID)
 	if err == nil {
@@ -82,7 +84,7 @@ func (s *Server) ReadCommand(dataDir, configFile string) error {
 	if err != nil {
 		return fmt.Errorf("find out which program PostgreSQL (process %d) is: %w", s.PID, err)
 	}
-	s.makeAbsolute(strings.TrimSuffix(program, " (deleted)"), dataDir, configFile) // an upgrade has replaced a deleted one
+	s.makeAbsolute(strings.TrimSuffix(program, " (deleted)"), dataDir, configFile) // an upgrade may have replaced the binary
 	log := filepath.Join(process, "fd", "2")
 	if info, err := os.Stat(log); err == nil && info.Mode().IsRegular() { // not a terminal or a pipe
 		if path, err := os.Readlink(log); err == nil && !strings.HasSuffix(path, " (deleted)") {
@@ -103,7 +105,7 @@ func (s Server) Variables() (names []string) {
 	return names
 }
 
-// makeAbsolute replaces relative paths in the command. Nobody knows any more from which directory the server was started.
+// makeAbsolute replaces relative paths in the command, because the original working directory is no longer known.
 func (s *Server) makeAbsolute(program, dataDir, configFile string) {
 	if !filepath.IsAbs(s.Args[0]) {
 		s.Args[0] = program
@@ -130,8 +132,9 @@ func (s *Server) makeAbsolute(program, dataDir, configFile string) {
 	}
 }
 
-// Start starts the server again with the same program, arguments and environment. It returns when the server holds its data
-// directory, which is before it is ready. The server has no guard, and goes on when ramd ends.
+// Start restarts the server with the same binary, arguments and environment. It returns as soon as the server has
+// locked its data directory, which is before it is ready, or with an error if the server exits first. The server has no
+// guard, and outlives ramd.
 func (s *Server) Start(ctx context.Context, as sysuser.User, dataDir string) error {
 	if len(s.Args) == 0 {
 		return errors.New("it is not known how PostgreSQL was started before")
@@ -163,10 +166,12 @@ func (s *Server) Start(ctx context.Context, as sysuser.User, dataDir string) err
 	return nil
 }
 
-// endedAfter is how long there must be no server until it counts as one that has ended. While it writes its lock file, none is found.
+// endedAfter is how long the server must be absent to count as exited. It cannot be found while it is writing its lock
+// file.
 const endedAfter = time.Second
 
-// AwaitReady waits until a server that was started is ready, and returns it. find returns it while it runs.
+// AwaitReady waits until a server started by Start is ready, and returns it. find must return the server while it is
+// running. AwaitReady returns an error if the server exits or the timeout expires.
 func (s *Server) AwaitReady(ctx context.Context, as sysuser.User, dataDir string, find func() (Server, bool), timeout time.Duration) (Server, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -187,8 +192,8 @@ func (s *Server) AwaitReady(ctx context.Context, as sysuser.User, dataDir string
 	}
 }
 
-// openLog opens the file in which the server has logged so far. It returns nil if there is none, and if the system user may not
-// write to it, as after a start by root's shell: the server is more important than what it says.
+// openLog opens the server's previous log file. It returns nil if there is none or the system user cannot write to it,
+// as after a start from a root shell: starting the server is more important than its log.
 func (s Server) openLog(as sysuser.User) (log *os.File) {
 	if s.Log == "" {
 		return nil
@@ -210,13 +215,13 @@ func (s Server) logSize(as sysuser.User) int64 {
 	return 0
 }
 
-// reason returns what the server has complained of since Start, and where to read more.
+// reason returns the errors that the server has logged since Start, with the path of the log.
 func (s *Server) reason(as sysuser.User, dataDir string) (text string) {
 	logs := map[string]int64{}
 	if s.Log != "" && !s.started.IsZero() {
 		logs[s.Log] = s.logged
 	}
-	// With logging_collector, PostgreSQL lists its present logs there. An older list is of another start.
+	// With logging_collector, PostgreSQL lists its current log files here. An older list is from a previous start.
 	list := filepath.Join(dataDir, "current_logfiles")
 	if info, err := as.Lstat(list); err == nil && !s.started.IsZero() && info.ModTime().After(s.started.Add(-time.Second)) {
 		content, _, _ := as.ReadFile(list)
@@ -236,10 +241,10 @@ func (s *Server) reason(as sysuser.User, dataDir string) (text string) {
 	return cmp.Or(text, ": see its log")
 }
 
-// maxLogged is how much of the log of a failed start is read.
+// maxLogged is the maximum number of bytes read from the log of a failed start.
 const maxLogged = 16 << 10
 
-// loggedSince returns the last complaints in a log since it had the given size, on one line.
+// loggedSince returns the last errors that were appended to a log since it had the given size, on one line.
 func loggedSince(as sysuser.User, path string, size int64) string {
 	log, err := as.OpenRegular(path)
 	if err != nil {

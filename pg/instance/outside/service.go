@@ -15,7 +15,7 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// DebianCluster is a server that Debian's tools know. The zero DebianCluster is none.
+// DebianCluster is a server managed by Debian's postgresql-common tools. The zero value means none.
 type DebianCluster struct {
 	Version string `json:"version,omitempty"`
 	Name    string `json:"name,omitempty"`
@@ -23,7 +23,8 @@ type DebianCluster struct {
 
 var debianConf = regexp.MustCompile(`^/etc/postgresql/([^/]+)/([^/]+)/postgresql\.conf$`)
 
-// DebianClusterOf returns the server whose setting config_file is given.
+// DebianClusterOf returns the Debian cluster with the given config_file setting, or the zero value if the path does not
+// follow Debian's layout.
 func DebianClusterOf(configFile string) DebianCluster {
 	if m := debianConf.FindStringSubmatch(configFile); m != nil {
 		return DebianCluster{Version: m[1], Name: m[2]}
@@ -34,7 +35,7 @@ func DebianClusterOf(configFile string) DebianCluster {
 // Unit returns the name of its systemd service.
 func (c DebianCluster) Unit() string { return "postgresql@" + c.Version + "-" + c.Name + ".service" }
 
-// StartConf returns the file that says whether the host starts the server at boot.
+// StartConf returns the path of start.conf, which controls whether the server is started at boot.
 func (c DebianCluster) StartConf() string {
 	return filepath.Join("/etc/postgresql", c.Version, c.Name, "start.conf")
 }
@@ -48,8 +49,8 @@ func (c DebianCluster) StartsAtBoot(as sysuser.User) bool {
 // pgCtlClusterTimeout is longer than the minute for which pg_ctl waits for a start.
 const pgCtlClusterTimeout = 5 * time.Minute
 
-// Start starts the server as the host does at boot, and lets the host do so again: start.conf is auto, and what kept systemd from
-// stopping the server while ram had it is gone.
+// Start starts the server with pg_ctlcluster and returns control of it to the host: it calls Enable, and removes the
+// drop-in file that prevented systemd from stopping the server.
 func (c DebianCluster) Start(ctx context.Context, as sysuser.User) error {
 	if err := c.Enable(as); err != nil {
 		return err
@@ -67,7 +68,8 @@ func (c DebianCluster) Start(ctx context.Context, as sysuser.User) error {
 	return nil
 }
 
-// Disable keeps the host from starting the server at boot, because ram has it. It does nothing for the zero DebianCluster.
+// Disable prevents the host from starting the server at boot while ram manages it. It does nothing for the zero
+// DebianCluster.
 func (c DebianCluster) Disable(as sysuser.User) error {
 	return c.changeStartConf(as, "auto", "disabled")
 }
@@ -93,7 +95,7 @@ func (c DebianCluster) changeStartConf(as sysuser.User, from, to string) error {
 	return as.Chmod(conf, 0o644) // Debian's tools read it as any user
 }
 
-// letSystemdStop removes what kept systemd from stopping the server while it was not the service's.
+// letSystemdStop removes the drop-in file that prevented systemd from stopping the server while ram managed it.
 func (c DebianCluster) letSystemdStop(ctx context.Context) error {
 	err := os.Remove(dropIn(c.Unit()))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -108,7 +110,7 @@ func (c DebianCluster) letSystemdStop(ctx context.Context) error {
 	return nil
 }
 
-// withStart returns the text of start.conf with another word for when the server is started.
+// withStart returns the text of start.conf with the start mode changed from one value to another.
 func withStart(text, from, to string) string {
 	lines := strings.SplitAfter(text, "\n")
 	for i, line := range lines {
@@ -123,7 +125,8 @@ func withStart(text, from, to string) string {
 	return strings.Join(lines, "")
 }
 
-// runToFile runs a program that leaves a server running, which keeps its output open: a pipe would never end.
+// runToFile runs a command with its output in a temporary file. The command leaves a server running that inherits the
+// output, so a pipe would never be closed.
 func runToFile(cmd *exec.Cmd) (output string, err error) {
 	f, err := os.CreateTemp("", "ramd-")
 	if err != nil {

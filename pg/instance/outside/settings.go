@@ -10,9 +10,9 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// What belongs to a role or a database stays with the data. The server's own value behind it is not known. The settings of TCP are
-// shown as 0 over a Unix socket, and archive_command as disabled without archive_mode. Settings that no library defines, such as
-// app.region, are only in the files.
+// Settings of a role or database are excluded: they are stored with the data, and hide the server-wide value. reset_val
+// is used for the TCP settings, which show as 0 over a Unix socket, and for archive_command, which shows as disabled
+// without archive_mode. Custom settings that no library defines, such as app.region, appear only in pg_file_settings.
 const settingsQuery = `
 SELECT name, CASE WHEN name LIKE 'tcp_%' OR name = 'archive_command' THEN reset_val ELSE current_setting(name) END,
   coalesce(boot_val, ''), source IN ('configuration file', 'command line')
@@ -22,7 +22,7 @@ SELECT name, setting, '', true FROM pg_file_settings f
 WHERE name LIKE '%.%' AND applied AND NOT EXISTS (SELECT FROM pg_settings s WHERE lower(s.name) = lower(f.name))
 ORDER BY 1`
 
-// Settings reads the settings with which a server runs. The session must have none of its own.
+// Settings returns the current settings of a server. The session must not override any of them.
 func Settings(ctx context.Context, conn *pgx.Conn) ([]pg.RunningSetting, error) {
 	rows, err := conn.Query(ctx, settingsQuery)
 	var settings []pg.RunningSetting
@@ -35,8 +35,8 @@ func Settings(ctx context.Context, conn *pgx.Conn) ([]pg.RunningSetting, error) 
 	return settings, nil
 }
 
-// ConninfoWithName returns the primary_conninfo of a standby with the name by which its primary knows it. PostgreSQL takes
-// cluster_name for that by default, which changes.
+// ConninfoWithName returns a standby's primary_conninfo with an explicit application_name. PostgreSQL defaults it to
+// cluster_name, which is about to change. An empty or invalid conninfo is returned unchanged.
 func ConninfoWithName(conninfo, clusterName string) string {
 	info, err := pg.ParseConninfo(conninfo)
 	if err != nil || conninfo == "" || info["application_name"] != "" {
@@ -46,7 +46,7 @@ func ConninfoWithName(conninfo, clusterName string) string {
 	return info.String()
 }
 
-// ApplicationName returns the name by which its primary knows a standby.
+// ApplicationName returns the application_name with which a standby connects to its primary.
 func ApplicationName(conninfo, clusterName string) string {
 	info, _ := pg.ParseConninfo(conninfo)
 	return cmp.Or(info["application_name"], clusterName, "walreceiver")

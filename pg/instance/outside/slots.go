@@ -7,8 +7,9 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// PassOnSlot has a replication slot keep the WAL that another one has kept for the same standby, unless it keeps WAL already. The
-// standby may be away, and would need a new copy of the data without that WAL.
+// PassOnSlot replaces the replication slot to with a copy of the slot from, unless to is active or already retains WAL,
+// or from retains none. The standby that uses the slots may be offline, and would have to be re-cloned without that
+// WAL.
 func PassOnSlot(ctx context.Context, conn *pgx.Conn, from, to string) error {
 	var needed bool
 	err := conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1 AND restart_lsn IS NOT NULL)
@@ -25,7 +26,7 @@ func PassOnSlot(ctx context.Context, conn *pgx.Conn, from, to string) error {
 	return nil
 }
 
-// DropIdleSlots drops those of the named physical replication slots that nobody uses.
+// DropIdleSlots drops the named physical replication slots that are inactive.
 func DropIdleSlots(ctx context.Context, conn *pgx.Conn, names []string) error {
 	const drop = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT active AND slot_name::text = ANY ($1::text[])"
 	if _, err := conn.Exec(ctx, drop, names); err != nil {
@@ -34,7 +35,8 @@ func DropIdleSlots(ctx context.Context, conn *pgx.Conn, names []string) error {
 	return nil
 }
 
-// DropSlots drops the replication slots whose names begin with a prefix, except for those to keep. Whoever uses one is disconnected.
+// DropSlots drops the replication slots whose names begin with prefix, except those in keep. It terminates the
+// connections that are using them.
 func DropSlots(ctx context.Context, conn *pgx.Conn, prefix string, keep ...string) error {
 	const ofPrefix = " FROM pg_replication_slots WHERE starts_with(slot_name::text, $1) AND coalesce(slot_name::text <> ALL ($2::text[]), true)"
 	if _, err := conn.Exec(ctx, "SELECT pg_terminate_backend(active_pid)"+ofPrefix+" AND active", prefix, keep); err != nil {

@@ -21,8 +21,8 @@ type Binaries struct {
 	Dir string
 	// Version is the full version, such as 15.18.
 	Version string
-	// ServerVersion is the version as the setting server_version of its server has it, such as
-	// "15.18 (Debian 15.18-0+deb12u1)".
+	// ServerVersion is the version in the format of the server_version setting, such as "15.18 (Debian
+	// 15.18-0+deb12u1)".
 	ServerVersion string
 	Major         int
 }
@@ -33,10 +33,12 @@ var ErrNoBinaries = errors.New("PostgreSQL's server programs were not found")
 // programs are the programs that ram runs. Every distribution ships them in its server package.
 var programs = []string{"postgres", "initdb", "pg_basebackup", "pg_rewind", "pg_waldump"}
 
-// Find looks for PostgreSQL's server programs of a major version. It searches only binDir if
-// that is given, otherwise the directories that distributions use, and then PATH. The error
-// names each directory with what is wrong there, and the package to install. The programs are run as the
-// user: a directory that a spec names may hold anything.
+// Find locates PostgreSQL's server programs for a major version. It searches only binDir if that is set, and otherwise
+// the directories that distributions use, followed by PATH. Binaries are executed as the given user, because a
+// directory named in a spec is untrusted.
+//
+// If the search fails, the error wraps ErrNoBinaries, and lists the problem with each directory and the package to
+// install.
 func Find(binDir string, major int, as User) (Binaries, error) {
 	return find(searchPath(binDir, major), major, as)
 }
@@ -109,7 +111,7 @@ func (b Binaries) CheckFiles() error {
 	return nil
 }
 
-// Path is the absolute path of one of the programs.
+// Path returns the absolute path of the named program.
 func (b Binaries) Path(program string) string { return filepath.Join(b.Dir, program) }
 
 // IsServerProgram reports whether ram runs a program of this name.

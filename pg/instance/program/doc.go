@@ -1,3 +1,2 @@
-// Package program finds PostgreSQL's programs, and runs them and writes their files as
-// the system user that PostgreSQL runs as.
+// Package program locates PostgreSQL's programs and runs them as PostgreSQL's system user.
 package program

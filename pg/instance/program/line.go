@@ -9,14 +9,15 @@ import (
 	"time"
 )
 
-// Line is a program that a spec names, with its arguments. The first element is an absolute path.
+// Line is a command line from a spec. The first element is an absolute path.
 type Line []string
 
-// maxOutput is how many bytes of its output are kept.
+// maxOutput limits the retained output of each stream, in bytes.
 const maxOutput = 2000
 
-// Run runs the program as a user, for some time at most, and returns the beginning of what it has written. The error has nothing of
-// that, because the output may have secrets. Processes that it leaves behind go on, unless ctx or the time has ended.
+// Run runs the command as the given user and returns the beginning of its output. It returns an error if the command
+// fails or runs longer than limit. The error omits the output, which may contain secrets. Background processes started
+// by the command keep running, unless ctx is done or the limit expires first.
 func (l Line) Run(ctx context.Context, as User, limit time.Duration, stdin io.Reader, env ...string) (output string, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("%s took longer than %s, and was ended", l[0], limit))
 	defer cancel()
@@ -35,7 +36,7 @@ func (l Line) Run(ctx context.Context, as User, limit time.Duration, stdin io.Re
 	return strings.TrimSpace(strings.ToValidUTF8(string(stdout)+string(stderr), "")), err
 }
 
-// beginning keeps the beginning of what is written to it.
+// beginning is a buffer that discards writes beyond maxOutput bytes.
 type beginning []byte
 
 // Write implements io.Writer.

@@ -17,18 +17,19 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// Comparison compares what a running server has loaded with what is installed. The zero Comparison has not looked yet.
+// Comparison compares the binaries and libraries that a running server has loaded with the installed ones. The zero
+// value is ready to use. It is not safe for concurrent use.
 type Comparison struct {
-	// found is the latest result, of the postmaster pid; nil if it is not known. It is never changed, only replaced.
+	// found is the latest result for the postmaster pid, or nil if unknown. It is replaced, never modified.
 	found    *pg.Programs
 	pid      int
 	compared time.Time
-	// installed is the postgres on disk whose version is found.Installed; nil if that is a script, which may run another version
-	// without a change of its own.
+	// installed is the postgres binary whose version is found.Installed. It is nil for a wrapper script, which can run
+	// another version without being modified.
 	installed fs.FileInfo
 }
 
-// Of returns the latest result for a postmaster; nil if it is not known.
+// Of returns the latest result for a postmaster, or nil if there is none.
 func (c *Comparison) Of(pid int) *pg.Programs {
 	if pid != c.pid {
 		return nil
@@ -37,21 +38,21 @@ func (c *Comparison) Of(pid int) *pg.Programs {
 }
 
 const (
-	// compareUrgentEvery is the time between two looks at the files of a server that may be about to be promoted.
+	// compareUrgentEvery is the interval between comparisons for a server that may be about to be promoted.
 	compareUrgentEvery = time.Minute
-	// versionTimeout is how long a program may take to print its version. Whoever probes the server waits for that.
+	// versionTimeout is how long a program may take to print its version. The probe blocks for that time.
 	versionTimeout = 500 * time.Millisecond
 )
 
-// IsLongAgo reports whether it is time to look again even at a server that may be about to be promoted: a standby whose replication
-// was stopped looks like that for as long as it runs. pid is the postmaster. One that was not looked at yet is always due, because
-// a minor upgrade goes on only when the restarted standby is known to run the new version.
+// IsLongAgo reports whether a comparison is due even for a server that may be about to be promoted; a standby whose
+// replication was stopped stays in that state indefinitely. A postmaster pid that has not been compared yet is always
+// due, because a minor upgrade continues only once the restarted standby is known to run the new version.
 func (c *Comparison) IsLongAgo(pid int) bool {
 	return pid != c.pid || time.Since(c.compared) >= compareUrgentEvery
 }
 
-// Refresh looks again if that is due. pid is the postmaster, and running its version as in the setting server_version. The runner
-// is the one with which the server was started.
+// Refresh repeats the comparison if it is due. pid is the postmaster's process ID, running is its server_version
+// setting, and r is the runner with which it was started.
 func (c *Comparison) Refresh(ctx context.Context, r Runner, pid int, running string) {
 	if pid == c.pid && time.Since(c.compared) < pg.CompareProgramsEvery {
 		return
@@ -80,8 +81,8 @@ func (c *Comparison) Refresh(ctx context.Context, r Runner, pid int, running str
 	c.found, c.installed = found, onDisk
 }
 
-// versionOf returns the version of the installed programs; empty if they are not complete. It runs one of them only if they were
-// replaced since the last look. The error is that of a context that has ended.
+// versionOf returns the version of the installed binaries, or an empty string if they are incomplete. It runs postgres
+// only if the binary was replaced since the last comparison. It returns an error only on cancellation or timeout.
 func (c *Comparison) versionOf(ctx context.Context, r Runner, onDisk fs.FileInfo) (string, error) {
 	same := c.installed != nil && onDisk != nil && os.SameFile(c.installed, onDisk) && c.installed.ModTime().Equal(onDisk.ModTime())
 	if same && c.found != nil && c.found.Installed != "" {
@@ -96,23 +97,23 @@ func (c *Comparison) versionOf(ctx context.Context, r Runner, onDisk fs.FileInfo
 	return installed.ServerVersion, nil
 }
 
-// loadedFiles are the files with code that a server has loaded.
+// loadedFiles describes the executable and the libraries that a server has loaded.
 type loadedFiles struct {
-	// path is that of its program. It ends in " (deleted)" if it has led to another file, or to none, since.
+	// path is the path of the executable. It ends in " (deleted)" if the file has been replaced or removed.
 	path    string
 	program fs.FileInfo
-	// deletedLibraries are the names of those whose path has led to another file, or to none, since.
+	// deletedLibraries are the names of the libraries that have been replaced or removed.
 	deletedLibraries []string
 }
 
-// isOther reports whether the file of the program is another than the one on disk. If a script starts the program, only the
-// program itself tells; onDisk is nil if that is known.
+// isOther reports whether the running executable differs from the one on disk. onDisk is nil if postgres is a wrapper
+// script, in which case only the deletion of the executable can be detected.
 func (l loadedFiles) isOther(onDisk fs.FileInfo) bool {
 	path, deleted := strings.CutSuffix(l.path, deletedMark)
 	return deleted || onDisk != nil && filepath.Base(path) == "postgres" && !os.SameFile(l.program, onDisk)
 }
 
-// isScript reports whether a file is run by an interpreter that its first line names.
+// isScript reports whether a file begins with "#!".
 func isScript(as User, path string) bool {
 	start := make([]byte, 2)
 	err := as.Do(func() error {
@@ -127,8 +128,8 @@ func isScript(as User, path string) bool {
 	return err == nil && string(start) == "#!"
 }
 
-// loadedBy looks into a process with the rights of its user: a root without the capability CAP_SYS_PTRACE, as in a container, may
-// not look into processes of others.
+// loadedBy inspects a process with the privileges of its user. Root cannot inspect other users' processes without
+// CAP_SYS_PTRACE, which it often lacks in a container.
 func loadedBy(as User, pid int) (loaded loadedFiles, err error) {
 	process := "/proc/" + strconv.Itoa(pid)
 	err = as.Do(func() (err error) {
@@ -144,7 +145,7 @@ func loadedBy(as User, pid int) (loaded loadedFiles, err error) {
 	return loaded, err
 }
 
-// deletedMark is what the kernel adds to the path of a file that has no name any more.
+// deletedMark is the suffix that the kernel appends to the path of an unlinked file.
 const deletedMark = " (deleted)"
 
 var libraryName = regexp.MustCompile(`\.so(\.[0-9.]+)?$`)

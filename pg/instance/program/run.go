@@ -20,23 +20,23 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// Command is one run of one of PostgreSQL's programs, with a clean environment. The program is
-// killed when ramd dies, when the context ends, and when it stalls (Runner.StallTimeout).
+// Command is one invocation of a PostgreSQL program, with a clean environment. The process is killed when ramd dies,
+// when the context is done, and when it stalls (see Runner.StallTimeout).
 type Command struct {
 	Program string
 	Args    []string
 	// Env is added to the clean environment.
 	Env []string
-	// Stdin is what the program reads; nil for nothing.
+	// Stdin is the standard input. Nil means no input.
 	Stdin  io.Reader
 	Stdout io.Writer
 	// Line is called with each line of the standard error stream. It returns false
 	// for a line that an error message does not need. It may be nil.
 	Line func(text string) bool
-	// DeathSignal is what the program gets when ramd dies; zero is SIGKILL.
+	// DeathSignal is the signal that the process receives when ramd dies. Zero means SIGKILL.
 	DeathSignal syscall.Signal
-	// LeavesProcesses is set if processes that the program has started may go on when it has ended. Otherwise they are
-	// killed, as they are in any case if the context ends first.
+	// LeavesProcesses allows processes started by the program to outlive it. Otherwise they are killed when it exits.
+	// They are always killed if the context is done first.
 	LeavesProcesses bool
 	// MinStallTimeout raises Runner.StallTimeout for a program that legitimately waits for a long time.
 	MinStallTimeout time.Duration
@@ -46,7 +46,7 @@ type Command struct {
 type Runner struct {
 	Binaries Binaries
 	User     User
-	// Env are further variables, of the form name=value, for all programs.
+	// Env lists additional environment variables (name=value) for all programs.
 	Env []string
 	// StallTimeout is how long a program may be inactive before it is killed; zero is DefaultStallTimeout. It applies
 	// unless the context of Run has a deadline.
@@ -54,10 +54,10 @@ type Runner struct {
 }
 
 const (
-	// keptLines is how many of the last lines of a failed program an error contains.
+	// keptLines is the number of trailing lines of a failed program's output that are included in the error.
 	keptLines = 6
-	// outputDelay is how long after the end of a program its output is read, if a process that it has left behind in
-	// another session may still write to it.
+	// outputDelay bounds the wait for output after a program has exited, in case a process that it left behind in
+	// another session keeps the pipe open.
 	outputDelay = 5 * time.Second
 )
 
@@ -68,7 +68,9 @@ func (r Runner) Environment(more ...string) []string {
 	return slices.Concat(env, r.Env, more)
 }
 
-// Run runs a program and waits until it has ended, and for outputDelay at most until all of its output is read.
+// Run runs a program and waits for it to exit, and then at most outputDelay for its remaining output. If the program
+// fails, the error includes the last lines of its standard error. The error wraps ErrStalled if the program was killed
+// for inactivity, and ctx.Err() if ctx is done.
 func (r Runner) Run(ctx context.Context, c Command) error {
 	complaints, writer, err := os.Pipe()
 	if err != nil {
@@ -89,8 +91,8 @@ func (r Runner) Run(ctx context.Context, c Command) error {
 	cmd.WaitDelay = outputDelay
 	ended := make(chan error, 1)
 	go func() {
-		// The kernel sends the parent-death signal when the thread that forked ends. So this
-		// thread is kept until the program has ended.
+		// The kernel sends the parent-death signal when the forking thread exits, so keep this thread until the program
+		// has exited.
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
 		err := cmd.Start()
@@ -116,8 +118,9 @@ func (r Runner) Run(ctx context.Context, c Command) error {
 	return nil
 }
 
-// KnowsRequireAuth reports whether the libpq of the installation knows pg.RequireAuth. Its version is not that of the
-// server: distributions ship the newest libpq for all. So a program is asked to connect to where nothing can be.
+// KnowsRequireAuth reports whether the installation's libpq supports pg.RequireAuth. This does not follow from the
+// server version, because distributions ship the newest libpq for all servers. It therefore runs pg_basebackup against
+// a nonexistent socket and examines the error.
 func (r Runner) KnowsRequireAuth() bool {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
@@ -126,30 +129,30 @@ func (r Runner) KnowsRequireAuth() bool {
 	return err != nil && strings.Contains(err.Error(), "/nonexistent/") && !strings.Contains(err.Error(), pg.RequireAuth)
 }
 
-// SupportsTLS reports whether the server is built with OpenSSL. Without it, it refuses to start with ssl = on.
+// SupportsTLS reports whether the server is built with OpenSSL. Without it, the server fails to start with ssl = on.
 func (r Runner) SupportsTLS() bool {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	// With -C the server prints a setting and ends, before it looks at its data directory.
+	// With -C, the server prints a setting and exits before it checks its data directory.
 	err := r.Run(ctx, Command{Program: "postgres", Args: []string{"-C", "ssl", "-c", "ssl=on", "-c", "config_file=/dev/null", "-D", "/"}})
 	return err == nil || !strings.Contains(err.Error(), "SSL is not supported")
 }
 
-// awaitEnd waits until a program has ended. It does not reap it.
+// awaitEnd waits for a process to exit, without reaping it.
 func awaitEnd(pid int) {
 	for unix.Waitid(unix.P_PID, pid, nil, unix.WEXITED|unix.WNOWAIT, nil) == unix.EINTR {
 	}
 }
 
-// killGroup kills what is left of the process group of a program that has ended: the child of
-// pg_basebackup, which receives the WAL, does not notice that its parent was killed. The program
-// must not have been reaped yet, so that no other group can have its number.
+// killGroup kills the remaining members of the process group of a program that has exited. The WAL-receiving child of
+// pg_basebackup does not detect that its parent was killed. The program must not have been reaped yet, so that its
+// group ID cannot have been reused.
 func killGroup(pid int) {
 	_ = syscall.Kill(-pid, syscall.SIGKILL) // usually the group is empty
 }
 
-// collect reads lines until the last writer has closed the pipe, or its deadline has passed. It
-// returns the last of them as the end of an error message.
+// collect reads lines until the last writer closes the pipe or its deadline expires. It returns the last lines,
+// formatted as the suffix of an error message.
 func collect(r io.Reader, keep func(string) bool) string {
 	var last []string
 	lines := bufio.NewScanner(r)

@@ -18,7 +18,7 @@ var ErrStalled = errors.New("killed, because it made no progress")
 // DefaultStallTimeout is the default of Runner.StallTimeout.
 const DefaultStallTimeout = 5 * time.Minute
 
-// activity is the kernel's counters of a process. None of them changes while the process is blocked or stopped.
+// activity holds the kernel's counters for a process. None of them changes while the process is blocked or stopped.
 type activity struct{ cpuTicks, wakeups, ioBytes uint64 }
 
 // activityOf returns false if the process cannot be inspected.
@@ -34,15 +34,15 @@ func activityOf(pid int) (activity, bool) {
 		statErr == nil && statusErr == nil
 }
 
-// watchProgress calls kill if process pid is inactive for the stall timeout. It returns when ctx ends. A deadline of
-// ctx takes the place of the check. Child processes do not count: that of pg_basebackup goes on receiving WAL while the
-// copy hangs.
+// watchProgress calls kill if process pid is inactive for the stall timeout. It returns when ctx is done, or
+// immediately if ctx has a deadline. Child processes are ignored, because the child of pg_basebackup keeps receiving
+// WAL while the backup hangs.
 func (r Runner) watchProgress(ctx context.Context, c Command, pid int, kill context.CancelCauseFunc) {
 	if _, limited := ctx.Deadline(); limited {
 		return
 	}
 	timeout := max(cmp.Or(r.StallTimeout, DefaultStallTimeout), c.MinStallTimeout)
-	// Samples are counted instead of comparing times, so that a frozen ramd does not blame the program.
+	// Count samples instead of comparing times, so that a frozen ramd is not mistaken for a stalled program.
 	const samples = 10
 	var last activity
 	for unchanged := 0; unchanged < samples; {

@@ -10,11 +10,10 @@ import (
 	"github.com/ramhq/ram/pg/instance/history"
 )
 
-// markForArchive marks the files of new timelines as ready for the archive. PostgreSQL does
-// that only while archiving is on, which it is not in a temporary server. The files are the
-// histories, without which no other server would find the timelines, and complete WAL segments.
-// The node's own server archives them when it starts. The last segment of each timeline is left
-// out: it is incomplete, or the next timeline contains its WAL.
+// markForArchive marks the files of new timelines as ready for archiving. PostgreSQL does so only if archiving is
+// enabled, which it is not on a temporary server. The files are the complete WAL segments and the history files,
+// without which other servers would not find the timelines. The node's own server archives them when it starts. The
+// last segment of each timeline is omitted, because it is incomplete or the next timeline contains its WAL.
 func (r *Recoverer) markForArchive(dir string, control pg.ControlData, first pg.Timeline) error {
 	end := control.Checkpoint
 	for timeline := control.Timeline; timeline >= first && timeline > 1; timeline-- {
@@ -43,7 +42,7 @@ func (r *Recoverer) markForArchive(dir string, control pg.ControlData, first pg.
 	return nil
 }
 
-// markReady tells the archiver to archive a file, if it exists.
+// markReady marks a file as ready for archiving, if it exists.
 func (r *Recoverer) markReady(dir, name string) error {
 	if _, err := r.dir.User.Lstat(filepath.Join(dir, "pg_wal", name)); errors.Is(err, fs.ErrNotExist) {
 		return nil

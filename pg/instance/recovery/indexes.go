@@ -28,9 +28,8 @@ type indexOf struct {
 	name string
 }
 
-// session opens a session as superuser in a database of the temporary server, or in any one if
-// database is empty. Index expressions
-// may need the ordinary search_path, so it is not changed. Event triggers do not fire.
+// session opens a superuser session on the temporary server, in a default database if database is empty. It leaves
+// search_path unchanged, because index expressions may depend on it. Event triggers do not fire.
 func (s *tempServer) session(ctx context.Context, database string) (*pgx.Conn, error) {
 	conn, err := s.entrance.Connect(ctx, func(ctx context.Context, role, fallback string) (*pgx.Conn, error) {
 		config, err := s.r.login().ConnConfig(role, cmp.Or(database, fallback))
@@ -154,9 +153,11 @@ JOIN pg_namespace n ON n.oid = e.extnamespace WHERE e.extname = 'amcheck'`).Scan
 	return function, err
 }
 
-// checkIndex checks an index and that it contains all rows of its table. If that fails for
-// another reason than damage, for example because a function in an index expression does not
-// work here, it checks only the index.
+// checkIndex verifies an index and that it contains all rows of its table. If that fails for a reason other than
+// corruption, for example because a function in an index expression does not work here, it verifies only the index
+// structure.
+//
+// See https://www.postgresql.org/docs/current/amcheck.html.
 func checkIndex(ctx context.Context, conn *pgx.Conn, function string, index indexOf) error {
 	_, err := conn.Exec(ctx, "SELECT "+function+"($1::pg_catalog.oid::pg_catalog.regclass, true)", index.oid)
 	if err == nil || isCorrupt(err) || ctx.Err() != nil || conn.IsClosed() {

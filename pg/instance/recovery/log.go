@@ -12,8 +12,8 @@ import (
 	"github.com/ramhq/ram/pg/instance/serverlog"
 )
 
-// recoveryLog reads the log of a recovering server. The server accepts no connections
-// meanwhile, so only its log tells how far the recovery is.
+// recoveryLog reads the log of a recovering server. The server accepts no connections during recovery, so the log is
+// the only source of progress information.
 type recoveryLog struct {
 	file     *os.File // the server's log file
 	progress func(RecoveryProgress)
@@ -25,7 +25,7 @@ type recoveryLog struct {
 	missed  bool
 }
 
-// keptLog is how many of the last lines are searched for the reason of a failure.
+// keptLog is the number of trailing lines that are searched for the cause of a failure.
 const keptLog = 100
 
 // These messages are the same in PostgreSQL 13 to 19.
@@ -81,8 +81,7 @@ func (l *recoveryLog) commit() time.Time {
 	return l.reached.Time
 }
 
-// targetError returns an error if the log says that the recovery target was not reached,
-// otherwise nil.
+// targetError returns a *TargetError if the log shows that the recovery target was not reached, and nil otherwise.
 func (l *recoveryLog) targetError(t Target) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -102,7 +101,7 @@ func (l *recoveryLog) complaints() []string {
 	return serverlog.Complaints(l.lines)
 }
 
-// contains reports whether one of the last lines contains some words.
+// contains reports whether the retained lines contain the given text.
 func (l *recoveryLog) contains(words string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

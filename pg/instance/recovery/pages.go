@@ -22,7 +22,7 @@ type badPages struct {
 	count    int
 }
 
-// maxNamed is how many damaged pages or indexes an error names.
+// maxNamed limits the number of damaged pages or indexes listed in an error.
 const maxNamed = 10
 
 var (

@@ -37,22 +37,23 @@ type RecoveryProgress struct {
 	Total int64 `json:"total,omitempty"`
 }
 
-// RecoveryOptions say how a base backup is recovered.
+// RecoveryOptions control the recovery of a base backup.
 type RecoveryOptions struct {
 	Target Target
-	// RestoreCommand is PostgreSQL's restore_command. If it is empty, only the WAL in the
-	// backup is replayed. PostgreSQL takes an exit code of 1 to 125 for the end of WAL, so for
-	// any other failure the command must exit with more than 125 or by a signal.
+	// RestoreCommand is PostgreSQL's restore_command. If it is empty, only the WAL in the backup is replayed.
+	// PostgreSQL treats exit codes 1 to 125 as the end of WAL, so on any other failure the command must exit with a
+	// code above 125 or by a signal.
+	//
+	// See https://www.postgresql.org/docs/current/continuous-archiving.html.
 	RestoreCommand string
 	// MinTimeline is the lowest number that the new timeline may have. Lower numbers are
 	// reserved (see history.Reserve). Zero sets no limit.
 	MinTimeline pg.Timeline
-	// BackupEnded is the end of the backup by the clock of its server. An earlier target time
-	// is refused, because PostgreSQL would stop at the first commit after the backup and report
-	// success. Zero means unknown and refuses nothing.
+	// BackupEnded is the end time of the backup, by the clock of its server. An earlier target time is rejected,
+	// because PostgreSQL would stop at the first commit after the backup and report success. The zero value disables
+	// this check.
 	BackupEnded time.Time
-	// AtLeast is a position that the recovery must reach, whatever the target. Zero requires
-	// nothing.
+	// AtLeast is a position that the recovery must reach, regardless of the target. Zero disables this check.
 	AtLeast pg.LSN
 	// Progress may be nil. It is never called concurrently.
 	Progress func(RecoveryProgress) `json:"-"`
@@ -93,7 +94,7 @@ func (r *Recoverer) recoverTo(ctx context.Context, s *tempServer, o RecoveryOpti
 	commit, missedTarget := promote()
 	if errors.Is(missedTarget, errPreparedTransactions) {
 		s.settings["max_prepared_transactions"] = manyPreparedTransactions
-		commit, missedTarget = promote() // which continues where the replay has stopped
+		commit, missedTarget = promote() // resumes where replay stopped
 	}
 	if missedTarget != nil {
 		atEnd := o.Target.mayBeAtEnd(missedTarget)
@@ -164,12 +165,11 @@ func (r *Recoverer) promoteAtTarget(ctx context.Context, s *tempServer, settings
 	return run.log.commit(), err
 }
 
-// promoteAtEnd promotes a directory that has already replayed all WAL. Zero is its current
-// timeline.
+// promoteAtEnd promotes a directory that has already replayed all WAL. A zero timeline means its current one.
 //
-// PostgreSQL notices that it has reached TargetImmediate or TargetLSN only when it reads the
-// next record, and a backup or archive may end right before it. Without a target the recovery
-// simply ends with the WAL. PostgreSQL still fails if that is before the end of the backup.
+// PostgreSQL detects that it has reached TargetImmediate or TargetLSN only when it reads the next record, and a backup
+// or archive may end just before that record. Without a target, recovery simply ends at the end of WAL. PostgreSQL
+// still fails if that is before the end of the backup.
 func (r *Recoverer) promoteAtEnd(ctx context.Context, s *tempServer, timeline pg.Timeline) (commit time.Time, err error) {
 	settings := maps.Clone(s.settings)
 	settings["restore_command"] = "false"
@@ -191,9 +191,8 @@ func (s *tempServer) setSuperuserPassword(ctx context.Context) error {
 	return err
 }
 
-// beginLaterTimeline promotes the directory once more, so that the number of its timeline is at
-// least least. The lower numbers cannot be reserved before the first recovery: a recovery to
-// the latest timeline would follow the reserved ones.
+// beginLaterTimeline promotes the directory again, onto timeline least or a later one. The lower numbers cannot be
+// reserved before the first recovery, because a recovery to the latest timeline would follow the reserved ones.
 func (r *Recoverer) beginLaterTimeline(ctx context.Context, s *tempServer, least pg.Timeline) (pg.ControlData, error) {
 	if err := history.Reserve(r.dir.User, s.dir, least); err != nil {
 		return pg.ControlData{}, err
@@ -208,16 +207,16 @@ func (r *Recoverer) beginLaterTimeline(ctx context.Context, s *tempServer, least
 	return control, err
 }
 
-// errPreparedTransactions says that the WAL has more prepared transactions than the server may have:
+// errPreparedTransactions indicates that the WAL contains more prepared transactions than the server allows, because
 // max_prepared_transactions was raised after the backup.
 var errPreparedTransactions = errors.New("max_prepared_transactions is too low")
 
 // manyPreparedTransactions is the value of max_prepared_transactions when the right one is not known.
 const manyPreparedTransactions = "256"
 
-// controlSettings returns the settings that the control file has. PostgreSQL writes them into the WAL. With
-// higher ones, every standby that replays this WAL would need them for a moment, and would have to be
-// restarted for it. Without track_commit_timestamp, PostgreSQL would delete the commit timestamps.
+// controlSettings returns the settings recorded in the control file, which PostgreSQL also writes to WAL. If the
+// temporary server used higher values, every standby that replays this WAL would briefly need them too, and would have
+// to be restarted. Without track_commit_timestamp, PostgreSQL would delete the commit timestamps.
 func controlSettings(c pg.ControlData) map[string]string {
 	set := map[string]string{"wal_level": "replica"}
 	for _, name := range []string{

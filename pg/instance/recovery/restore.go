@@ -16,7 +16,7 @@ import (
 // Recoverer restores and verifies base backups for one PostgreSQL server of this host.
 type Recoverer struct {
 	dir *datadir.Dir
-	// login belongs to the node's own server. Temporary servers have the same socket directory
+	// login returns the connection parameters of the node's own server. Temporary servers use the same socket directory
 	// and superuser password.
 	login func() session.Config
 
@@ -24,12 +24,12 @@ type Recoverer struct {
 	verifying sync.Mutex
 }
 
-// New returns the Recoverer of a data directory, whose server is reached by login.
+// New returns a Recoverer for a data directory. login returns the connection parameters of its server.
 func New(dir *datadir.Dir, login func() session.Config) *Recoverer {
 	return &Recoverer{dir: dir, login: login}
 }
 
-// RestoreOptions say what to restore and how far to recover it.
+// RestoreOptions specify the backup to restore and the recovery target.
 type RestoreOptions struct {
 	// Generation is written into the marker. If the data directory already has this generation,
 	// Restore does nothing.
@@ -42,8 +42,8 @@ type RestoreOptions struct {
 	// dir. They must belong to uid and gid. Both are -1 if the owner need not be changed.
 	Fetch func(ctx context.Context, dir string, uid, gid int) error `json:"-"`
 	RecoveryOptions
-	// Standby skips the recovery: the server recovers when it starts, and then follows a
-	// primary as Files say. Of RecoveryOptions only Progress is used.
+	// Standby skips the recovery: the server recovers when it starts, and then follows the primary configured in Files.
+	// All RecoveryOptions except Progress are ignored.
 	Standby bool
 	// Retain and Diverged are as in datadir.Build.
 	Retain   string
@@ -52,13 +52,12 @@ type RestoreOptions struct {
 	Files pg.ConfigFiles
 }
 
-// Restore replaces the data directory by a base backup that was recovered to the target. The
-// result is the directory of a primary on a new timeline, shut down cleanly, whose superuser
-// has this node's password. With Standby, the backup is not recovered. The old directory is
-// kept until RemoveReplacedData, or for good.
+// Restore replaces the data directory with a base backup recovered to the target. The result is a cleanly shut down
+// primary on a new timeline, whose superuser has this node's password. If o.Standby is set, the backup is not
+// recovered. The old directory is kept until datadir.Dir.RemoveReplaced, or permanently if o.Retain is set.
 //
-// Restore returns where the recovery has ended, also if an earlier call has done the work. It
-// checks the system identifier before it replaces anything. The error is a *TargetError if the
+// Restore returns the point at which recovery ended, even if an earlier call did the work. It returns
+// datadir.ErrWrongSystem, before replacing anything, if the system identifier does not match, and a *TargetError if the
 // available WAL does not contain the target.
 func (r *Recoverer) Restore(ctx context.Context, o RestoreOptions) (datadir.Recovered, error) {
 	if o.Standby {
@@ -99,7 +98,7 @@ func (r *Recoverer) replace(ctx context.Context, o RestoreOptions) (datadir.Reco
 	return *m.Restored, err
 }
 
-// inPlace describes the data directory that Restore finds.
+// inPlace describes the existing data directory.
 type inPlace struct {
 	system    pg.SystemID // zero if there is no data directory
 	recovered datadir.Recovered

@@ -15,9 +15,9 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// scratchDir is the directory in which a backup is verified. Its owner holds a lock on it,
-// which ends with the process. So a directory that has the marker and no lock was left by a
-// killed process and may be removed.
+// scratchDir is the directory in which a backup is verified. Its owner holds a lock on it, which is released when the
+// process exits. A directory that has the marker but is not locked was therefore left by a killed process, and may be
+// removed.
 //
 //	DIR/ram.json  the marker: written first, removed last
 //	DIR/data      the data directory
@@ -46,8 +46,8 @@ func (r *Recoverer) scratchPath(path string) (string, error) {
 	return real, err
 }
 
-// openScratch creates an empty scratch directory, after removing what a killed process has left
-// there. The caller calls remove.
+// openScratch creates an empty scratch directory, after removing the leftovers of a killed process. The caller must
+// call remove.
 func (r *Recoverer) openScratch(ctx context.Context, path string) (*scratchDir, error) {
 	if err := r.dir.PrepareState(); err != nil {
 		return nil, err
@@ -131,8 +131,7 @@ func (s *scratchDir) checkOwn() error {
 	return err
 }
 
-// clear kills the processes that work in the directory and removes its content, the marker
-// last.
+// clear kills the processes that are using the directory and removes its contents, the marker last.
 func (s *scratchDir) clear(ctx context.Context) error {
 	if err := guard.KillLeftovers(ctx, s.data()); err != nil {
 		return err
@@ -166,7 +165,7 @@ func (s *scratchDir) removeAll() error {
 	return s.r.dir.User.RemoveAll(filepath.Join(s.path, datadir.MarkerFile))
 }
 
-// remove removes the directory, even if ctx has ended.
+// remove removes the directory, even if ctx is done.
 func (s *scratchDir) remove(ctx context.Context) error {
 	defer s.lock.Close()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)

@@ -20,9 +20,9 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
-// tempServer is a PostgreSQL server for a restore or verification. Only ramd can connect to it,
-// it connects to nothing, and it ends with ramd. It does not use the configuration in its data
-// directory: that comes from another host and could archive, replicate or run jobs.
+// tempServer is a PostgreSQL server for a restore or verification. Only ramd can connect to it, it makes no
+// connections, and it exits with ramd. It ignores the configuration in its data directory, which comes from another
+// host and could archive, replicate or run jobs.
 type tempServer struct {
 	r   *Recoverer
 	dir string // the data directory
@@ -40,8 +40,8 @@ type tempServer struct {
 
 	entrance *session.Entrance // set by start
 	log      *recoveryLog
-	ended    chan struct{} // closed when the server has ended
-	err      error         // why it ended; valid once ended is closed
+	ended    chan struct{} // closed when the server has exited
+	err      error         // the exit error; valid once ended is closed
 }
 
 // Port numbers of temporary servers. They are only part of the names of their sockets, which
@@ -62,8 +62,7 @@ func (s *tempServer) isolationSettings() map[string]string {
 		"primary_conninfo": "", "primary_slot_name": "", "synchronous_standby_names": "",
 		// No background activity: no jobs of extensions, no subscriptions.
 		"max_worker_processes": "0", "max_logical_replication_workers": "0", "autovacuum": "off",
-		// At the end everything is flushed at once. If the machine crashes before, the restore
-		// starts again.
+		// Everything is flushed once at the end. If the host crashes before then, the restore starts over.
 		"fsync": "off", "full_page_writes": "on", "max_wal_size": "1GB", "checkpoint_timeout": "15min",
 		"logging_collector": "off", "log_destination": "stderr", "log_line_prefix": "", "log_min_messages": "warning",
 		"log_checkpoints": "off", "log_connections": "off", "log_statement": "none", "log_min_duration_statement": "-1",
@@ -76,8 +75,7 @@ func (s *tempServer) isolationSettings() map[string]string {
 	return set
 }
 
-// start starts the server. It returns when the server accepts connections, which may take hours
-// of recovery, or when it has ended.
+// start starts the server and waits until it accepts connections or exits. Recovery may take hours.
 func (s *tempServer) start(ctx context.Context) error {
 	if err := s.prepare(ctx); err != nil {
 		return err
@@ -104,7 +102,7 @@ func (s *tempServer) configFile() string { return filepath.Join(s.aux, "private.
 
 func (s *tempServer) logFile() string { return filepath.Join(s.r.dir.StateDir, s.name+".log") }
 
-// prepare writes the configuration and kills processes that still work in the directory.
+// prepare writes the configuration and kills processes that are still using the directory.
 func (s *tempServer) prepare(ctx context.Context) error {
 	if err := guard.KillLeftovers(ctx, s.dir); err != nil {
 		return err
@@ -116,7 +114,7 @@ func (s *tempServer) prepare(ctx context.Context) error {
 	}
 	for path, text := range map[string]string{
 		s.configFile(): pg.RenderConf("written by ramd for a recovery", s.isolationSettings()),
-		// Whoever can reach the socket can read the data files as well.
+		// Any user who can reach the socket can also read the data files.
 		filepath.Join(s.aux, "private_hba.conf"):   "local all all trust\n",
 		filepath.Join(s.aux, "private_ident.conf"): "",
 		filepath.Join(s.dir, datadir.AutoConf):     "",
@@ -132,7 +130,7 @@ func (s *tempServer) socket() string {
 	return filepath.Join(s.r.dir.SocketDir(), ".s.PGSQL."+strconv.Itoa(s.port))
 }
 
-// tempPollEvery is how often the status of a recovering server is read.
+// tempPollEvery is the interval at which the status of a recovering server is polled.
 const tempPollEvery = 10 * time.Millisecond
 
 func (s *tempServer) awaitReady(ctx context.Context) error {
@@ -154,7 +152,7 @@ func (s *tempServer) awaitReady(ctx context.Context) error {
 	}
 }
 
-// failure returns the reason why the server ended unexpectedly.
+// failure returns an error that explains why the server exited unexpectedly.
 func (s *tempServer) failure() error {
 	said := s.log.complaints()
 	if len(said) == 0 && s.err == nil {
@@ -188,9 +186,8 @@ func (s *tempServer) stop(ctx context.Context) error {
 	return nil
 }
 
-// kill kills all processes of the server. They are found by their working directory, which a
-// new postmaster enters only after a moment. So kill tries again until the postmaster has
-// ended.
+// kill kills all processes of the server. They are identified by their working directory, which a new postmaster enters
+// only after a moment, so kill retries until the postmaster has exited.
 func (s *tempServer) kill() {
 	for {
 		s.killGroups()

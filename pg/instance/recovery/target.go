@@ -23,7 +23,9 @@ const (
 	TargetName      TargetKind = "name" // made by pg_create_restore_point
 )
 
-// Target is where a recovery ends. The zero value is the end of all WAL on the latest timeline.
+// Target is the point at which a recovery ends. The zero value is the end of all WAL on the latest timeline.
+//
+// See the recovery target settings in https://www.postgresql.org/docs/current/runtime-config-wal.html.
 type Target struct {
 	Kind TargetKind `json:"kind"`
 	// Time, LSN and Name belong to the kinds of the same name.
@@ -32,8 +34,7 @@ type Target struct {
 	Name string    `json:"name,omitempty"`
 	// Inclusive also replays the transaction or record that is exactly at Time or LSN.
 	Inclusive bool `json:"inclusive,omitempty"`
-	// Timeline is the timeline to follow. Zero is the latest one, and for TargetImmediate that
-	// of the backup.
+	// Timeline is the timeline to follow. Zero means the latest one or, for TargetImmediate, that of the backup.
 	Timeline pg.Timeline `json:"timeline,omitempty"`
 }
 
@@ -64,9 +65,8 @@ func (t Target) Check() error {
 	return fmt.Errorf("recovery target %q is not latest, immediate, time, lsn or name", t.Kind)
 }
 
-// mayBeAtEnd returns the error of a recovery that missed the target although it may have
-// reached it: PostgreSQL recognises TargetImmediate and TargetLSN only by the next record, and
-// there may be none. Otherwise it returns nil.
+// mayBeAtEnd returns missed as a *TargetError if the recovery may have reached the target after all, and nil otherwise.
+// PostgreSQL detects TargetImmediate and TargetLSN only at the next record, and there may be none.
 func (t Target) mayBeAtEnd(missed error) *TargetError {
 	var short *TargetError
 	if !errors.As(missed, &short) || short.Early || t.Kind != TargetImmediate && t.Kind != TargetLSN {
@@ -124,7 +124,7 @@ func (t Target) settings() map[string]string {
 // ErrTarget is returned when the available WAL does not contain the recovery target.
 var ErrTarget = errors.New("the recovery target was not reached")
 
-// TargetError is an ErrTarget that says how far the recovery came.
+// TargetError wraps ErrTarget and records how far the recovery progressed.
 type TargetError struct {
 	Target Target
 	// Early is set if the target is before the end of the backup, where its data becomes
@@ -134,7 +134,7 @@ type TargetError struct {
 	Reached datadir.Recovered
 }
 
-// Error says how far the recovery came and what to do.
+// Error describes how far the recovery progressed and suggests the next action.
 func (e *TargetError) Error() string {
 	if e.Early {
 		return fmt.Sprintf("%v: %s is before the end of the backup; restore an earlier backup or choose a later target", ErrTarget, e.Target)

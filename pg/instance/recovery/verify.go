@@ -12,18 +12,17 @@ import (
 	"github.com/ramhq/ram/pg/instance/datadir"
 )
 
-// VerifyOptions say which backup to verify and how.
+// VerifyOptions specify the backup to verify and the checks to run.
 type VerifyOptions struct {
 	// Dir is the scratch directory, which Verify creates and removes. By default it is beside
 	// the data directory.
 	Dir string
 	// SystemID is the system identifier of the cluster. Zero accepts any backup.
 	SystemID pg.SystemID
-	// Fetch is the same as in RestoreOptions. Tablespaces must be below the parent of dir,
-	// which is the scratch directory. Verify refuses others before it starts a server.
+	// Fetch is as in RestoreOptions. Tablespaces must be placed below the parent of dir, which is the scratch
+	// directory; Verify rejects others before it starts a server.
 	Fetch func(ctx context.Context, dir string, uid, gid int) error `json:"-"`
-	// RecoveryOptions say where the recovery ends. Unlike in Restore, the default target is the
-	// end of the backup.
+	// RecoveryOptions specify the recovery target. Unlike in Restore, the default is the end of the backup.
 	RecoveryOptions
 	// SkipIndexes skips the check of indexes.
 	SkipIndexes bool
@@ -34,7 +33,7 @@ type Checked struct {
 	datadir.Recovered
 	// Checksums is false if the cluster has no page checksums. Pages were not checked then.
 	Checksums bool `json:"checksums"`
-	// Pages and Files count what has correct checksums.
+	// Pages and Files count the pages and files whose checksums were verified.
 	Pages int64 `json:"pages"`
 	Files int64 `json:"files"`
 	// Indexes counts the indexes that match their tables, in Databases databases.
@@ -49,13 +48,12 @@ type Checked struct {
 // files, or the databases and indexes.
 var ErrCorrupt = errors.New("the backup has damaged data")
 
-// Verify restores a backup in a scratch directory and checks it: it recovers the backup,
-// verifies every page checksum and compares every B-tree index with its table. The node's own
-// server may run meanwhile and is not affected. Verify removes the scratch directory and its
-// processes. If ramd is killed, the next Verify does.
+// Verify restores a backup in a scratch directory, recovers it, verifies every page checksum and compares every B-tree
+// index with its table. The node's own server may be running and is not affected. Verify removes the scratch directory
+// and its processes; if ramd is killed, the next Verify does so.
 //
-// The error is an ErrCorrupt for damaged data, and a *TargetError if the available WAL does not
-// contain the target. The result says how far Verify came, even if there is an error.
+// It returns ErrCorrupt for damaged data, a *TargetError if the available WAL does not contain the target, and
+// ErrScratchBusy if another verification is running. The result reflects the checks completed so far, even on error.
 func (r *Recoverer) Verify(ctx context.Context, o VerifyOptions) (checked Checked, err error) {
 	if o.Target.Kind == "" {
 		o.Target.Kind = TargetImmediate

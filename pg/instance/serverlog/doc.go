@@ -1,2 +1,3 @@
-// Package serverlog reads from PostgreSQL's log why a server did not start or recover.
+// Package serverlog parses PostgreSQL's log to determine why a server failed to start or recover, and to detect I/O and
+// corruption errors.
 package serverlog

@@ -8,10 +8,11 @@ import (
 	"slices"
 )
 
-// maxScan is how many bytes of one log Tail.Scan reads at most. Of a busier log it reads only the end.
+// maxScan limits the number of bytes that Tail.Scan reads from one log. If more has been appended, it reads only the
+// end.
 const maxScan = 1 << 20
 
-// Tail finds I/O and corruption errors in logs that grow and are rotated. The zero Tail has seen no log.
+// Tail finds I/O and corruption errors in logs that grow and are rotated. The zero value is ready to use.
 type Tail struct {
 	started bool
 	seen    []os.FileInfo // the files of the previous scan, with their sizes then
@@ -45,11 +46,12 @@ func (t *Tail) Scan(files []*os.File) (fault string) {
 	return fault
 }
 
-// messageStart matches a severity and what separates it from the message in the formats stderr, csvlog and jsonlog.
+// messageStart matches a severity and the separator before the message, in the stderr, csvlog and jsonlog formats.
 var messageStart = regexp.MustCompile(`\b(DEBUG|INFO|NOTICE|WARNING|ERROR|LOG|FATAL|PANIC|DETAIL|HINT|QUERY|CONTEXT|STATEMENT)` +
 	`(?::  (?:[0-9A-Z]{5}: )?|,[0-9A-Z]{5},"|",(?:"state_code":"[0-9A-Z]{5}",)?"message":")`)
 
-// faults match the beginning of PostgreSQL's English messages, so that one which quotes a client's input is no match.
+// faults are anchored at the start of PostgreSQL's English messages, so that client input quoted in a message cannot
+// match.
 var faults = []struct {
 	pattern *regexp.Regexp
 	kind    string

@@ -16,15 +16,15 @@ var (
 	ErrConfiguration = errors.New("the configuration is invalid")
 	ErrLibrary       = errors.New("a library cannot be loaded")
 	ErrMemory        = errors.New("there is not enough memory or shared memory")
-	// ErrHistory is permanent: a standby with this error needs a new copy of the data.
+	// ErrHistory is permanent: a standby with this error must be re-cloned.
 	ErrHistory = errors.New("its data and its WAL do not fit together")
 )
 
 // logTail is how many bytes at the end of the log are read.
 const logTail = 64 << 10
 
-// Read returns the lines that were added to a log since it had the size since, at most the
-// last logTail bytes.
+// Read returns the lines appended to a log after the byte offset since, limited to the last logTail bytes. It returns
+// nil if the log cannot be read.
 func Read(path string, since int64) []string {
 	f, err := os.Open(path)
 	if err != nil {
@@ -54,7 +54,7 @@ var severity = regexp.MustCompile(`\b(PANIC|FATAL|ERROR|LOG|WARNING|HINT|DETAIL|
 // earlyPrefix begins the errors that the postmaster writes before it can log.
 const earlyPrefix = "postgres: "
 
-// maxComplaints is how many lines Complaints returns. The last ones are the most useful.
+// maxComplaints limits the number of lines that Complaints returns. The last ones are the most useful.
 const maxComplaints = 4
 
 // Complaints returns the lines that explain a failure: errors with their hints and details, and
@@ -85,7 +85,7 @@ func Complaints(lines []string) []string {
 	return picked[max(0, len(picked)-maxComplaints):]
 }
 
-// isRefusedClient reports whether an error only tells a client that it connected too early.
+// isRefusedClient reports whether an error merely rejects a client that connected too early.
 func isRefusedClient(text string) bool {
 	return strings.HasPrefix(text, "the database system is ")
 }
@@ -118,8 +118,8 @@ var diagnoses = []struct {
 	{regexp.MustCompile(`could not (?:open|access|read|create) (?:file|directory) "[^"]*": Permission denied`), ErrPermissions},
 }
 
-// Diagnose returns the reason for a failure that a log describes, and the parameter that caused
-// it if the log names one.
+// Diagnose returns the cause of the failure described in text, as one of this package's errors, or nil if it is not
+// recognized. It also returns the offending parameter if the log names one.
 func Diagnose(text string) (parameter string, reason error) {
 	for _, d := range diagnoses {
 		match := d.pattern.FindStringSubmatch(text)

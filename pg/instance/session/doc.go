@@ -1,3 +1,3 @@
-// Package session logs in to the local PostgreSQL server as superuser, and makes and
-// checks the password verifiers that PostgreSQL stores.
+// Package session logs in to the local PostgreSQL server as a superuser, and creates and checks the password verifiers
+// that PostgreSQL stores.
 package session

@@ -13,32 +13,31 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// templateDatabase is what ramd connects to if pg.Database is gone. CREATE DATABASE waits 5 s for
-// the sessions in it to end, so ramd's sessions there are short.
+// templateDatabase is the fallback if pg.Database has been dropped. CREATE DATABASE waits only 5 s for sessions in the
+// template to close, so ramd keeps its sessions there short.
 const templateDatabase = "template1"
 
-// These are tried in this order. Operators may change or drop any of them, but hardly all at once,
-// and the primary's ramd puts them right.
+// These are tried in order. Operators may alter or drop any of them, but rarely all at once, and ramd on the primary
+// repairs them.
 var (
 	roles     = []string{pg.OwnSuperuser, pg.Superuser}
 	databases = []string{pg.Database, templateDatabase}
 )
 
-// retryAfter is how long the second choice is used before the first one is tried again.
+// retryAfter is how long a fallback is used before the first choice is retried.
 const retryAfter = time.Minute
 
-// Entrance remembers the role and the database by which ramd got into a server, so that later
-// sessions need one attempt. The zero Entrance has yet to find them. Its methods may be called
-// concurrently.
+// Entrance caches the role and database with which ramd last logged in to a server, so that later sessions need only
+// one attempt. The zero value is ready to use. Its methods are safe for concurrent use.
 type Entrance struct {
 	mu             sync.Mutex
 	role, database int // indexes in roles and databases
 	since          time.Time
-	outside        string // the role in a server that somebody else has set up; empty for one of ramd's own
+	outside        string // the role on an externally created server; empty otherwise
 }
 
-// Connect calls connect with one role and database after the other until the server accepts both. Any
-// other error ends the search.
+// Connect calls connect with each candidate role and database in turn until the server accepts both. If all are
+// rejected, it returns the joined errors. Any other error is returned immediately.
 func (e *Entrance) Connect(ctx context.Context, connect func(ctx context.Context, role, database string) (*pgx.Conn, error)) (*pgx.Conn, error) {
 	role, database := e.last()
 	rolesLeft, databasesLeft := len(roles)-1, len(databases)-1
@@ -64,10 +63,10 @@ func (e *Entrance) Connect(ctx context.Context, connect func(ctx context.Context
 	}
 }
 
-// SQLSTATEs with which PostgreSQL refuses a login.
+// SQLSTATEs with which PostgreSQL rejects a login. See https://www.postgresql.org/docs/current/errcodes-appendix.html.
 var (
-	// The role does not exist, may not log in, has another password, is not in pg_hba.conf, or is no
-	// superuser and may not have the settings of ramd's sessions.
+	// The role does not exist, cannot log in, has another password, has no entry in pg_hba.conf, or is not a superuser
+	// and so cannot set ramd's session settings.
 	roleRefused = []string{"28000", "28P01", "42501"}
 	// The database does not exist, or accepts no connections.
 	databaseRefused = []string{"3D000", "55000"}
@@ -99,22 +98,22 @@ func (e *Entrance) remember(role, database int) {
 // ExpectNew makes the next sessions begin with pg.Superuser, because pg.OwnSuperuser may not exist yet.
 func (e *Entrance) ExpectNew() { e.remember(slices.Index(roles, pg.Superuser), 0) }
 
-// rememberOutside notes the role by which ramd got into a server that somebody else has set up.
+// rememberOutside records the role with which ramd logged in to an externally created server.
 func (e *Entrance) rememberOutside(role string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.outside = role
 }
 
-// Forget makes the next session begin with the first choice, because it was just put right.
+// Forget makes the next session start with the preferred role and database. Call it after repairing them.
 func (e *Entrance) Forget() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.since = time.Time{}
 }
 
-// IsLasting reports whether a session may stay open. One with the second choice is replaced from time
-// to time, and one in a template database must end soon.
+// IsLasting reports whether a session may stay open. A session with the fallback role is replaced periodically, and one
+// in the template database must be closed promptly.
 func (e *Entrance) IsLasting(conn *pgx.Conn) bool {
 	used := conn.Config()
 	if used.Database == templateDatabase {

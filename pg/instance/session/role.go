@@ -11,34 +11,31 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// Role is a role that ramd needs. It may log in with its password, at any time and any number of
-// times.
+// Role is a role that ramd requires. It logs in with a password, and has no expiry or connection limit.
 type Role struct {
 	Name, Password string
-	// Superuser gives the role all rights. Otherwise it may replicate, unless OnlyLogin is set.
+	// Superuser grants the SUPERUSER attribute. Otherwise the role has REPLICATION, unless OnlyLogin is set.
 	Superuser, OnlyLogin bool
 }
 
-// OwnSuperuser returns the role pg.OwnSuperuser. Its sessions act as the superuser that initdb made,
-// unless they choose another role, as ramd's do. So what a person creates through this role belongs to
-// that superuser.
+// OwnSuperuser returns the role pg.OwnSuperuser. Its sessions default to the bootstrap superuser as their current role,
+// so that objects that an operator creates through it are owned by that superuser. ramd's own sessions override the
+// default.
 func OwnSuperuser(password string) Role {
 	return Role{Name: pg.OwnSuperuser, Password: password, Superuser: true}
 }
 
-// RoleState says whether a role is as Role.Ensure makes it.
+// RoleState indicates whether a role matches the definition that Role.Ensure applies.
 type RoleState string
 
 const (
 	RoleValid   RoleState = "as made by ramd"
 	RoleMissing RoleState = "dropped"
-	// RoleChanged means that the role cannot log in or lacks a right, has expired or has another
-	// password.
+	// RoleChanged means that the role cannot log in, lacks an attribute, has an expiry date or has another password.
 	RoleChanged RoleState = "changed"
 )
 
-// initialSuperuser is the name of the superuser that initdb made, whatever it is called now. If it has
-// lost its rights, the result is "none".
+// initialSuperuser is the current name of the bootstrap superuser, or "none" if that role is no longer a superuser.
 const initialSuperuser = `(SELECT CASE WHEN rolsuper THEN rolname ELSE 'none' END FROM pg_authid WHERE oid = 10)`
 
 const roleQuery = `SELECT r.rolpassword,
@@ -48,7 +45,7 @@ const roleQuery = `SELECT r.rolpassword,
     WHERE s.setrole = r.oid AND s.setdatabase = 0 AND 'role=' || ` + initialSuperuser + ` = ANY(s.setconfig)))
 FROM pg_authid r WHERE r.rolname = $1`
 
-// State reads the state of the role on a server. verifies is Verifies, or the method of Comparisons.
+// State reads the state of the role on a server. verifies is either Verifies or Comparisons.Verifies.
 func (r Role) State(ctx context.Context, conn *pgx.Conn, verifies func(verifier, password string) bool) (RoleState, error) {
 	var have *string
 	var right bool
@@ -64,15 +61,15 @@ func (r Role) State(ctx context.Context, conn *pgx.Conn, verifies func(verifier,
 	return RoleChanged, nil
 }
 
-// Ensure creates or corrects the role. The server gets a SCRAM-SHA-256 verifier and never sees the
-// password, nor does its log.
+// Ensure creates or corrects the role, and reports whether it changed anything. It sends a SCRAM-SHA-256 verifier, so
+// the password reaches neither the server nor its log.
 func (r Role) Ensure(ctx context.Context, conn *pgx.Conn) (changed bool, err error) {
 	state, err := r.State(ctx, conn, Verifies)
 	if err != nil || state == RoleValid {
 		return false, err
 	}
 	iterations := replicationIterations
-	if r.Superuser { // people may log in with it, and their drivers may insist on more
+	if r.Superuser { // operators may log in with it, and their drivers may enforce a minimum count
 		iterations = scramIterations
 	}
 	verifier, err := makeVerifier(r.Password, iterations)

@@ -17,15 +17,17 @@ import (
 const (
 	scramMethod     = "SCRAM-SHA-256"
 	scramIterations = 4096
-	// replicationIterations is for the password of the replication role. Iterations make it slow to guess a password,
-	// and nobody guesses one of 256 random bits. But they also take a third of the time in which a standby connects to the
-	// new primary, and commits wait for that.
+	// replicationIterations is the SCRAM iteration count for roles other than superusers. Iterations slow down password
+	// guessing, which is infeasible for 256 random bits anyway. They would also take a third of the time that a standby
+	// needs to connect to a new primary, during which commits wait.
 	replicationIterations = 1
 	scramSaltSize         = 16
 )
 
-// makeVerifier returns what PostgreSQL stores for a password:
-// SCRAM-SHA-256$iterations:salt$StoredKey:ServerKey (RFC 5803).
+// makeVerifier returns the verifier that PostgreSQL stores for a password:
+// SCRAM-SHA-256$iterations:salt$StoredKey:ServerKey.
+//
+// See https://www.rfc-editor.org/rfc/rfc5803.
 func makeVerifier(password string, iterations int) (string, error) {
 	salt := make([]byte, scramSaltSize)
 	if _, err := rand.Read(salt); err != nil {
@@ -60,7 +62,7 @@ func normalize(password string) string {
 	return text
 }
 
-// Verifies reports whether a stored verifier belongs to a password.
+// Verifies reports whether a stored SCRAM-SHA-256 verifier matches password. It returns false for any other format.
 func Verifies(verifier, password string) bool {
 	method, rest, found := strings.Cut(verifier, "$")
 	if !found || method != scramMethod {
@@ -80,8 +82,8 @@ func Verifies(verifier, password string) bool {
 	return err == nil && hmac.Equal([]byte(want), []byte(verifier))
 }
 
-// Comparisons remembers the results of Verifies, which takes a millisecond. The zero Comparisons is
-// ready for use. Its method may be called concurrently.
+// Comparisons caches the results of Verifies, which takes about a millisecond. The zero value is ready to use, and is
+// safe for concurrent use.
 type Comparisons struct {
 	mu      sync.Mutex
 	results map[comparison]bool
@@ -89,7 +91,7 @@ type Comparisons struct {
 
 type comparison struct{ verifier, password string }
 
-// Verifies is the function Verifies.
+// Verifies is like the function Verifies, but caches the result.
 func (c *Comparisons) Verifies(verifier, password string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

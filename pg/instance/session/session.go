@@ -15,35 +15,35 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// Config says how to reach the local server.
+// Config holds the connection parameters of the local server.
 type Config struct {
 	// SocketDir and Port name the server's unix socket.
 	SocketDir string
 	Port      int
-	// Host is where the server listens as well. Sessions go there if somebody has deleted the socket, which PostgreSQL
-	// makes only when it starts. It may be empty.
+	// Host is the server's TCP address. It is the fallback if the socket file has been deleted, because PostgreSQL
+	// creates that only at startup. It may be empty.
 	Host string
-	// Password is that of the role pg.OwnSuperuser, and the first one of pg.Superuser.
+	// Password is the password of the role pg.OwnSuperuser, and the initial password of pg.Superuser.
 	Password string
 	// Major is PostgreSQL's major version.
 	Major int
-	// Entrance is that of the server.
+	// Entrance caches the role and database that this server last accepted.
 	Entrance *Entrance
-	// Role is the superuser of a server that somebody else has set up. It is empty for a server of ramd's own.
+	// Role is the superuser of an externally created server. It is empty for a server managed by ramd.
 	Role string
-	// As is PostgreSQL's system user, for whom the server takes ramd if Role is set, or if it does not let ramd in as its own.
+	// As is PostgreSQL's system user. ramd connects as this user for peer authentication if Role is set, or if the
+	// server rejects a login with ramd's own identity.
 	As sysuser.User
-	// Former is the superuser of a server that ram took over. Until the primary belongs to ram, its standbys have no other role
-	// for ramd. It may be empty.
+	// Former is the original superuser of an adopted server. Until the primary has been adopted, its standbys have no
+	// other role for ramd. It may be empty.
 	Former string
-	// Plain leaves out pg.SessionSettings, so that the session shows the settings of that server.
+	// Plain omits pg.SessionSettings, so that the session shows the server's own settings.
 	Plain bool
 }
 
-// ConnConfig returns the connection settings of a superuser: over the unix socket, with
-// pg.SessionSettings.
+// ConnConfig returns the configuration for a superuser connection over the Unix socket, with pg.SessionSettings.
 func (c Config) ConnConfig(role, database string) (*pgx.ConnConfig, error) {
-	return c.connConfig(c.SocketDir, "disable", role, database, pg.SCRAM+",none") // the socket tells the server who ramd is, so it may ask for nothing
+	return c.connConfig(c.SocketDir, "disable", role, database, pg.SCRAM+",none") // peer authentication has no password exchange
 }
 
 func (c Config) connConfig(host, sslmode, role, database, requireAuth string) (*pgx.ConnConfig, error) {
@@ -62,7 +62,8 @@ func (c Config) connConfig(host, sslmode, role, database, requireAuth string) (*
 
 var conninfoEscape = strings.NewReplacer(`\`, `\\`, `'`, `\'`)
 
-// Connect opens a session. The caller closes it.
+// Connect opens a superuser session. The caller must close it. If the server rejects every candidate role or database,
+// the error joins all rejections.
 func (c Config) Connect(ctx context.Context) (*pgx.Conn, error) {
 	if c.Role != "" {
 		return c.connectOutside(ctx)
@@ -79,7 +80,7 @@ func (c Config) Connect(ctx context.Context) (*pgx.Conn, error) {
 	return conn, nil
 }
 
-// connectOutside opens a session with a server that somebody else has set up.
+// connectOutside opens a session on an externally created server.
 func (c Config) connectOutside(ctx context.Context) (conn *pgx.Conn, err error) {
 	for _, database := range databases {
 		if conn, err = c.openAsPeer(ctx, c.Role, database); !refusedWith(err, databaseRefused) {
@@ -93,7 +94,7 @@ func (c Config) connectOutside(ctx context.Context) (conn *pgx.Conn, err error) 
 }
 
 func (c Config) openAsPeer(ctx context.Context, role, database string) (*pgx.Conn, error) {
-	c.Password = "" // that of the cluster is not for this server
+	c.Password = "" // the cluster's password must not be sent to this server
 	config, err := c.ConnConfig(role, database)
 	if err != nil {
 		return nil, err
@@ -119,7 +120,7 @@ func (c Config) open(ctx context.Context, role, database string) (*pgx.Conn, err
 	}
 	conn, err := pgx.ConnectConfig(ctx, config)
 	if role != pg.OwnSuperuser && c.As.Name != "" && refusedWith(err, roleRefused) {
-		// The lines of the spec may let only PostgreSQL's own system user in as the first superuser.
+		// The spec's pg_hba.conf rules may allow only PostgreSQL's system user to log in as the bootstrap superuser.
 		if conn, peerErr := c.openAsPeer(ctx, role, database); peerErr == nil {
 			return conn, nil
 		}
@@ -127,8 +128,8 @@ func (c Config) open(ctx context.Context, role, database string) (*pgx.Conn, err
 	if c.Host == "" || !errors.Is(err, fs.ErrNotExist) {
 		return conn, err
 	}
-	// While the server is stopped, any user of this host can listen on its port, and pass on what ramd says to the server of
-	// another node. The binding to the server's certificate makes that useless. So there is no way in without TLS.
+	// While the server is stopped, any local user can listen on its port and relay ramd's authentication to the server
+	// of another node. Channel binding prevents that, so TLS is required.
 	if config, err = c.connConfig(c.Host, "require", role, database, pg.SCRAM); err != nil {
 		return nil, err
 	}
@@ -136,7 +137,7 @@ func (c Config) open(ctx context.Context, role, database string) (*pgx.Conn, err
 	return pgx.ConnectConfig(ctx, config)
 }
 
-// ConnectTo opens a session in any database. The caller closes it.
+// ConnectTo opens a superuser session in the given database. The caller must close it.
 func (c Config) ConnectTo(ctx context.Context, database string) (*pgx.Conn, error) {
 	known, err := c.Connect(ctx)
 	if err != nil {
@@ -146,7 +147,7 @@ func (c Config) ConnectTo(ctx context.Context, database string) (*pgx.Conn, erro
 	return c.open(ctx, known.Config().User, database)
 }
 
-// Close ends a session without waiting for the server to confirm it.
+// Close closes a session without waiting for the server.
 func Close(conn *pgx.Conn) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Millisecond)
 	defer cancel()

@@ -20,7 +20,7 @@ import (
 // dir is the data directory that becomes a standby's.
 type dir struct{ *datadir.Dir }
 
-// CloneOptions says what to copy and from where.
+// CloneOptions are the options of Clone.
 type CloneOptions struct {
 	// Generation is written into the marker. If the data directory already has this generation,
 	// Clone does nothing.
@@ -32,10 +32,10 @@ type CloneOptions struct {
 	// password and application_name.
 	Source   pg.Conninfo
 	Password string
-	// Slot is an existing physical replication slot of the source, which keeps the WAL until
-	// the copy streams. It may be empty.
+	// Slot is an existing physical replication slot on the source, which retains WAL until the clone starts streaming.
+	// It may be empty.
 	Slot string
-	// MaxRate limits the transfer per second. Zero is no limit.
+	// MaxRate limits the transfer rate, in bytes per second. Zero means no limit.
 	MaxRate pg.Bytes
 	// Files replace the configuration files of the source. Standby should be set in them.
 	Files pg.ConfigFiles
@@ -47,9 +47,14 @@ type CloneOptions struct {
 	Progress func(done, total pg.Bytes) `json:"-"`
 }
 
-// Clone replaces the data directory by a copy of another server, made with pg_basebackup. The
-// old directory is kept until RemoveReplacedData. The source must have the right system identifier
-// before anything is copied, and the copy is checked again before it is swapped in.
+// Clone replaces the data directory with a clone of another server, using pg_basebackup. The old directory is kept
+// until datadir.Dir.RemoveReplaced.
+//
+// The system identifier is checked before anything is transferred, and again before the clone is swapped in; a mismatch
+// returns datadir.ErrWrongSystem. Clone returns datadir.ErrForeign if the path is neither empty nor a data directory,
+// and datadir.ErrRunning if a server is running on it.
+//
+// See https://www.postgresql.org/docs/current/app-pgbasebackup.html.
 func Clone(ctx context.Context, d *datadir.Dir, o CloneOptions) error {
 	return d.Change(func() error { return dir{d}.clone(ctx, o) })
 }
@@ -121,12 +126,12 @@ func (d dir) baseBackup(ctx context.Context, data string, o CloneOptions, places
 	})
 }
 
-// progressLine matches what pg_basebackup prints about once a second:
+// progressLine matches the progress lines that pg_basebackup prints about once a second:
 //
 //	23455/30000 kB (78%), 0/1 tablespace
 var progressLine = regexp.MustCompile(`^\s*(\d+)/(\d+) kB \(\d+%\)`)
 
-// reportProgress passes on the numbers of a progress line. It returns false for any other line.
+// reportProgress passes the numbers of a progress line to report. It returns false for any other line.
 func reportProgress(text string, report func(done, total pg.Bytes)) bool {
 	match := progressLine.FindStringSubmatch(text)
 	if match == nil {

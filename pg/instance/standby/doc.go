@@ -1,3 +1,3 @@
-// Package standby makes data directories that can follow a primary: a fresh copy with
-// pg_basebackup, or the old directory with pg_rewind.
+// Package standby prepares data directories to follow a primary, by cloning with pg_basebackup, rewinding with
+// pg_rewind, or validating a pre-seeded directory.
 package standby

@@ -13,8 +13,7 @@ import (
 	"github.com/ramhq/ram/pg/instance/program"
 )
 
-// runRewind runs pg_rewind. If that fails before it has changed anything, the note of the
-// rewind is removed.
+// runRewind runs pg_rewind. If it fails before modifying anything, the datadir.RewindNote is removed.
 func (d dir) runRewind(ctx context.Context, o RewindOptions, files pg.ConfigFiles) error {
 	line, err := pg.PassfileEntry{Password: o.Password}.Line()
 	if err != nil {
@@ -56,7 +55,7 @@ func (d dir) runRewind(ctx context.Context, o RewindOptions, files pg.ConfigFile
 	return nil
 }
 
-// cancelRewind leaves a directory that pg_rewind has not changed as it was.
+// cancelRewind restores the previous state of a directory that pg_rewind has not modified.
 func (d dir) cancelRewind(files pg.ConfigFiles) error {
 	if err := d.RestoreCertificate(files); err != nil {
 		return err
@@ -79,7 +78,7 @@ func isComplaint(text string) bool {
 	return false
 }
 
-// cannotRewind matches errors of pg_rewind, in all versions since 13, that will not go away.
+// cannotRewind matches the permanent errors of pg_rewind, in all versions since 13.
 var cannotRewind = regexp.MustCompile(`could not find common ancestor|could not find previous WAL record|` +
 	`could not read WAL record|could not open file ".*pg_wal/|data checksums|clusters are from different systems|` +
 	`clusters are not compatible|is of different type in source and target|is not a (?:regular file|directory|symbolic link)$`)

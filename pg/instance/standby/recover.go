@@ -33,7 +33,7 @@ func (d dir) recoverSingleUser(ctx context.Context, control pg.ControlData) erro
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	// A server in single-user mode refuses to start as a standby.
+	// Single-user mode does not support standby mode.
 	for _, name := range []string{datadir.StandbySignal, "recovery.signal"} {
 		if err := d.SetSignalFile(filepath.Join(d.Path, name), false); err != nil {
 			return err

@@ -11,13 +11,13 @@ import (
 	"github.com/ramhq/ram/pg/instance/history"
 )
 
-// RewindOptions says which primary the data directory will follow.
+// RewindOptions are the options of Rewind and UseCopy.
 type RewindOptions struct {
-	// Source has host and port of the primary, and any other libpq option except the password. Role and
-	// database are those by which the primary lets ramd in.
+	// Source has the host and port of the primary, and any other libpq option except the password. The role and
+	// database are chosen automatically; see session.Entrance.
 	Source   pg.Conninfo
 	Password string
-	// Generation is the generation that the data directory has and keeps.
+	// Generation is the generation of the data directory, which a rewind does not change.
 	Generation uint64
 	// Term is the term of the primary. It is written into the marker, and a directory that was
 	// already rewound for this term is left alone. Zero is not written.
@@ -25,25 +25,25 @@ type RewindOptions struct {
 	// RestoreWAL lets pg_rewind fetch missing WAL with the restore_command of the directory's
 	// configuration.
 	RestoreWAL bool
-	// KeepWAL is why transactions that the primary lacks are to be kept, as WAL beside the data directory. If
-	// it is empty, they are not.
+	// KeepWAL, if not empty, preserves WAL with transactions that the primary lacks, next to the data directory. Its
+	// value is recorded as the reason.
 	KeepWAL string
 	// Progress is called from time to time with the copied bytes and the total. It may be nil.
 	Progress func(done, total pg.Bytes) `json:"-"`
 }
 
-// ErrRewindImpossible is returned when a rewind can never succeed. The node needs a new copy.
+// ErrRewindImpossible is returned when a rewind can never succeed. The node must be re-cloned.
 var ErrRewindImpossible = errors.New("the data directory cannot be rewound and needs a new copy")
 
-// Rewind uses pg_rewind to make the data directory of a stopped server follow a primary from
-// whose timeline it has diverged. It first recovers a server that has crashed. Afterwards the
-// directory has this node's marker and configuration and a standby.signal, even if it needed no
-// rewind.
+// Rewind resynchronizes the data directory of a stopped server with a primary from whose timeline it has diverged,
+// using pg_rewind. A crashed server is recovered first. Afterwards the directory has this node's marker and
+// configuration and a standby.signal, even if no rewind was needed.
 //
-// The error is ErrRewindImpossible if only a new copy helps, and datadir.ErrWrongSystem if the
-// primary belongs to another cluster. After any other error the next attempt may succeed. If
-// pg_rewind is interrupted while it copies, no server may be started on the directory: Inspect
-// shows it as Rewinding until Clone replaces it.
+// It returns ErrRewindImpossible if the caller must clone instead, and datadir.ErrWrongSystem if the primary belongs to
+// another cluster. Any other error may be retried. If pg_rewind is interrupted while copying, no server may be started
+// on the directory: Inspect reports it as Rewinding until Clone replaces it.
+//
+// See https://www.postgresql.org/docs/current/app-pgrewind.html.
 func Rewind(ctx context.Context, d *datadir.Dir, o RewindOptions) error {
 	return d.Change(func() error { return dir{d}.rewind(ctx, o) })
 }
@@ -99,7 +99,7 @@ func (d dir) checkRewindable(ctx context.Context, o RewindOptions) (done bool, e
 	return o.Term != 0 && current.RewoundForTerm == o.Term && current.Standby && current.Generation == o.Generation, nil
 }
 
-// rewindTo finds out what the directory needs to follow the source, and does it.
+// rewindTo makes the directory able to follow the source, running pg_rewind only if necessary.
 func (d dir) rewindTo(ctx context.Context, o RewindOptions, source rewindSource, files pg.ConfigFiles) error {
 	control, err := d.ReadControl(ctx)
 	if err != nil {
@@ -131,12 +131,12 @@ func (d dir) rewindTo(ctx context.Context, o RewindOptions, source rewindSource,
 	return d.runRewind(ctx, o, files)
 }
 
-// maxCheckpointRecord is more than the length of a checkpoint's WAL record with all headers.
+// maxCheckpointRecord is an upper bound on the length of a checkpoint record in bytes, including all headers.
 const maxCheckpointRecord = 256
 
-// hasAllOf reports whether the primary left the directory's timeline right after the shutdown checkpoint that ends its WAL, as in a
-// switchover. Then there is nothing to rewind. pg_rewind finds the same, but refuses to look at servers without checksums and
-// wal_log_hints.
+// hasAllOf reports whether the primary left the directory's timeline immediately after the directory's shutdown
+// checkpoint, as in a switchover. There is nothing to rewind in that case. pg_rewind would reach the same conclusion,
+// but rejects servers that have neither data checksums nor wal_log_hints.
 func hasAllOf(source rewindSource, control pg.ControlData) (bool, error) {
 	if control.State != "shut down" {
 		return false, nil
@@ -149,8 +149,8 @@ func hasAllOf(source rewindSource, control pg.ControlData) (bool, error) {
 	return parted && left > control.Checkpoint && left < control.Checkpoint+maxCheckpointRecord, nil
 }
 
-// keepDiverged keeps the WAL that the primary lacks, if it has transactions. It comes before the recovery
-// of a crashed server, which may remove old WAL.
+// keepDiverged preserves the WAL that the primary lacks, if it contains transactions. It must precede crash recovery,
+// which may remove old WAL.
 func (d dir) keepDiverged(ctx context.Context, o RewindOptions, source rewindSource) error {
 	if o.KeepWAL == "" {
 		return nil
@@ -166,11 +166,10 @@ func (d dir) keepDiverged(ctx context.Context, o RewindOptions, source rewindSou
 	return d.KeepWAL(ctx, d.Path, wal, o.KeepWAL)
 }
 
-// makeRewindable recovers a directory that was not shut down cleanly as a primary's. The
-// recovery writes a checkpoint that no other server has. pg_rewind undoes it only if it lies
-// beyond the point where the primary left the timeline, so a standby that had received less WAL
-// needs a new copy. For that reason the rewind is noted first, and the note stays if the
-// directory turns out to be unusable.
+// makeRewindable recovers a directory that was not cleanly shut down as a primary. The recovery writes a checkpoint
+// that no other server has. pg_rewind undoes it only if it lies beyond the primary's switchpoint, so a standby that had
+// received less WAL must be re-cloned. The rewind is therefore recorded first, and stays recorded if the directory
+// turns out to be unusable.
 func (d dir) makeRewindable(ctx context.Context, o RewindOptions, source rewindSource, control pg.ControlData, timeline pg.Timeline) error {
 	if control.State == "shut down" {
 		return nil
@@ -194,10 +193,10 @@ func (d dir) makeRewindable(ctx context.Context, o RewindOptions, source rewindS
 	return err
 }
 
-// checkSameTimeline handles a directory whose timeline has the same number as the primary's,
-// where pg_rewind would do nothing. A standby on that timeline has followed this primary and is
-// fine. A former primary has written WAL of its own: two servers began a timeline with the same
-// number, which can happen when a promotion is interrupted and another server is promoted.
+// checkSameTimeline handles a directory whose timeline has the same number as the primary's, in which case pg_rewind
+// would do nothing. A standby on that timeline has followed this primary and needs no rewind. A previous primary has
+// WAL of its own: two servers created a timeline with the same number, which can happen when a promotion is interrupted
+// and another server is promoted.
 func (d dir) checkSameTimeline(ctx context.Context, o RewindOptions, control pg.ControlData, source rewindSource) error {
 	own, _, err := d.User.ReadFile(history.Path(d.Path, source.timeline))
 	if err != nil {
@@ -211,7 +210,7 @@ func (d dir) checkSameTimeline(ctx context.Context, o RewindOptions, control pg.
 		return nil
 	}
 	if err := d.checkFollows(ctx, o, control); !errors.Is(err, ErrCopyUnusable) {
-		return err // there is none if it is a copy of the primary that was killed when it first started
+		return err // nil for a clone of the primary that was killed during its first start
 	}
 	return fmt.Errorf("%w: it has WAL of its own on the primary's timeline %d", ErrRewindImpossible, source.timeline)
 }

@@ -13,16 +13,16 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
-// rewindSource is what a rewind needs to know about the primary.
+// rewindSource describes the primary that is the source of a rewind.
 type rewindSource struct {
-	role, database string // by which the primary let ramd in
+	role, database string // with which ramd logged in
 	systemID       pg.SystemID
 	timeline       pg.Timeline
 	history        string // the history file of the timeline; empty for timeline 1
 }
 
-// conninfo returns Source with default time limits and the settings of ramd's sessions. The source
-// has the same major version as this node.
+// conninfo returns Source with default timeouts and ramd's session settings. The source has the same major version as
+// this node.
 func (o RewindOptions) conninfo(major int) pg.Conninfo {
 	c := pg.Conninfo{"application_name": "ramd rewind", "options": pg.CommandLineOptions(pg.SessionSettings(major))}
 	for _, from := range []pg.Conninfo{sourceTimeouts, o.Source} {
@@ -62,8 +62,7 @@ func (d dir) readRewindSource(ctx context.Context, o RewindOptions) (found rewin
 	return source, err
 }
 
-// connect opens a session of a superuser. It omits options that only libpq knows, because pgx would
-// send them to the server as settings.
+// connect opens a superuser session. It omits libpq-specific options, which pgx would send to the server as settings.
 func (o RewindOptions) connect(ctx context.Context, major int) (*pgx.Conn, error) {
 	c := o.conninfo(major)
 	for keyword := range c {
@@ -78,7 +77,7 @@ func (o RewindOptions) connect(ctx context.Context, major int) (*pgx.Conn, error
 	})
 }
 
-// CheckpointPrimary does a checkpoint on the primary at once.
+// CheckpointPrimary connects to the primary as a superuser and performs an immediate checkpoint.
 func CheckpointPrimary(ctx context.Context, major int, primary pg.Conninfo, password string) error {
 	conn, err := RewindOptions{Source: primary, Password: password}.connect(ctx, major)
 	if err != nil {

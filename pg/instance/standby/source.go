@@ -15,15 +15,15 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
-// sourceTimeouts let libpq notice that the host of the source is gone.
+// sourceTimeouts let libpq detect that the source host has become unreachable.
 var sourceTimeouts = pg.Conninfo{
 	"connect_timeout": "10", "keepalives_idle": "10", "keepalives_interval": "5", "keepalives_count": "3",
 	"tcp_user_timeout": "30000",
 }
 
-// conninfo returns Source with default time limits. The application name must not be that of a
-// node: pg_basebackup acknowledges the WAL that it receives, so it would count as that node's
-// synchronous standby, although its copy is thrown away if it fails.
+// conninfo returns Source with default timeouts. The application name must not be that of a node: pg_basebackup
+// acknowledges the WAL that it receives, so it would count as that node's synchronous standby, although a failed clone
+// is discarded.
 func (o CloneOptions) conninfo() pg.Conninfo {
 	c := pg.Conninfo{}
 	for _, from := range []pg.Conninfo{sourceTimeouts, o.Source} {
@@ -60,8 +60,8 @@ func (d dir) checkSource(ctx context.Context, o CloneOptions) error {
 	return nil
 }
 
-// AcceptsPassword reports whether a server lets a role replicate with a password. An error means that the
-// server could not say.
+// AcceptsPassword reports whether a server accepts a replication connection with the given password. It returns an
+// error if the connection fails for any reason other than a wrong password.
 func AcceptsPassword(ctx context.Context, source pg.Conninfo, password string) (bool, error) {
 	conn, err := connectToReplicate(ctx, source, password)
 	var refusal *pgconn.PgError
@@ -82,12 +82,12 @@ func connectToReplicate(ctx context.Context, to pg.Conninfo, password string) (*
 	for keyword, value := range to {
 		source[keyword] = value
 	}
-	delete(source, "gssencmode") // pgx knows no GSSAPI encryption, and would take it for a setting
+	delete(source, "gssencmode") // pgx does not support GSSAPI encryption, and would send this as a setting
 	return pgconn.Connect(ctx, source.String())
 }
 
-// mapTablespaces chooses a directory for each tablespace of the source. If the source cannot be
-// asked, the tablespaces keep their paths.
+// mapTablespaces chooses a directory for each tablespace of the source. If the source cannot be queried, the
+// tablespaces keep their paths.
 func (d dir) mapTablespaces(ctx context.Context, o CloneOptions) map[string]string {
 	locations, err := d.tablespacesAt(ctx, o)
 	if err != nil {

@@ -17,14 +17,15 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
-// ErrCopyUnusable is returned for a copy of the data that cannot become a standby of the primary.
+// ErrCopyUnusable is returned for a pre-seeded data directory that cannot become a standby of the primary.
 var ErrCopyUnusable = errors.New("the copy of the data that somebody has put there cannot be used")
 
-// UseCopy makes a data directory this node's standby that somebody has copied here by other means than ramd. PostgreSQL finds out
-// by itself whether a base backup or a standby's copy can follow the primary. It would not notice that a copy of a primary, such as
-// a snapshot of its disk, has been started by somebody and has writes of its own: UseCopy compares its WAL with the primary's.
+// UseCopy turns a pre-seeded data directory, one that was not created by ramd, into this node's standby. PostgreSQL
+// itself checks whether a base backup or a copy of a standby can follow the primary. It would not detect that a copy of
+// a primary, such as a disk snapshot, has been started and has writes of its own, so UseCopy compares its WAL with the
+// primary's.
 //
-// The error is ErrCopyUnusable if another attempt would fail, too. The directory is unchanged then.
+// It returns ErrCopyUnusable if a retry would fail too. The directory is unchanged in that case.
 func UseCopy(ctx context.Context, d *datadir.Dir, o RewindOptions) error {
 	return d.Change(func() error {
 		if err := errors.Join(d.CheckStopped(), d.PrepareState()); err != nil {
@@ -57,7 +58,7 @@ func UseCopy(ctx context.Context, d *datadir.Dir, o RewindOptions) error {
 	})
 }
 
-// checkFollows returns ErrCopyUnusable if a directory on which a primary ran has WAL that the present primary lacks.
+// checkFollows returns ErrCopyUnusable if a directory on which a primary ran has WAL that the current primary lacks.
 func (d dir) checkFollows(ctx context.Context, o RewindOptions, control pg.ControlData) error {
 	source, err := d.readRewindSource(ctx, o)
 	if err != nil {
@@ -113,11 +114,11 @@ func (d dir) readWAL(control pg.ControlData, at pg.LSN, into []byte) error {
 	return err
 }
 
-// comparedAtOnce is how much WAL is read at once for a comparison, at most.
+// comparedAtOnce is the maximum number of bytes of WAL compared in one query.
 const comparedAtOnce = 16 << 20
 
-// compareWAL compares the WAL between the latest checkpoint of the directory and its end with that of the primary. Two servers that
-// have gone separate ways have different checkpoints, or different WAL after the one that they had in common.
+// compareWAL compares the directory's WAL, from its latest checkpoint to end, with the primary's. Servers that have
+// diverged have either different checkpoints or different WAL after their last common one.
 func (d dir) compareWAL(ctx context.Context, conn *pgx.Conn, control pg.ControlData, history pg.TimelineHistory, end pg.LSN) error {
 	size := pg.LSN(control.SegmentSize)
 	for at := control.Checkpoint; at < end; {
