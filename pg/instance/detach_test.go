@@ -131,7 +131,7 @@ func TestFrozenStandbyAcknowledgesNothingMore(t *testing.T) {
 				t.Errorf("%s was acknowledged, it says %s", got, first.LSN)
 			}
 			pgtest.WaitFor(t, "WAL that the standby lacks", func() bool { return pgtest.Probe(t, a).LSN > first.LSN })
-			time.Sleep(1500 * time.Millisecond) // longer than a receiver needs to come back
+			time.Sleep(1500 * time.Millisecond) // longer than a walreceiver takes to restart
 			if pid := reading(t, b).Receiver; pid != 0 {
 				t.Errorf("a walreceiver is there: %d", pid)
 			}
@@ -200,7 +200,7 @@ func TestDetachingDoesNotWaitForThePostmaster(t *testing.T) {
 	got := pgtest.Detach(t, b)
 	pgtest.Kill(t, postmaster, syscall.SIGCONT)
 	pgtest.WaitFor(t, "a new session that shows what the postmaster has read", func() bool { return b.SQL(t, "SHOW primary_conninfo") == "" })
-	time.Sleep(300 * time.Millisecond) // three times what a standby waits before it connects again
+	time.Sleep(300 * time.Millisecond) // three times the standby's retry interval
 	if now := pgtest.Detach(t, b); now != got {
 		t.Errorf("frozen at %+v, then at %+v", got, now)
 	}
@@ -240,7 +240,7 @@ func TestDetachingThatIsGivenUpLeavesReplayAsItWas(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil { // it does not end when it is told to
+	if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil { // so that it does not exit when signaled
 		t.Fatal(err)
 	}
 	defer syscall.Kill(pid, syscall.SIGCONT)

@@ -9,8 +9,8 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-// The standby already has the history of the new primary's timeline when it is killed. PostgreSQL alone would replay all
-// WAL that the standby has, and then stream on the new timeline, without the writes between.
+// The standby already has the history of the new primary's timeline when it is killed. Left to itself, PostgreSQL would
+// replay all of the standby's WAL and then stream on the new timeline, missing the writes in between.
 func TestStandbyThatHasDivergedNoticesItAfterACrashToo(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")

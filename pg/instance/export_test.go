@@ -38,7 +38,7 @@ func (i *Instance) ReadWALReading(ctx context.Context) (reading Reading, err err
 
 func (i *Instance) Guard() *guard.Client { return i.Process.runningGuard() }
 
-// OccupyProber delays every probe until its result is called.
+// OccupyProber blocks all probes until the returned function is called.
 func (i *Instance) OccupyProber() (leave func()) {
 	i.Sessions.cached.busy <- struct{}{}
 	return i.Sessions.cached.unlock

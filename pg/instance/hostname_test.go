@@ -13,7 +13,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// The name server of a container network does not lead from the address of a container back to the name that others use.
+// In a container network, a reverse DNS lookup of a container's address does not return the name that its peers use.
 func TestAStandbyMayConnectWhoseAddressHasAnotherName(t *testing.T) {
 	cluster := spec.NewCluster("demo")
 	cluster.Postgres.Version = pgtest.Major(t)

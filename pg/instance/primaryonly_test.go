@@ -35,7 +35,7 @@ func TestWhatOnlyThePrimaryHas(t *testing.T) {
 		}
 		return conn
 	}
-	// On a busy machine, more databases than the stuck ones may not answer in time.
+	// On a busy machine, other databases than the blocked ones may time out too.
 	find := func(stuck int) (found pg.PrimaryOnly) {
 		t.Helper()
 		pgtest.WaitFor(t, "answers of the other databases", func() bool {
@@ -75,7 +75,7 @@ func TestWhatOnlyThePrimaryHas(t *testing.T) {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 
-	// Whoever looks for tables in this database has to wait.
+	// Queries for the tables of this database will block.
 	session("stuck", "BEGIN", "LOCK pg_class")
 	want.Databases = append(want.Databases, pg.PrimaryOnlyObjects{Database: "stuck", Problem: "no answer within 2s"})
 	if diff := cmp.Diff(want, find(1), sizes); diff != "" {

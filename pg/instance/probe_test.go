@@ -103,7 +103,7 @@ func TestProbeOfAPrimaryAndItsStandby(t *testing.T) {
 				}
 			}
 			a.SQL(t, "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE query LIKE '%pg_stat_bgwriter%' AND pid <> pg_backend_pid()")
-			time.Sleep(time.Second) // what is younger is given to other clients, too
+			time.Sleep(time.Second) // statistics are cached for a second
 		}
 	})
 	t.Run("paused replay", func(t *testing.T) {
@@ -159,7 +159,7 @@ func TestProbeSeesOpenTransactions(t *testing.T) {
 	if _, err := sessions[2].Exec(t.Context(), "PREPARE TRANSACTION 'kept'"); err != nil {
 		t.Fatal(err)
 	}
-	// Transactions are read again when the caller asks for other settings.
+	// Transactions are reread when the caller requests other settings.
 	got := pgtest.Probe(t, n, "work_mem").Transactions
 	if got.PID != int(sessions[0].PgConn().PID()) || got.User != "postgres" || got.Age <= 0 || got.Age > time.Minute {
 		t.Errorf("the oldest is not the one of pid %d: %+v", sessions[0].PgConn().PID(), got)
@@ -292,7 +292,7 @@ func TestADatabaseWithoutFilesDoesNotHideTheSizeOfTheOthers(t *testing.T) {
 	n := pgtest.NewPrimary(t).MustStart(t)
 	n.SQL(t, "CREATE DATABASE gone")
 	n.SQL(t, "CHECKPOINT")
-	// As DROP DATABASE leaves it when it is interrupted.
+	// This is the state after an interrupted DROP DATABASE.
 	if err := os.RemoveAll(filepath.Join(n.DataDir(), "base", n.SQL(t, "SELECT oid::text FROM pg_database WHERE datname = 'gone'"))); err != nil {
 		t.Fatal(err)
 	}
@@ -303,7 +303,7 @@ func TestADatabaseWithoutFilesDoesNotHideTheSizeOfTheOthers(t *testing.T) {
 	})
 }
 
-// A spec may let in only PostgreSQL's own system user, and the role of ramd is not there yet.
+// A spec may allow only PostgreSQL's system user to log in, before ramd's role exists.
 func TestRamdLogsInAsPostgreSQLsSystemUser(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root, so that PostgreSQL has a user of its own")

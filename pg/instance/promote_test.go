@@ -116,7 +116,7 @@ func TestPromotionThatEndedBeforeItsTimelineBegan(t *testing.T) {
 	const end = "{ kill -KILL $(head -n 1 postmaster.pid) $PPID; sleep 1; }"
 	for name, test := range map[string]struct {
 		setting string
-		history bool // it has been written, which comes next
+		history bool // whether the history file, the next step, has been written
 		begun   bool
 	}{
 		"no history yet":          {"restore_command = 'test -e standby.signal || " + end + "; false'", false, false},
@@ -206,7 +206,7 @@ func TestStandbyWhosePrimaryIsGoneKnowsTheTimelineThatItFollowed(t *testing.T) {
 		t.Fatal(err)
 	}
 	pgtest.WaitFor(t, "streaming", func() bool { return pgtest.Probe(t, b).Receiver.Streaming() && pgtest.Probe(t, c).Receiver.Streaming() })
-	a.MustStop(t) // which lets them have all that it has
+	a.MustStop(t) // a clean shutdown sends all WAL to the standbys
 	b.SetUpstream(t, c)
 	pgtest.WaitFor(t, "streaming from the next", func() bool {
 		s := pgtest.Probe(t, b)

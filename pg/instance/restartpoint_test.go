@@ -8,7 +8,7 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-// TestAwaitRestartpoint has a standby follow a new primary, whose first checkpoint takes minutes because it has much to write.
+// The standby follows a new primary whose first checkpoint takes minutes, because it has many buffers to write.
 func TestAwaitRestartpoint(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")

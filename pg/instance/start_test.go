@@ -282,7 +282,7 @@ func TestRemainsOfADeadPostmasterAreCleared(t *testing.T) {
 	}()
 	pgtest.WaitFor(t, "a busy session", func() bool { return n.SQL(t, "SELECT count(*) > 10 FROM public.marks") == "true" })
 	status := n.Guard().Last()
-	pgtest.Kill(t, status.GuardPID, syscall.SIGSTOP) // lest it does it
+	pgtest.Kill(t, status.GuardPID, syscall.SIGSTOP) // so that the guard does not clean up
 	pgtest.Kill(t, status.PID, syscall.SIGKILL)
 	pgtest.Kill(t, status.GuardPID, syscall.SIGKILL)
 	pgtest.WaitClosed(t, "the guard's end", n.Process.Exited())
@@ -327,7 +327,7 @@ func TestServerWithoutAGuard(t *testing.T) {
 	if err := os.Rename(marker, marker+".away"); err != nil {
 		t.Fatal(err)
 	}
-	// Without it, nobody knows that the server is ram's.
+	// Without it, the server cannot be identified as ram's.
 	pgtest.WantError(t, n.Process.Stop(t.Context(), guard.Fast, time.Minute), instance.ErrNotAdopted, strconv.Itoa(cmd.Process.Pid))
 	pgtest.WantError(t, n.Process.KillTree(t.Context()), instance.ErrNotAdopted, strconv.Itoa(cmd.Process.Pid))
 	if err := os.Rename(marker+".away", marker); err != nil {
@@ -358,8 +358,8 @@ func TestStopEscalates(t *testing.T) {
 	}
 }
 
-// Clients of a server that ram took over look for its socket in the usual place. The server has to start without it too: a
-// directory in /run is gone after a reboot.
+// Clients of an adopted server expect its socket in the usual directory. The server must also start without that
+// directory, because /run is cleared at boot.
 func TestServerHasSocketsWhereClientsLook(t *testing.T) {
 	n := pgtest.NewPrimary(t)
 	dir := filepath.Join(n.Dir, "for, clients")

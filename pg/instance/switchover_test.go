@@ -56,7 +56,7 @@ func TestAServerThatDoesNotRunHasHandedOver(t *testing.T) {
 	}
 }
 
-// While a checkpoint takes long, clients change other pages.
+// During a long checkpoint, clients dirty more pages.
 func TestALongCheckpointBeforeAShutdownIsFollowedByAnother(t *testing.T) {
 	a := pgtest.StartPrimary(t, "log_checkpoints = on")
 	checkpoints := func() int {

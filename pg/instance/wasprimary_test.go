@@ -9,8 +9,8 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-// A primary whose host had a power failure may have WAL that nobody else has. That is still so if it is killed before it has
-// recovered.
+// After a power failure, a primary may have WAL that no other server has. This remains true if it is killed before it
+// has recovered.
 func TestAServerThatIsKilledWhileItRecovers(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")

@@ -10,8 +10,8 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-// Nobody can make a valid file of an unknown format. pg_controldata prints the values of a damaged one as well, with a
-// warning: they must not be taken.
+// The test cannot create a valid file of an unknown format. pg_controldata also prints the values of a damaged file,
+// with a warning; they must not be used.
 func TestADamagedControlFileOfAnUnknownFormatIsNotBelieved(t *testing.T) {
 	n := pgtest.NewPrimary(t)
 	path := filepath.Join(n.DataDir(), "global", "pg_control")

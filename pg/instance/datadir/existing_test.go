@@ -12,7 +12,7 @@ import (
 	"github.com/ramhq/ram/pg/instance/datadir"
 )
 
-// configOf returns the configuration files of a directory: their modes and texts, and where links lead.
+// configOf returns the modes, contents and symlink targets of the configuration files in a directory.
 func configOf(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	found := map[string]string{}

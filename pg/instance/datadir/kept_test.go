@@ -23,7 +23,7 @@ func needReadableServers(t *testing.T) {
 	}
 }
 
-// madeByHand makes a data directory without PostgreSQL. It has a tablespace at each of the places.
+// madeByHand creates a data directory without running PostgreSQL, with a tablespace at each of the given paths.
 func madeByHand(t *testing.T, d *datadir.Dir, path string, mark datadir.Marker, places ...string) {
 	t.Helper()
 	must := func(err error) {
@@ -70,7 +70,7 @@ func TestTablespacesOfAReplacedDirectory(t *testing.T) {
 		}
 		return found
 	}
-	// Another version's server has the one, and nobody knows who else has the other.
+	// One is shared with a server of another version, and the other may have unknown users.
 	if want := []string{"filled/PG_13_202007201", "other/PG_15_202209061"}; !slices.Equal(left(), want) {
 		t.Errorf("left: %q", left())
 	}

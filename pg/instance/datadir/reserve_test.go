@@ -24,7 +24,7 @@ func TestReserveTakesSpaceBesideTheData(t *testing.T) {
 		t.Fatalf("%s with %s, want %s with nothing", r.Path, taken, want)
 	}
 	if err := r.Make(int64(pg.MB)); err != nil {
-		t.Skip(err) // not every file system can
+		t.Skip(err) // not every file system supports fallocate
 	}
 	if _, taken = datadir.ReserveOf(sysuser.User{}, data); taken < pg.MB {
 		t.Errorf("it takes %s, not 1MB", taken)

@@ -24,7 +24,7 @@ func TestConfigurationFileOfRepmgrd(t *testing.T) {
 	}
 }
 
-// Copies of the data have the file of the server that they come from.
+// A clone inherits the state file of its source.
 func TestPauseOfRepmgrdIsThatOfTheNode(t *testing.T) {
 	as, err := sysuser.LookUp("")
 	if err != nil {

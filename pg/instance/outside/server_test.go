@@ -36,11 +36,11 @@ func TestCommandOfAServerWorksInAnyDirectory(t *testing.T) {
 	}
 }
 
-// PostgreSQL takes its data directory first and its port later, which another program may have by then.
+// PostgreSQL locks its data directory before it binds its port, which another process may have taken by then.
 func TestServerThatEndsWhileItStartsIsNotReady(t *testing.T) {
 	for _, c := range []struct {
 		name  string
-		found []Server // 20 ms apart; afterwards it has ended
+		found []Server // 20 ms apart; afterwards it has exited
 		want  string
 	}{
 		{"it comes up", []Server{{PID: 7}, {PID: 7, Ready: true}}, ""},

@@ -15,7 +15,8 @@ import (
 	"github.com/ramhq/ram/pg/instance/program"
 )
 
-// inBackground is a script that leaves a process behind which has its output open. It ends when that process has written its number.
+// inBackground is a script that leaves behind a process that keeps its output open. It exits once that process has
+// written its process ID.
 const inBackground = `#!/bin/sh
 $SESSION sh -c 'echo $$ > "$0.tmp"; mv "$0.tmp" "$0"; exec sleep 60' "$1" &
 until [ -s "$1" ]; do sleep 0.01; done
@@ -24,8 +25,8 @@ echo some trouble >&2
 exit "$2"
 `
 
-// runInBackground runs a program that leaves a process behind. It returns what the program has written, and whether that process was
-// still running when Run has returned.
+// runInBackground runs a program that leaves a process behind. It returns the program's output, and whether that
+// process was still running when Run returned.
 func runInBackground(t *testing.T, session, status string, c program.Command) (output string, runs bool, err error) {
 	t.Helper()
 	dir := t.TempDir()

@@ -14,7 +14,8 @@ import (
 	"github.com/ramhq/ram/pg/instance/program"
 )
 
-// startedByScript starts a program with the name postgres, which is at the path. In the directory of the runner, a script has that name.
+// startedByScript starts an executable named postgres at the given path. In the runner's directory, postgres is a
+// wrapper script.
 func startedByScript(t *testing.T) (r program.Runner, pid int, path string) {
 	dir := t.TempDir()
 	r.Binaries = program.Binaries{Dir: filepath.Join(dir, "bin"), Major: 15}

@@ -83,8 +83,7 @@ func TestKilledRestoreStartsOverOrIsFinished(t *testing.T) {
 	})
 }
 
-// noTempServer waits until no server works in a directory. A server needs a moment to notice
-// that ramd was killed.
+// noTempServer waits until no server is using a directory. A server takes a moment to exit after ramd is killed.
 func noTempServer(t *testing.T, dir string) {
 	t.Helper()
 	pgtest.WaitFor(t, "the private server to go", func() bool {

@@ -7,8 +7,8 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
-// Time limits that an operator has set for all sessions must not apply to ramd's. And no
-// version accepts a session with a setting that it does not know.
+// Timeouts that an operator has set for all sessions must not apply to ramd's. However, every version rejects a session
+// with an unrecognized setting.
 func TestOwnSessionIsNotCutOffByAnyVersion(t *testing.T) {
 	for major := pg.OldestKnownMajor; major <= pg.NewestKnownMajor; major++ {
 		config, err := session.Config{SocketDir: "/state/run", Port: 5432, Major: major}.ConnConfig(pg.OwnSuperuser, pg.Database)

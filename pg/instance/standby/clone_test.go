@@ -143,7 +143,7 @@ func TestCloneRefusals(t *testing.T) {
 		if got := pgtest.Inspect(t, b).State; got != pg.DirAbsent {
 			t.Errorf("afterwards: %s", got)
 		}
-		b.MustClone(t, a) // and the remains are not in the way
+		b.MustClone(t, a) // the leftovers do not block a retry
 	})
 }
 
@@ -352,7 +352,7 @@ func TestBuildOfAnotherProcessIsLeftAlone(t *testing.T) {
 	t.Cleanup(func() {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
-		pgtest.Inspect(t, b) // ends what it has started
+		pgtest.Inspect(t, b) // kills the processes that it started
 	})
 	pgtest.WaitFor(t, "the copy to begin", func() bool { return len(copiers(t, b)) > 0 })
 	if got := pgtest.Inspect(t, b).State; got != pg.DirAbsent {

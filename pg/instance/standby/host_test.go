@@ -102,7 +102,7 @@ func TestCloneKeepsWALOnItsDisk(t *testing.T) {
 		pgtest.WaitFor(t, "streaming", func() bool { return pgtest.Probe(t, b).Receiver.Streaming() })
 		b.MustStop(t)
 	}
-	clone(3, first, first+".ram-b-3") // what ram has not made stays
+	clone(3, first, first+".ram-b-3") // directories that ram did not create are kept
 	if kept, err := b.Data.Kept(); err != nil || len(kept) != 1 || kept[0].Path != first {
 		t.Fatalf("kept: %+v, %v", kept, err)
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-// What a former primary has written without its standby can be replayed on a copy from before.
+// The WAL that an old primary wrote without its standby can be replayed on an earlier clone.
 func TestTransactionsThatAreRewoundAreKept(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")

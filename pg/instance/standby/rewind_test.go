@@ -26,8 +26,7 @@ func rewindOptions(t *testing.T, n, to *pgtest.Node) standby.RewindOptions {
 	}
 }
 
-// failOver disconnects b, calls diverge, and promotes b. So b lacks what diverge has written to
-// a.
+// failOver disconnects b, calls diverge, and promotes b, which therefore lacks the writes that diverge made on a.
 func failOver(t *testing.T, a, b *pgtest.Node, diverge func()) {
 	t.Helper()
 	if err := b.Data.WriteConfig(pgtest.DetachedFiles()); err != nil {
@@ -90,7 +89,7 @@ func TestFormerPrimaryIsRewound(t *testing.T) {
 			}
 			pgtest.Crash(t, a)
 			pgtest.WaitClosed(t, "the server's end", a.Process.Exited())
-			// PostgreSQL asks only whether a process of its own user has the ID.
+			// PostgreSQL checks only whether a process of its own user has the ID.
 			_, rest, _ := strings.Cut(string(lock), "\n")
 			other := pgtest.OrdinaryProcess(t, a)
 			if err := os.WriteFile(path, fmt.Appendf(nil, "%d\n%s", other, rest), 0o644); err != nil {
@@ -136,7 +135,7 @@ func TestFormerPrimaryWhoseLastRecordIsOnTheNewOneNeedsNoRewind(t *testing.T) {
 	a, b := pgtest.Pair(t)
 	a.MustStop(t)
 	failOver(t, a, b, func() {})
-	// pg_rewind does not look at such a server. One that was taken over may be like this.
+	// pg_rewind rejects such a server. An adopted server may be configured like this.
 	if err := a.Programs.Run(t.Context(), program.Command{Program: "pg_checksums", Args: []string{"--disable", "-D", a.DataDir()}}); err != nil {
 		t.Fatal(err)
 	}

@@ -13,12 +13,12 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-// copyOf returns a new node with the files of another one, as a snapshot of its disk has them. All of its processes stand still
-// meanwhile.
+// copyOf returns a new node with the files of another one, as in a disk snapshot. All processes of the source are
+// suspended in the meantime.
 func copyOf(t *testing.T, n *pgtest.Node) *pgtest.Node {
 	t.Helper()
 	if postmaster := guard.Postmaster(n.DataDir()); postmaster != 0 {
-		pgtest.Kill(t, postmaster, syscall.SIGSTOP) // from now on it starts no others
+		pgtest.Kill(t, postmaster, syscall.SIGSTOP) // so that it forks no more processes
 		defer pgtest.Kill(t, postmaster, syscall.SIGCONT)
 	}
 	running, err := guard.Processes(n.DataDir())
@@ -26,7 +26,7 @@ func copyOf(t *testing.T, n *pgtest.Node) *pgtest.Node {
 		t.Fatal(err)
 	}
 	for _, p := range running {
-		_ = syscall.Kill(p.PID, syscall.SIGSTOP) // it may have ended
+		_ = syscall.Kill(p.PID, syscall.SIGSTOP) // it may have exited
 		defer func() { _ = syscall.Kill(p.PID, syscall.SIGCONT) }()
 	}
 	c := pgtest.New(t, "c")
@@ -42,7 +42,7 @@ func TestCopyOfAPrimaryBecomesItsStandby(t *testing.T) {
 	}
 	for name, test := range map[string]func(t *testing.T, a, b *pgtest.Node) (c, primary *pgtest.Node){
 		"a snapshot": func(t *testing.T, a, b *pgtest.Node) (c, primary *pgtest.Node) {
-			for range 24 { // PostgreSQL gives the names of coming segments to those that it needs no more
+			for range 24 { // make PostgreSQL recycle old segments under future names
 				a.SQL(t, "INSERT INTO public.t VALUES (50)")
 				a.SQL(t, "SELECT pg_switch_wal()")
 			}
@@ -173,7 +173,7 @@ func TestCopyWithoutWritesOfItsOwnBecomesAStandby(t *testing.T) {
 			}
 			b.MustStop(t) // the copy uses its slot
 			o := rewindOptions(t, c, a)
-			o.Source, o.Generation = pg.Conninfo{"host": "127.0.0.1", "port": "1"}, 4 // nobody has to be asked
+			o.Source, o.Generation = pg.Conninfo{"host": "127.0.0.1", "port": "1"}, 4 // no connection is needed
 			if err := c.UseCopy(t.Context(), o); err != nil {
 				t.Fatal(err)
 			}
