@@ -27,7 +27,7 @@ type Sessions struct {
 // no role is set, ramd does not log in to such a server.
 func (ss *Sessions) SetOutsideRole(role string) { ss.outsideRole.Store(&role) }
 
-// Outside returns the server that is running on the data directory if it was not started by ramd and uses another
+// ExternalServer returns the server that is running on the data directory if it was not started by ramd and uses another
 // socket directory. The boolean reports whether there is such a server.
 func (ss *Sessions) Outside() (outside.Server, bool) {
 	if ss.process.runningGuard() != nil {

@@ -34,7 +34,7 @@ type walWait struct {
 	waited int
 }
 
-// lasts scans the server's processes if a scan is due, and reports whether the server is waiting for WAL.
+// isWaiting scans the server's processes if a scan is due, and reports whether the server is waiting for WAL.
 func (w *walWait) lasts(dataDir string) bool {
 	now := time.Now()
 	if now.Sub(w.looked) >= walWaitInterval {

@@ -62,7 +62,7 @@ func (d *Dir) HasReplaced() bool {
 // KeepWAL controls whether the diverged WAL of a replaced data directory is preserved. WAL is diverged if it contains
 // transactions that the cluster lacks.
 type KeepWAL struct {
-	// Why is the reason to record with the WAL. If it is empty, no WAL is preserved.
+	// Reason is recorded with the WAL. If it is empty, no WAL is preserved.
 	Why string
 	// Timeline is the cluster's current timeline.
 	Timeline pg.Timeline

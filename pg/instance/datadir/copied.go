@@ -16,7 +16,7 @@ import (
 // labelStart finds the position in backup_label at which recovery begins.
 var labelStart = regexp.MustCompile(`(?m)^START WAL LOCATION: (\S+) `)
 
-// LabelStart returns the position at which recovery begins according to backup_label. It is zero if there is no such file.
+// LabelStart returns the position at which recovery begins according to backup_label, or zero if there is no such file.
 func (d *Dir) LabelStart() (pg.LSN, error) {
 	label, exists, err := d.User.ReadFile(filepath.Join(d.Path, "backup_label"))
 	if err != nil || !exists {

@@ -38,7 +38,7 @@ type Marker struct {
 	Diverged *pg.DivergedWAL `json:"diverged,omitempty"`
 }
 
-// made reports whether m marks a data directory of this node.
+// isOwn reports whether m marks a data directory of this node.
 func (d *Dir) made(m Marker) bool { return m.Cluster == d.Cluster && m.Node == d.Node }
 
 // OwnGeneration returns the generation in the marker of the data directory, or zero if the marker is unreadable or

@@ -39,8 +39,8 @@ func ReserveOf(as sysuser.User, dir string) (r Reserve, taken pg.Bytes) {
 	return r, taken
 }
 
-// Make allocates size bytes with fallocate(2). If that fails, for example because the file system does not support it,
-// Make removes the file and returns an error.
+// Allocate reserves size bytes with fallocate(2). If that fails, for example because the file system does not support
+// it, Allocate removes the file and returns an error.
 func (r Reserve) Make(size int64) error {
 	file, err := r.as.OpenOrCreate(r.Path)
 	if err != nil {

@@ -50,8 +50,8 @@ func (d *Dir) KeepingLog(files pg.ConfigFiles, replace func() error) error {
 	return replace()
 }
 
-// RestoreLog moves back a log directory that KeepingLog has set aside, in place of the copy of the primary's. It does
-// nothing if there is none. The server must be stopped.
+// RestoreLog moves back a log directory that KeepingLog has set aside, replacing the one copied from the primary. It
+// does nothing if there is none. The server must be stopped.
 func (d *Dir) RestoreLog() {
 	if _, err := d.User.Lstat(d.savedLog()); err != nil {
 		return

@@ -56,7 +56,7 @@ func (d *Dir) besideTablespace(location string) string {
 	return location + ".ram-"
 }
 
-// MakeTablespaces creates the tablespace directories for a clone. places maps source locations to local ones. It
+// MakeTablespaces creates the tablespace directories for a clone. tsDirs maps source locations to local ones. It
 // returns the corresponding arguments for pg_basebackup.
 func (d *Dir) MakeTablespaces(places map[string]string) (args []string, err error) {
 	escape := strings.NewReplacer("=", `\=`)
@@ -86,7 +86,7 @@ func (d *Dir) MakeTablespace(place string) error {
 	return nil
 }
 
-// hasCopyBeside reports whether place is a sibling path chosen by PlaceTablespaces, and PostgreSQL's user owns the
+// hasCopyBeside reports whether tsDir is a sibling path chosen by PlaceTablespaces, and PostgreSQL's user owns the
 // original tablespace or another such sibling.
 func (d *Dir) hasCopyBeside(place string) bool {
 	original := chosenPlace.ReplaceAllString(place, "")

@@ -72,7 +72,7 @@ func (d *Dir) linkWAL(generation uint64) error {
 // last, so it is removed last.
 const unfinishedMark = "unfinished-copy"
 
-// copyWALTo copies a pg_wal directory to place, which must be empty or absent.
+// copyWALTo copies a pg_wal directory to tsDir, which must be empty or absent.
 func (d *Dir) copyWALTo(from, place string) error {
 	if err := d.MakeTablespace(place); err != nil {
 		return err

@@ -68,7 +68,7 @@ func isSameDir(as sysuser.User, a, b string) bool {
 // String returns the name and process ID of the manager.
 func (m Manager) String() string { return fmt.Sprintf("%s (process %d)", m.Name, m.PID) }
 
-// obstacle returns the reason why the manager blocks an adoption, or an empty string. A paused manager allows ramd to
+// blocker returns the reason why the manager blocks an adoption, or an empty string. A paused manager allows ramd to
 // restart the server. While paused, Patroni still serves load balancer health checks and leaves synchronous replication
 // unchanged.
 func (m Manager) obstacle() string {
@@ -101,12 +101,12 @@ func enabledUnit(ctx context.Context, pattern string) string {
 	return unit
 }
 
-// Hold suspends a paused manager with SIGSTOP while the primary is restarted. With no standby connected, Patroni would
+// Suspend stops a paused manager with SIGSTOP while the primary is restarted. With no standby connected, Patroni would
 // otherwise disable synchronous replication and overwrite the new configuration. Its responses to load balancers are
 // delayed in the meantime.
 func (m Manager) Hold() error { return ignoreGone(syscall.Kill(m.PID, syscall.SIGSTOP)) }
 
-// GoOn resumes a manager after Hold.
+// GoOn resumes a manager after Suspend.
 func (m Manager) GoOn() error { return ignoreGone(syscall.Kill(m.PID, syscall.SIGCONT)) }
 
 func ignoreGone(err error) error {
@@ -119,8 +119,8 @@ func ignoreGone(err error) error {
 // endTimeout is how long a manager may take to exit after a signal.
 const endTimeout = 5 * time.Second
 
-// End terminates a manager and prevents it from starting at the next boot. PostgreSQL keeps running. An error describes
-// the remaining manual steps.
+// Terminate stops a manager and prevents it from starting at the next boot. PostgreSQL keeps running. An error
+// describes the remaining manual steps.
 func (m Manager) End(ctx context.Context) error {
 	problem := m.KeepAway(ctx)
 	// On SIGTERM, a Patroni that is no longer paused would stop PostgreSQL.

@@ -16,7 +16,7 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// Owners returns the adoption blockers caused by other software that would start or stop the server, or promote another
+// Blockers returns the adoption blockers caused by other software that would start or stop the server, or promote another
 // one. Each message includes the action that the operator must take. settings are the server's current settings.
 func Owners(ctx context.Context, as sysuser.User, s Server, dataDir string, settings pg.ExistingServer) []string {
 	var found []string
@@ -84,7 +84,7 @@ func scriptOf(proc procfs.Proc) string {
 	return ""
 }
 
-// owns returns the reason why a process blocks an adoption, or an empty string. isParent is set if it is the parent of
+// blocker returns the reason why a process blocks an adoption, or an empty string. isParent is set if it is the parent of
 // the postmaster.
 func (p process) owns(isParent bool) string {
 	switch p.name {

@@ -75,7 +75,8 @@ func managedBy(as sysuser.User, pid int) string {
 	return dir
 }
 
-// configFiles returns the files that Patroni reads when it is started with a path: the file itself, or those of a directory.
+// configFiles returns the files that Patroni reads when it is started with path: the file itself, or the YAML files in
+// a directory.
 func configFiles(as sysuser.User, path string) []string {
 	entries, err := as.ReadDir(path)
 	if err != nil {
@@ -91,8 +92,7 @@ func configFiles(as sysuser.User, path string) []string {
 	return files
 }
 
-// dataDirIn returns the data directory set in a Patroni configuration file. If there is none, it returns the argument
-// otherwise.
+// dataDirIn returns the data directory set in a Patroni configuration file. If there is none, it returns fallback.
 func dataDirIn(as sysuser.User, file, otherwise string) string {
 	text, _, err := as.ReadFile(file)
 	var config struct {

@@ -36,7 +36,7 @@ func (l Line) Run(ctx context.Context, as User, limit time.Duration, stdin io.Re
 	return strings.TrimSpace(strings.ToValidUTF8(string(stdout)+string(stderr), "")), err
 }
 
-// beginning is a buffer that discards writes beyond maxOutput bytes.
+// prefixBuffer is a buffer that discards writes beyond maxOutput bytes.
 type beginning []byte
 
 // Write implements io.Writer.

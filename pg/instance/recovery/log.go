@@ -94,7 +94,7 @@ func (l *recoveryLog) targetError(t Target) error {
 	return nil
 }
 
-// complaints returns the lines that explain a failure.
+// errorLines returns the lines that explain a failure.
 func (l *recoveryLog) complaints() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()

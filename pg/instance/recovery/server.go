@@ -41,7 +41,7 @@ type tempServer struct {
 	entrance *session.Entrance // set by start
 	log      *recoveryLog
 	ended    chan struct{} // closed when the server has exited
-	err      error         // the exit error; valid once ended is closed
+	err      error         // the exit error; valid once exited is closed
 }
 
 // Port numbers of temporary servers. They are only part of the names of their sockets, which

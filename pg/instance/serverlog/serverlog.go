@@ -54,10 +54,10 @@ var severity = regexp.MustCompile(`\b(PANIC|FATAL|ERROR|LOG|WARNING|HINT|DETAIL|
 // earlyPrefix begins the errors that the postmaster writes before it can log.
 const earlyPrefix = "postgres: "
 
-// maxComplaints limits the number of lines that Complaints returns. The last ones are the most useful.
+// maxComplaints limits the number of lines that ErrorLines returns. The last ones are the most useful.
 const maxComplaints = 4
 
-// Complaints returns the lines that explain a failure: errors with their hints and details, and
+// ErrorLines returns the lines that explain a failure: errors with their hints and details, and
 // messages about configuration files, which PostgreSQL logs with a lower severity.
 func Complaints(lines []string) []string {
 	var picked []string

@@ -27,7 +27,7 @@ var (
 // retryAfter is how long a fallback is used before the first choice is retried.
 const retryAfter = time.Minute
 
-// Entrance caches the role and database with which ramd last logged in to a server, so that later sessions need only
+// LoginCache caches the role and database with which ramd last logged in to a server, so that later sessions need only
 // one attempt. The zero value is ready to use. Its methods are safe for concurrent use.
 type Entrance struct {
 	mu             sync.Mutex
@@ -105,7 +105,7 @@ func (e *Entrance) rememberOutside(role string) {
 	e.outside = role
 }
 
-// Forget makes the next session start with the preferred role and database. Call it after repairing them.
+// Reset makes the next session start with the preferred role and database. Call it after repairing them.
 func (e *Entrance) Forget() {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -45,7 +45,7 @@ const roleQuery = `SELECT r.rolpassword,
     WHERE s.setrole = r.oid AND s.setdatabase = 0 AND 'role=' || ` + initialSuperuser + ` = ANY(s.setconfig)))
 FROM pg_authid r WHERE r.rolname = $1`
 
-// State reads the state of the role on a server. verifies is either Verifies or Comparisons.Verifies.
+// State reads the state of the role on a server. verifies is either Verifies or VerifierCache.Verifies.
 func (r Role) State(ctx context.Context, conn *pgx.Conn, verifies func(verifier, password string) bool) (RoleState, error) {
 	var have *string
 	var right bool

@@ -82,7 +82,7 @@ func Verifies(verifier, password string) bool {
 	return err == nil && hmac.Equal([]byte(want), []byte(verifier))
 }
 
-// Comparisons caches the results of Verifies, which takes about a millisecond. The zero value is ready to use, and is
+// VerifierCache caches the results of Verifies, which takes about a millisecond. The zero value is ready to use, and is
 // safe for concurrent use.
 type Comparisons struct {
 	mu      sync.Mutex

@@ -27,15 +27,15 @@ type Config struct {
 	Password string
 	// Major is PostgreSQL's major version.
 	Major int
-	// Entrance caches the role and database that this server last accepted.
+	// LoginCache caches the role and database that this server last accepted.
 	Entrance *Entrance
 	// Role is the superuser of an externally created server. It is empty for a server managed by ramd.
 	Role string
 	// As is PostgreSQL's system user. ramd connects as this user for peer authentication if Role is set, or if the
 	// server rejects a login with ramd's own identity.
 	As sysuser.User
-	// Former is the original superuser of an adopted server. Until the primary has been adopted, its standbys have no
-	// other role for ramd. It may be empty.
+	// OriginalRole is the superuser that an adopted server had before its adoption. Until the primary has been adopted,
+	// its standbys have no other role for ramd. It may be empty.
 	Former string
 	// Plain omits pg.SessionSettings, so that the session shows the server's own settings.
 	Plain bool

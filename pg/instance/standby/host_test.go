@@ -14,7 +14,8 @@ import (
 
 const keyTarget = "tls/2026.key"
 
-// giveCertificate gives a node a link to a read-only key in its data directory, and one to a certificate elsewhere. No server reads them.
+// giveCertificate creates symlinks to a read-only key in the node's data directory and to a certificate elsewhere. No
+// server reads them.
 func giveCertificate(t *testing.T, n *pgtest.Node) {
 	t.Helper()
 	as, key := n.SystemUser(), filepath.Join(n.DataDir(), keyTarget)

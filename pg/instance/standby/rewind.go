@@ -14,7 +14,7 @@ import (
 // RewindOptions are the options of Rewind and UseCopy.
 type RewindOptions struct {
 	// Source has the host and port of the primary, and any other libpq option except the password. The role and
-	// database are chosen automatically; see session.Entrance.
+	// database are chosen automatically; see session.LoginCache.
 	Source   pg.Conninfo
 	Password string
 	// Generation is the generation of the data directory, which a rewind does not change.
