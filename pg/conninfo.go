@@ -220,7 +220,7 @@ func (e PassfileEntry) Line() (string, error) {
 	fields := []string{e.Host, e.Port, e.Database, e.User, e.Password}
 	for i, field := range fields {
 		if strings.ContainsAny(field, "\r\n\x00") {
-			return "", errors.New("password file entry: a field contains a line end; choose another password or name")
+			return "", errors.New("password file entry: a field contains a newline; choose another password or name")
 		}
 		if field == "" && i < len(fields)-1 {
 			fields[i] = "*"

@@ -112,7 +112,7 @@ var controlFormats = map[uint32]controlFormat{
 
 // ErrControlFormat means that a control file has a format that ParseControlData does not know. pg_controldata of the same
 // major version can read it; see ParseControlDump.
-var ErrControlFormat = errors.New("its format is not known")
+var ErrControlFormat = errors.New("its format is unknown")
 
 // ErrControlDamaged means that the checksum of a control file is wrong: the file is damaged, or it was read while
 // the server wrote it.
@@ -130,7 +130,7 @@ func ParseControlData(content []byte) (ControlData, error) {
 	at := format.checksumAt
 	switch {
 	case !known:
-		return ControlData{}, fmt.Errorf("%w: %d is not that of PostgreSQL %d to %d on this kind of machine", ErrControlFormat, version, OldestKnownMajor, NewestKnownMajor)
+		return ControlData{}, fmt.Errorf("%w: version %d is not used by PostgreSQL %d to %d on this architecture", ErrControlFormat, version, OldestKnownMajor, NewestKnownMajor)
 	case len(content) < at+4 || crc32.Checksum(content[:at], crc32.MakeTable(crc32.Castagnoli)) != binary.NativeEndian.Uint32(content[at:]):
 		return ControlData{}, ErrControlDamaged
 	}

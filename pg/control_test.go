@@ -129,9 +129,9 @@ func TestPostmasterPIDGrowsWhileTheServerStarts(t *testing.T) {
 		{"the first lines only", "4711\n/srv/pg\n1795308569\n5432\n/run/postgresql\n", "4711 false /srv/pg 1795308569 5432 /run/postgresql  [] "},
 		{"the process only", "4711", "4711 false  none 0   [] "},
 		{"a single-user server", "-4711\n/srv/pg\n", "4711 true /srv/pg none 0   [] "},
-		{"nothing yet", "", `postmaster.pid begins with "", which is no process id`},
-		{"something else", "x\n", `postmaster.pid begins with "x", which is no process id`},
-		{"process zero", "0\n", `postmaster.pid begins with "0", which is no process id`},
+		{"nothing yet", "", `postmaster.pid begins with "", which is not a process ID`},
+		{"something else", "x\n", `postmaster.pid begins with "x", which is not a process ID`},
+		{"process zero", "0\n", `postmaster.pid begins with "0", which is not a process ID`},
 		{"a broken start time", "1\n/d\nsoon\n", `postmaster.pid: start time "soon" is not a number`},
 		{"a broken port", "1\n/d\n1\n99999\n", `postmaster.pid: port "99999" is not a port`},
 	} {

@@ -84,7 +84,7 @@ type Horizon struct {
 func (h Horizon) String() string {
 	switch h.Kind {
 	case HorizonSession:
-		return fmt.Sprintf("the session with PID %s (end it with pg_terminate_backend)", h.Name)
+		return fmt.Sprintf("the session with PID %s (terminate it with pg_terminate_backend)", h.Name)
 	case HorizonPrepared:
 		return fmt.Sprintf("prepared transaction %q in database %s (commit it or roll it back)", h.Name, h.Database)
 	case HorizonSlot:

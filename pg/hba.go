@@ -246,7 +246,7 @@ func (r *hbaRule) checkCIDR(text string) error {
 	addr, err := parseHBAAddr(host)
 	if err != nil {
 		if checkHostname(host) == nil {
-			return fmt.Errorf("address %q: a host name takes no mask; leave out /%s", text, bits)
+			return fmt.Errorf("address %q: a host name cannot have a mask; omit /%s", text, bits)
 		}
 		return fmt.Errorf("address %q is not an IP address with a mask length, such as 10.0.0.0/8", text)
 	}

@@ -99,7 +99,7 @@ func ldapURL(text string) bool {
 }
 
 func oneOf(name string, values ...string) error {
-	return fmt.Errorf("option %s has a value that does not exist; use %s", name, strings.Join(values, " or "))
+	return fmt.Errorf("option %s has an invalid value; use %s", name, strings.Join(values, " or "))
 }
 
 func portNumber(text string) bool {
@@ -189,9 +189,9 @@ func CheckIdent(line string) error {
 	case err != nil || len(fields) == 0:
 		return err
 	case len(fields) != 3 || slices.ContainsFunc(fields, func(f hbaField) bool { return len(f) != 1 }):
-		return errors.New("a line of pg_ident.conf has three words")
+		return errors.New("a line of pg_ident.conf must have three fields")
 	case fields[0][0].text == IdentMap:
-		return fmt.Errorf("the map %s is ramd's own", IdentMap)
+		return fmt.Errorf("the map %s is reserved for ramd", IdentMap)
 	}
 	return nil
 }

@@ -37,7 +37,7 @@ func ParsePostmasterPID(text string) (PostmasterPID, error) {
 	}
 	pid, err := strconv.ParseInt(line(0), 10, 32)
 	if err != nil || pid == 0 || pid == -1<<31 {
-		return PostmasterPID{}, fmt.Errorf("postmaster.pid begins with %q, which is no process id", line(0))
+		return PostmasterPID{}, fmt.Errorf("postmaster.pid begins with %q, which is not a process ID", line(0))
 	}
 	p := PostmasterPID{
 		PID:             int(max(pid, -pid)),

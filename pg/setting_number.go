@@ -101,9 +101,9 @@ func (s Setting) convert(v float64, word string) (float64, error) {
 		return v, nil
 	}
 	if units == nil {
-		return 0, fmt.Errorf("%s is a number without a unit; leave out %q", s.Name, word)
+		return 0, fmt.Errorf("%s is a number without a unit; omit %q", s.Name, word)
 	}
-	return 0, fmt.Errorf("%s cannot have the unit %q; use one of %s (upper and lower case matter)", s.Name, word, unitNames(s.Unit))
+	return 0, fmt.Errorf("%s cannot have the unit %q; use one of %s (units are case-sensitive)", s.Name, word, unitNames(s.Unit))
 }
 
 func (s Setting) rangeText() string {

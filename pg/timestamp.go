@@ -125,13 +125,13 @@ func zoneOffset(zone string, wall time.Time, local *time.Location) (time.Duratio
 	case 1:
 		return time.Duration(offsets[0]) * time.Minute, nil
 	default:
-		return 0, fmt.Errorf("several time zones are called %s: write the offset in its place, as in %s%s", zone, wall.Format("2006-01-02 15:04:05"), formatOffset(offsets[0]))
+		return 0, fmt.Errorf("several time zones are called %s: write the offset instead, as in %s%s", zone, wall.Format("2006-01-02 15:04:05"), formatOffset(offsets[0]))
 	}
 	if location, err := time.LoadLocation(zone); err == nil && strings.Contains(zone, "/") {
 		t, err := inLocation(wall.Format("2006-01-02 15:04:05")+" "+zone, wall, location)
 		return wall.Sub(t), err
 	}
-	return 0, fmt.Errorf("the time zone %s is not known: write its offset, such as +02", zone)
+	return 0, fmt.Errorf("unknown time zone %s: write its offset, such as +02", zone)
 }
 
 func parseOffset(parts []string) (time.Duration, error) {

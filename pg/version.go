@@ -32,7 +32,7 @@ var versionLine = regexp.MustCompile(`^\S+ \([^()]*\) ((\d{1,4})(?:\.(\d{1,4}))?
 func ParseVersion(text string) (Version, error) {
 	m := versionLine.FindStringSubmatch(text)
 	if m == nil {
-		return Version{}, fmt.Errorf("%q is not what a PostgreSQL program prints with --version; check bin_dir", text)
+		return Version{}, fmt.Errorf("%q is not the --version output of a PostgreSQL program; check bin_dir", text)
 	}
 	major, err := strconv.Atoi(m[2])
 	if err != nil {
@@ -83,7 +83,7 @@ func (p *Programs) String() string {
 		parts = append(parts, p.compareVersions())
 	}
 	if len(libraries) > 0 {
-		parts = append(parts, "other files of "+strings.Join(libraries, ", ")+" are installed than are loaded")
+		parts = append(parts, "the installed and loaded files of "+strings.Join(libraries, ", ")+" differ")
 	}
 	return strings.Join(parts, ", and ")
 }

@@ -6,7 +6,7 @@ import (
 )
 
 func TestVersionIsReadFromWhatProgramsPrint(t *testing.T) {
-	const wrong = " is not what a PostgreSQL program prints with --version; check bin_dir"
+	const wrong = " is not the --version output of a PostgreSQL program; check bin_dir"
 	for text, want := range map[string]string{
 		"postgres (PostgreSQL) 15.18 (Debian 15.18-0+deb12u1)\n": "15 18 15.18",
 		"pg_ctl (PostgreSQL) 18.4":                               "18 4 18.4",
@@ -56,8 +56,8 @@ func TestProgramsSayWhatARestartWouldChange(t *testing.T) {
 		running + " runs, " + rebuilt + " is installed":                                               {running, rebuilt, []string{"postgres"}},
 		"15.18 runs, and another build of it is installed":                                            {running, running, []string{"postgres"}},
 		"15.18 runs, and is no longer installed":                                                      {running, "", []string{"postgres"}},
-		"other files of libssl.so.3, pgaudit.so are installed than are loaded":                        {running, running, []string{"libssl.so.3", "pgaudit.so"}},
-		"15.18 runs, 15.19 is installed, and other files of pgaudit.so are installed than are loaded": {running, "15.19", []string{"pgaudit.so", "postgres"}},
+		"the installed and loaded files of libssl.so.3, pgaudit.so differ":                        {running, running, []string{"libssl.so.3", "pgaudit.so"}},
+		"15.18 runs, 15.19 is installed, and the installed and loaded files of pgaudit.so differ": {running, "15.19", []string{"pgaudit.so", "postgres"}},
 	} {
 		if got := p.String(); got != want || p.Outdated() != (want != "") {
 			t.Errorf("got %q, want %q", got, want)

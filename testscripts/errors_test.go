@@ -152,7 +152,7 @@ func TestRamdThatCannotStartSaysWhatToDo(t *testing.T) {
 // A first node that cannot be set up says why, and goes on when that is gone.
 func TestFirstNodeThatCannotBeSetUpSaysWhatToDo(t *testing.T) {
 	t.Parallel()
-	noWay := []string{"system user postgres cannot enter", "/data", "choose another place"}
+	noWay := []string{"system user postgres cannot enter", "/data", "choose another location"}
 	if os.Geteuid() != 0 {
 		noWay = []string{"/data", "cannot be written", "change data_dir"}
 	}

@@ -168,8 +168,8 @@ func TestPoolersThatOperatorsRun(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, wrong := range []struct{ name, command, warning string }{
-		{"fails", "exit 3", "the command hold has failed at 20"},
-		{"hangs", "sleep 1000", "the command hold had not ended"},
+		{"fails", "exit 3", "the hold command failed at 20"},
+		{"hangs", "sleep 1000", "the hold command was still running"},
 	} {
 		c.Part("a command that "+wrong.name+" stops neither the change nor clients, and is named", func(t *testing.T) {
 			o.write(t, "hold", "#!/bin/sh\n"+wrong.command+"\n", 0o755)

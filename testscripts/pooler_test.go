@@ -315,7 +315,7 @@ func switchOverWithSlowCheckpoint(t *testing.T, c *cluster.Cluster) {
 func holdsIn(c *cluster.Cluster, nodes ...string) (holds int) {
 	for _, node := range nodes {
 		text, _ := os.ReadFile(filepath.Join(c.StateDir(node), "pgbouncer.log"))
-		holds += strings.Count(string(text), "clients wait for a planned change")
+		holds += strings.Count(string(text), "holding clients for a planned change of the primary")
 	}
 	return holds
 }

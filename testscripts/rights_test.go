@@ -107,7 +107,7 @@ func superuserIsNotRoot(c *cluster.Cluster) func(t *testing.T) {
 			return replaceLink(filepath.Join(roots, "ssh.service.d"), link)
 		})
 		c.CtlOK("reinit", "b", "--auto-approve", "--detach")
-		c.AwaitLog("b", "create it yourself")
+		c.AwaitLog("b", "create it manually")
 		if diff := cmp.Diff(before, list()); diff != "" {
 			t.Errorf("a copy of the primary has made something of root's (-before +after):\n%s", diff)
 		}

@@ -17,10 +17,10 @@ import (
 // ErrLost is returned when the connection to a guard ended without an exit event. The guard was
 // killed, and the kernel has told the postmaster to quit. Call Processes to find out whether
 // the server still runs.
-var ErrLost = errors.New("the guard was killed before it reported how PostgreSQL ended")
+var ErrLost = errors.New("the guard was killed before it reported PostgreSQL's exit status")
 
 // ErrNoGuard is returned when no guard listens on a socket.
-var ErrNoGuard = errors.New("no guard answers")
+var ErrNoGuard = errors.New("no guard is listening")
 
 // Client is a connection to a guard. Its methods may be called concurrently.
 type Client struct {
@@ -70,7 +70,7 @@ func readHello(ctx context.Context, conn net.Conn, lines *bufio.Scanner) (messag
 		return m, err
 	}
 	if m.Event != eventHello || m.Status == nil {
-		return m, errors.New("the answer is not a guard's")
+		return m, errors.New("the response is not from a guard")
 	}
 	return m, nil
 }
@@ -187,7 +187,7 @@ func (c *Client) Exit() (Exit, error) {
 		return Exit{}, c.end
 	}
 	if c.last.Exit == nil {
-		return Exit{}, errors.New("guard: the server has not ended")
+		return Exit{}, errors.New("guard: the server has not exited")
 	}
 	return *c.last.Exit, nil
 }
@@ -225,7 +225,7 @@ func (c *Client) call(ctx context.Context, r request) (Status, error) {
 		c.mu.Lock()
 		delete(c.waiting, r.ID)
 		c.mu.Unlock()
-		return c.Last(), fmt.Errorf("the guard did not answer: %w", ctx.Err())
+		return c.Last(), fmt.Errorf("the guard did not respond: %w", ctx.Err())
 	}
 }
 
@@ -263,5 +263,5 @@ func (c *Client) whenDone(r request, err error) (Status, error) {
 	if r.Op == opStatus || r.Op == opStop || r.Op == opKill {
 		return c.Last(), nil
 	}
-	return c.Last(), &Error{CodeEnded, "the postmaster has ended"}
+	return c.Last(), &Error{CodeEnded, "the postmaster has exited"}
 }

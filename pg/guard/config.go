@@ -79,7 +79,7 @@ const defaultStopTimeout = time.Minute
 func readConfig(r io.Reader) (Config, error) {
 	var cfg Config
 	if err := json.NewDecoder(r).Decode(&cfg); err != nil {
-		return Config{}, fmt.Errorf("read the guard's configuration from standard input: %w; a guard is started by ramd, not by hand", err)
+		return Config{}, fmt.Errorf("read the guard's configuration from standard input: %w; a guard is started by ramd, not manually", err)
 	}
 	if cfg.StopTimeout == 0 {
 		cfg.StopTimeout = defaultStopTimeout
@@ -106,6 +106,6 @@ func checkSocketPath(path string) error {
 	if len(path) <= maxSocketPath {
 		return nil
 	}
-	return fmt.Errorf("guard: %w: %s has %d bytes and %d are possible; choose a shorter directory for ramd's state (--data-dir)",
+	return fmt.Errorf("guard: %w: %s has %d bytes and the limit is %d; choose a shorter directory for ramd's state (--data-dir)",
 		ErrSocketPath, path, len(path), maxSocketPath)
 }

@@ -67,7 +67,7 @@ func (g *guard) start() error {
 	}
 	if cfg.Lease != 0 {
 		if late := g.lease.renew(clock.SinceBoot(), cfg.Term, cfg.Lease, time.Duration(cfg.SpawnedNS)); late != nil {
-			return fmt.Errorf("the lease ran out before the server could be started: %w", late)
+			return fmt.Errorf("the lease expired before the server could be started: %w", late)
 		}
 		g.watchdog.open()
 	}
@@ -123,7 +123,7 @@ func (g *guard) loop(signals <-chan os.Signal) {
 		case sig := <-signals:
 			g.fence()
 			g.hold.end()
-			g.logger.Info().Stringer("signal", sig).Msg("the guard was told to end; stopping PostgreSQL")
+			g.logger.Info().Stringer("signal", sig).Msg("the guard received a signal; stopping PostgreSQL")
 			if g.stop(Fast, g.cfg.StopTimeout) != nil {
 				_ = g.kill(opKill)
 			}
@@ -144,14 +144,14 @@ func (g *guard) fence() {
 	if g.state == Killing || !g.lease.ranOutAt(clock.SinceBoot()) || g.server.exit() != nil {
 		return
 	}
-	g.logger.Warn().Uint64("term", g.lease.term).Msg("the lease has run out")
+	g.logger.Warn().Uint64("term", g.lease.term).Msg("the lease has expired")
 	_ = g.kill(endedByLease)
 }
 
 // renew extends the lease, unless the server is being killed.
 func (g *guard) renew(r request) *Error {
 	if g.state == Killing || g.server.exit() != nil {
-		return &Error{CodeEnded, "the server has ended or is being killed"}
+		return &Error{CodeEnded, "the server has exited or is being killed"}
 	}
 	err := g.lease.renew(clock.SinceBoot(), r.Term, time.Duration(r.TTLMS)*time.Millisecond, time.Duration(r.SentNS))
 	if err == nil {
@@ -252,9 +252,9 @@ func (g *guard) tryKill() error {
 	g.killAgain = time.After(killAgainEvery)
 	switch {
 	case err != nil && !g.killFailed:
-		g.logger.Error().Err(err).Int("postmaster", g.pid).Msg("could not kill PostgreSQL; trying again until it has ended; kill it yourself if this lasts")
+		g.logger.Error().Err(err).Int("postmaster", g.pid).Msg("could not kill PostgreSQL; retrying until it exits; kill it manually if this persists")
 	case err == nil && g.killFailed:
-		g.logger.Info().Int("postmaster", g.pid).Msg("sent PostgreSQL the signals that kill it")
+		g.logger.Info().Int("postmaster", g.pid).Msg("sent the kill signals to PostgreSQL")
 	}
 	g.killFailed = err != nil
 	return err
@@ -265,7 +265,7 @@ func signalError(err error) *Error {
 	case nil:
 		return nil
 	case os.ErrProcessDone:
-		return &Error{CodeEnded, "the postmaster has ended"}
+		return &Error{CodeEnded, "the postmaster has exited"}
 	}
 	return &Error{CodeSignal, "signal the postmaster: " + err.Error()}
 }
@@ -291,7 +291,7 @@ func (g *guard) finish(signals <-chan os.Signal) {
 	status := g.snapshot()
 	status.State = Ended
 	g.logger.Info().Stringer("exit", status.Exit).Str("requested", g.requested).
-		Int("cleared", status.Exit.Cleared).Msg("postmaster ended")
+		Int("cleared", status.Exit.Cleared).Msg("postmaster exited")
 	if err := writeExit(g.cfg.ExitFile, *status.Exit); err != nil {
 		g.logger.Error().Err(err).Msg("could not write the exit record")
 	}

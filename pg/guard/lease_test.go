@@ -298,7 +298,7 @@ func TestGuardThatWasStoppedFencesBeforeItListens(t *testing.T) {
 func TestServerIsNotStartedUnderALeaseThatIsOver(t *testing.T) {
 	w := newTestServer(t)
 	w.cfg.Lease, w.cfg.Term = time.Nanosecond, 1
-	refused(t, w, "the lease ran out before")
+	refused(t, w, "the lease expired before")
 	if n := w.processes(t); n != 0 {
 		t.Errorf("%d processes run", n)
 	}

@@ -57,7 +57,7 @@ func DataDirs() ([]string, error) {
 			continue // it has ended
 		}
 		if err != nil {
-			return nil, fmt.Errorf("find out what PostgreSQL process %d works on: %w", pid, err)
+			return nil, fmt.Errorf("determine the data directory of PostgreSQL process %d: %w", pid, err)
 		}
 		if !slices.Contains(dirs, dir) {
 			dirs = append(dirs, dir)

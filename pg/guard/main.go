@@ -144,7 +144,7 @@ func clearLeftovers(as sysuser.User, dataDir string, logger zerolog.Logger) erro
 		return err
 	}
 	if len(found) > 0 {
-		logger.Warn().Int("processes", len(found)).Msg("killing processes that a dead postmaster has left")
+		logger.Warn().Int("processes", len(found)).Msg("killing the orphaned processes of a dead postmaster")
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), dyingWait)
 	defer cancel()

@@ -81,7 +81,7 @@ func (e Exit) Clean() bool { return e.Signal == "" && e.Code == 0 && e.Requested
 // String describes the exit in words.
 func (e Exit) String() string {
 	if e.Signal != "" {
-		return fmt.Sprintf("postmaster %d was ended by a signal (%s)", e.PID, e.Signal)
+		return fmt.Sprintf("postmaster %d was terminated by a signal (%s)", e.PID, e.Signal)
 	}
 	return fmt.Sprintf("postmaster %d exited with code %d", e.PID, e.Code)
 }
@@ -150,14 +150,14 @@ const (
 var (
 	// ErrUnknownOp is returned by a guard of an older ramd that does not know the operation. A
 	// restart of PostgreSQL starts a new guard.
-	ErrUnknownOp = errors.New("the guard is older than this ramd and does not know the operation")
+	ErrUnknownOp = errors.New("the guard is older than this ramd and does not support the operation")
 	// ErrEnded is returned when the server has ended or is being killed.
-	ErrEnded = errors.New("the guarded server has ended")
+	ErrEnded = errors.New("the guarded server has exited")
 	// ErrStaleTerm is returned for a renewal with a lower term than the lease has.
 	ErrStaleTerm = errors.New("the lease belongs to a later term")
 	// ErrLate is returned for a renewal that had expired when it arrived. The lease is
 	// unchanged.
-	ErrLate = errors.New("the renewal came too late")
+	ErrLate = errors.New("the renewal arrived too late")
 )
 
 // Error is an error that a guard has sent.

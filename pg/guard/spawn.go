@@ -77,11 +77,11 @@ func launch(ctx context.Context, command []string, cfg Config) (report, error) {
 	defer stop()
 	line, err := bufio.NewReader(out).ReadBytes('\n')
 	if err != nil {
-		return report{}, errors.Join(ctx.Err(), fmt.Errorf("it ended without an answer; see %s", cfg.GuardLog))
+		return report{}, errors.Join(ctx.Err(), fmt.Errorf("it exited without a response; see %s", cfg.GuardLog))
 	}
 	var said report
 	if err := json.Unmarshal(line, &said); err != nil {
-		return report{}, fmt.Errorf("it answered %q", line)
+		return report{}, fmt.Errorf("invalid response %q", line)
 	}
 	return said, nil
 }

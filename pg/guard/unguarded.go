@@ -52,7 +52,7 @@ func awaitPostmaster(ctx context.Context, dataDir string, pid int, timeout time.
 		case <-limit:
 			return nil
 		case <-ctx.Done():
-			return fmt.Errorf("postmaster %d has not ended yet: %w", pid, ctx.Err())
+			return fmt.Errorf("postmaster %d has not exited yet: %w", pid, ctx.Err())
 		}
 	}
 	return nil

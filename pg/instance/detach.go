@@ -167,7 +167,7 @@ func (repl *Replication) reloadStartup(ctx context.Context, conn *pgx.Conn) erro
 	case !r.recovery:
 		return ErrNotStandby
 	case !guard.Signal(repl.cfg.DataDir, r.startup, syscall.SIGHUP):
-		return errors.New("could not signal its startup process, which may have just ended")
+		return errors.New("could not signal its startup process, which may have just exited")
 	}
 	return nil
 }

@@ -42,7 +42,7 @@ func (c *Clients) HoldClients(ctx context.Context, h guard.Hold) error {
 	err := c.checkpointFirst(limited)
 	stop()
 	if err != nil {
-		c.logger.Warn().Err(err).Msg("could not do a checkpoint before the restart, which may take longer")
+		c.logger.Warn().Err(err).Msg("could not perform a checkpoint before the restart, which may take longer")
 	}
 	client := c.process.runningGuard()
 	if client == nil {

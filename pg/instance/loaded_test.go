@@ -40,7 +40,7 @@ func TestReplacedProgramsAndLibrariesAreNoticed(t *testing.T) {
 	}
 	compare("nothing was replaced", "", pg.Programs{Running: before, Installed: before})
 	pgtest.Replace(t, preloaded, code)
-	compare("a preloaded library was replaced", "other files of auto_explain.so are installed than are loaded",
+	compare("a preloaded library was replaced", "the installed and loaded files of auto_explain.so differ",
 		pg.Programs{Running: before, Installed: before, Replaced: []string{"auto_explain.so"}})
 	installed.Upgrade(t)
 	both := pg.Programs{Running: before, Installed: installed.Version, Replaced: []string{"auto_explain.so", "postgres"}}
@@ -48,7 +48,7 @@ func TestReplacedProgramsAndLibrariesAreNoticed(t *testing.T) {
 	if err := os.Rename(installed.BinDir, installed.BinDir+".removed"); err != nil {
 		t.Fatal(err)
 	}
-	compare("PostgreSQL was removed", pg.ReleaseOf(before)+" runs, and is no longer installed, and other files of auto_explain.so are installed than are loaded",
+	compare("PostgreSQL was removed", pg.ReleaseOf(before)+" runs, and is no longer installed, and the installed and loaded files of auto_explain.so differ",
 		pg.Programs{Running: before, Replaced: both.Replaced})
 	if err := os.Rename(installed.BinDir+".removed", installed.BinDir); err != nil {
 		t.Fatal(err)

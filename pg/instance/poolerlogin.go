@@ -144,7 +144,7 @@ func (r *Roles) RemovePoolerLogin(ctx context.Context, login PoolerLogin, done [
 		}
 		if failed := r.dropPoolerFunction(ctx, login, name); failed == nil {
 			now = append(now, name)
-		} else if err = errors.Join(err, fmt.Errorf("remove the function for poolers from database %s: %w", name, failed)); ctx.Err() != nil {
+		} else if err = errors.Join(err, fmt.Errorf("remove the pooler authentication function from database %s: %w", name, failed)); ctx.Err() != nil {
 			break
 		}
 	}
@@ -160,7 +160,7 @@ func (r *Roles) RemovePoolerLogin(ctx context.Context, login PoolerLogin, done [
 		if err != nil {
 			return fmt.Errorf("drop role %s: %w", login.Role.Name, err)
 		}
-		r.logger.Info().Str("role", login.Role.Name).Msg("dropped the role of the poolers, which the spec no longer has")
+		r.logger.Info().Str("role", login.Role.Name).Msg("dropped the pooler role, because the spec no longer has a pooler")
 		return nil
 	})
 }

@@ -116,7 +116,7 @@ func (mon *Monitor) primaryOnlyObjects(ctx context.Context, role, database strin
 // describeTimeout replaces err with a timeout message if the deadline of ctx has expired.
 func describeTimeout(ctx context.Context, err error) error {
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return fmt.Errorf("no answer within %s", primaryOnlyTimeout)
+		return fmt.Errorf("timed out after %s", primaryOnlyTimeout)
 	}
 	return err
 }

@@ -77,7 +77,7 @@ func TestWhatOnlyThePrimaryHas(t *testing.T) {
 
 	// Queries for the tables of this database will block.
 	session("stuck", "BEGIN", "LOCK pg_class")
-	want.Databases = append(want.Databases, pg.PrimaryOnlyObjects{Database: "stuck", Problem: "no answer within 2s"})
+	want.Databases = append(want.Databases, pg.PrimaryOnlyObjects{Database: "stuck", Problem: "timed out after 2s"})
 	if diff := cmp.Diff(want, find(1), sizes); diff != "" {
 		t.Errorf("with a database that does not answer (-want +got):\n%s", diff)
 	}

@@ -190,7 +190,7 @@ func (mon *Monitor) probeStopped(ctx context.Context) (pg.Server, error) {
 	if lock.PID == 0 || !mon.process.BelongsToRam() || slices.ContainsFunc(left, func(p guard.Process) bool { return p.PID == lock.PID }) {
 		return stopping, nil
 	}
-	mon.logger.Warn().Int("processes", len(left)).Msg("the postmaster is dead and left processes behind; killing them")
+	mon.logger.Warn().Int("processes", len(left)).Msg("killing the orphaned processes of a dead postmaster")
 	return stopping, guard.KillLeftovers(ctx, mon.cfg.DataDir)
 }
 

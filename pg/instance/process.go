@@ -173,7 +173,7 @@ func (p *Process) KillTree(ctx context.Context) error {
 }
 
 // ErrNotAdopted is returned on an attempt to stop a server that ram has neither created nor adopted.
-var ErrNotAdopted = errors.New("PostgreSQL was not set up by ram, which has not taken it over either, and does not stop it")
+var ErrNotAdopted = errors.New("ram does not stop a PostgreSQL server that it has neither created nor adopted")
 
 // checkStoppable returns ErrNotAdopted if a server runs that does not belong to ram.
 func (p *Process) checkStoppable() error {
@@ -212,7 +212,7 @@ func (p *Process) awaitEnd(ctx context.Context, client *guard.Client) error {
 	select {
 	case <-client.Done():
 	case <-ctx.Done():
-		return fmt.Errorf("PostgreSQL has not ended yet: %w", ctx.Err())
+		return fmt.Errorf("PostgreSQL has not exited yet: %w", ctx.Err())
 	}
 	if _, err := client.Exit(); errors.Is(err, guard.ErrLost) {
 		return guard.KillLeftovers(ctx, p.cfg.DataDir)

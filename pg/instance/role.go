@@ -118,7 +118,7 @@ func (r *Roles) CheckSuperuser(ctx context.Context, role string) error {
 			return err
 		}
 		if !is {
-			return fmt.Errorf("there is no superuser %s with whom anybody could log in when the roles of ram are gone: create it", role)
+			return fmt.Errorf("there is no superuser %s to log in as after ram's roles are dropped: create it", role)
 		}
 		return nil
 	})

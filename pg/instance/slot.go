@@ -20,7 +20,7 @@ var (
 	// ErrSlotActive is returned by DropSlot while a standby streams through the slot.
 	ErrSlotActive = errors.New("the replication slot is in use")
 	// ErrSlotKind is returned by CreateSlot if a logical slot has the requested name.
-	ErrSlotKind = errors.New("the replication slot is a logical one")
+	ErrSlotKind = errors.New("the replication slot is a logical slot")
 )
 
 // slotState is a subset of a row of pg_replication_slots.

@@ -105,7 +105,7 @@ func (p *Process) checkStartable(ctx context.Context) error {
 		return err
 	}
 	if _, is, err := p.dir.Rewinding(mark); is || err != nil {
-		return errors.Join(fmt.Errorf("PostgreSQL must not be started on %s: %w; the node needs a new copy", p.cfg.DataDir, datadir.ErrRewinding), err)
+		return errors.Join(fmt.Errorf("PostgreSQL must not be started on %s: %w; the node must be re-cloned", p.cfg.DataDir, datadir.ErrRewinding), err)
 	}
 	if err := p.dir.PrepareState(); err != nil {
 		return err
@@ -152,14 +152,14 @@ func (p *Process) awaitReady(ctx context.Context, client *guard.Client, logged i
 			return nil
 		}
 		if leaveWaiting && wait.lasts(p.cfg.DataDir) {
-			return fmt.Errorf("%w: it waits for WAL; see %s", ErrStillStarting, p.LogFile())
+			return fmt.Errorf("%w: it is waiting for WAL; see %s", ErrStillStarting, p.LogFile())
 		}
 		select {
 		case <-tick.C:
 		case <-client.Done():
 			return p.startError(logged)
 		case <-ctx.Done():
-			return fmt.Errorf("%w: %w; it keeps starting; see %s", ErrStillStarting, ctx.Err(), p.LogFile())
+			return fmt.Errorf("%w: %w; startup continues; see %s", ErrStillStarting, ctx.Err(), p.LogFile())
 		}
 	}
 }

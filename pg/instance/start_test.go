@@ -162,7 +162,7 @@ func TestServerThatTakesLongIsLeftToStart(t *testing.T) {
 	})
 	b.MustStop(t)
 	err = b.Process.Start(t.Context(), instance.StartOptions{Timeout: 10 * time.Minute, LeaveWaiting: true})
-	pgtest.WantError(t, err, instance.ErrStillStarting, "it waits for WAL")
+	pgtest.WantError(t, err, instance.ErrStillStarting, "it is waiting for WAL")
 	b.MustStop(t)
 }
 

@@ -17,7 +17,7 @@ import (
 // running.
 func (repl *Replication) ShutDownForSwitchover(ctx context.Context, timeout time.Duration) error {
 	if err := repl.clients.checkpointFirst(ctx); err != nil {
-		repl.logger.Warn().Err(err).Msg("could not do a checkpoint before the shutdown, which may take longer")
+		repl.logger.Warn().Err(err).Msg("could not perform a checkpoint before the shutdown, which may take longer")
 	}
 	client := repl.process.runningGuard()
 	if client == nil || client.Stop(ctx, guard.Fast, timeout) != nil {

@@ -21,7 +21,7 @@ var (
 	ErrWouldNotStart = errors.New("PostgreSQL would not start")
 	// ErrTrialFailed is returned by TryStart if the dry run failed for an unknown reason, which may be specific to dry
 	// runs. If a dry run with other settings succeeds, the settings are the cause.
-	ErrTrialFailed = errors.New("a trial start of PostgreSQL failed")
+	ErrTrialFailed = errors.New("a dry run of PostgreSQL's startup failed")
 )
 
 // TryStart performs a dry run to check whether the server would start with the given configuration files. It affects
@@ -36,7 +36,7 @@ func (p *Process) TryStart(ctx context.Context, files pg.ConfigFiles) error {
 	defer p.trying.Unlock()
 	dir := filepath.Join(p.SocketDir(), "trial")
 	if err := p.prepareTrial(dir, files); err != nil {
-		return fmt.Errorf("prepare a trial of the new configuration: %w", errors.Join(err, p.dir.User.RemoveAll(dir)))
+		return fmt.Errorf("prepare a dry run of the new configuration: %w", errors.Join(err, p.dir.User.RemoveAll(dir)))
 	}
 	defer p.dir.User.RemoveAll(dir)
 	var output bytes.Buffer
@@ -53,7 +53,7 @@ func (p *Process) TryStart(ctx context.Context, files pg.ConfigFiles) error {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case err != nil && said == "":
-		return fmt.Errorf("try the new configuration: %w", err)
+		return fmt.Errorf("test the new configuration: %w", err)
 	case err != nil:
 		if _, reason := serverlog.Diagnose(said); reason != nil {
 			return fmt.Errorf("%w: %w: %s", ErrWouldNotStart, reason, said)
@@ -156,7 +156,7 @@ func (p *Process) checkHugePages(files pg.ConfigFiles, needed string) error {
 	if !known || there > 0 && count <= there {
 		return nil
 	}
-	return fmt.Errorf("%w: with huge_pages = on it needs %d huge pages, and the kernel has %d: raise vm.nr_hugepages, or write huge_pages = try", ErrWouldNotStart, max(count, 1), there)
+	return fmt.Errorf("%w: with huge_pages = on it needs %d huge pages, and the kernel has %d: raise vm.nr_hugepages, or set huge_pages = try", ErrWouldNotStart, max(count, 1), there)
 }
 
 // hugePagesOfKernel returns the maximum number of huge pages of the default size. It returns false if the kernel does

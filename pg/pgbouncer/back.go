@@ -35,7 +35,7 @@ func (p *process) noticeReturn(ctx context.Context, load Load) {
 		}
 		if wasAway && p.awaits(server) {
 			if _, err := command(ctx, settings.Config, "RECONNECT"); err != nil {
-				p.log.Debug().Err(err).Msg("PgBouncer was not told that a server is back")
+				p.log.Debug().Err(err).Msg("could not make PgBouncer reconnect to a server that is available again")
 			}
 		}
 		p.mu.Lock()

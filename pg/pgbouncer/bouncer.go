@@ -96,7 +96,7 @@ func (b *bouncer) runOnce(ctx context.Context, command func(context.Context) ([]
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.child = nil
-	return fmt.Errorf("PgBouncer has ended: %w", err)
+	return fmt.Errorf("PgBouncer exited: %w", err)
 }
 
 // kill ends PgBouncer at once, and all connections of its clients with it. Signals that ask it to end mean different things to
@@ -178,7 +178,7 @@ func Version(ctx context.Context, program string) (pooling.Version, error) {
 	defer cancel()
 	out, err := exec.CommandContext(ctx, program, "--version").Output()
 	if err != nil {
-		return pooling.Version{}, fmt.Errorf("%s does not run: %w", program, err)
+		return pooling.Version{}, fmt.Errorf("could not run %s: %w", program, err)
 	}
 	return pooling.ParseVersion(string(out))
 }

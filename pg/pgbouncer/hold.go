@@ -121,7 +121,7 @@ func (p *process) keepHold(ctx context.Context, h *hold, limit time.Duration) {
 		h.begun = true
 		p.mu.Unlock()
 		before := pooling.NewHold(w.sights())
-		p.log.Info().Msg("clients wait for a planned change of the primary")
+		p.log.Info().Msg("holding clients for a planned change of the primary")
 		pausing, stopPausing := context.WithCancel(ctx)
 		var paused sync.WaitGroup
 		paused.Go(func() { p.keepPaused(pausing, h) })
@@ -132,7 +132,7 @@ func (p *process) keepHold(ctx context.Context, h *hold, limit time.Duration) {
 		stopPausing()
 		paused.Wait() // after the hold, PAUSE would hold clients for ever
 	} else {
-		p.log.Warn().Str("server", had.Node).Msg("clients are not held, because their server is not the primary, or does not answer the pooler")
+		p.log.Warn().Str("server", had.Node).Msg("clients are not held, because their server is not the primary, or does not respond to the pooler")
 	}
 	p.endHold(ctx, h, to)
 }
@@ -193,7 +193,7 @@ func (p *process) awaitPrimary(ctx context.Context, h *hold, w *watch, before po
 		p.mu.Unlock()
 		if left <= 0 {
 			to := pooling.LastResort(w.sights(), had)
-			p.log.Warn().Str("server", to.Node).Msg("clients go on without a new primary, because they have waited for long enough")
+			p.log.Warn().Str("server", to.Node).Msg("the hold timed out; resuming clients without a new primary")
 			return to
 		}
 		select {
@@ -229,7 +229,7 @@ func (p *process) endHold(ctx context.Context, h *hold, to pooling.Server) {
 		time.Sleep(lookEvery)
 	}
 	if err != nil && ctx.Err() == nil {
-		p.log.Warn().Err(err).Msg("starting PgBouncer again, because it does not let clients go on")
+		p.log.Warn().Err(err).Msg("restarting PgBouncer, because it did not resume clients")
 		p.bouncer.kill()
 	}
 	p.hold = nil

@@ -46,7 +46,7 @@ type commandError struct {
 
 // Error implements error.
 func (e *commandError) Error() string {
-	return fmt.Sprintf("the command %s has failed at %s: %v", e.command, e.at.UTC().Format(time.RFC3339), e.err)
+	return fmt.Sprintf("the %s command failed at %s: %v", e.command, e.at.UTC().Format(time.RFC3339), e.err)
 }
 
 // keepHeld is keepPaused for the operator's poolers. If their command fails, clients go on.
@@ -59,7 +59,7 @@ func (p *process) keepHeld(ctx context.Context, h *hold) {
 	case err == nil:
 		h.idleOnce.Do(func() { close(h.idle) })
 	case ctx.Err() != nil:
-		err = errors.New("the command hold had not ended when clients had to go on")
+		err = errors.New("the hold command was still running when clients had to be resumed")
 	}
 	if !ended(h.cancel) { // otherwise it was only ended, perhaps because a transaction takes too long
 		p.hook.noteHold(err)
@@ -135,7 +135,7 @@ func (h *hook) run(ctx context.Context, what string, command program.Line, limit
 	began := time.Now()
 	output, err := command.Run(ctx, sysuser.User{}, limit, nil,
 		"RAM_NODE="+h.node, "RAM_PRIMARY="+primary.Node, "RAM_PRIMARY_HOST="+primary.Host, "RAM_PRIMARY_PORT="+strconv.Itoa(primary.Port))
-	h.log.Info().Err(err).Str("primary", primary.Node).Dur("took", time.Since(began)).Str("output", output).Msg("the hook's command " + what + " has ended")
+	h.log.Info().Err(err).Str("primary", primary.Node).Dur("took", time.Since(began)).Str("output", output).Msg("the hook's " + what + " command exited")
 	if err != nil {
 		return &commandError{command: what, at: began, err: err}
 	}

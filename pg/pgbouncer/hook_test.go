@@ -65,7 +65,7 @@ func TestCommandsHoldTheClientsOfOtherPoolers(t *testing.T) {
 		if got := called(); got != "hold a a, resume a a" {
 			t.Errorf("called: %s", got)
 		}
-		if problem := p.status(t.Context()).Problem; !strings.Contains(problem, "the command hold has failed") || !strings.Contains(problem, "exit status 3") {
+		if problem := p.status(t.Context()).Problem; !strings.Contains(problem, "the hold command failed") || !strings.Contains(problem, "exit status 3") {
 			t.Errorf("the problem is %q", problem)
 		}
 	})
@@ -89,7 +89,7 @@ func TestCommandsHoldTheClientsOfOtherPoolers(t *testing.T) {
 			}
 			break
 		}
-		pgtest.WaitFor(t, "the problem is named", func() bool { return strings.Contains(p.status(t.Context()).Problem, "had not ended") })
+		pgtest.WaitFor(t, "the problem is named", func() bool { return strings.Contains(p.status(t.Context()).Problem, "was still running") })
 	})
 	t.Run("once more for a change that begins while they go on", func(t *testing.T) {
 		p, called := hooked(t, h, "", "sleep 0.5")
@@ -119,7 +119,7 @@ func TestPeopleAreToldOnceOfACommandThatKeepsFailing(t *testing.T) {
 		}
 		problems = append(problems, p.status(t.Context()).Problem)
 	}
-	if problems[0] != problems[1] || !strings.Contains(problems[0], "the command resume has failed") {
+	if problems[0] != problems[1] || !strings.Contains(problems[0], "the resume command failed") {
 		t.Errorf("the problems are %q", problems)
 	}
 }

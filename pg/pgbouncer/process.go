@@ -132,7 +132,7 @@ func (p *process) answer(ctx context.Context, r request) (a Response) {
 	case r.Op == opResume:
 		p.resumeClients()
 	default:
-		err = fmt.Errorf("this process of an earlier ramd does not know %q", r.Op)
+		err = fmt.Errorf("the pooler process of an older ramd does not support operation %q", r.Op)
 	}
 	if err != nil {
 		a.Error = err.Error()
@@ -201,7 +201,7 @@ func (p *process) apply(ctx context.Context, s Settings) error {
 		if err := p.writeFiles(); err != nil {
 			return err
 		}
-		p.log.Info().Msg("starting PgBouncer again, because it cannot load the new settings")
+		p.log.Info().Msg("restarting PgBouncer, because it cannot reload the new settings")
 		p.bouncer.restart()
 		return nil
 	case p.outdated:
@@ -295,7 +295,7 @@ func (p *process) retarget(ctx context.Context, to pooling.Server) error {
 		return err
 	}
 	if before != to {
-		p.log.Info().Str("server", to.Node).Msg("clients are connected to another server")
+		p.log.Info().Str("server", to.Node).Msg("routing clients to another server")
 	}
 	return nil
 }

@@ -35,7 +35,7 @@ func (p *process) followStandbys(ctx context.Context) {
 	})
 }
 
-var errNotAsked = errors.New("not all servers were asked yet")
+var errNotAsked = errors.New("not all servers have been polled yet")
 
 // leadReaders connects clients to the server at which they are to read, as the answers say.
 func (p *process) leadReaders(ctx context.Context, s Settings, answers *watch) error {

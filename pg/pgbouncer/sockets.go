@@ -22,7 +22,7 @@ type sockets struct {
 }
 
 // refusalsAreHeard is logged where the host does not allow this.
-const refusalsAreHeard = "clients will be turned away if PostgreSQL crashes, until there is a primary again: PgBouncer cannot be kept from hearing that its port is closed"
+const refusalsAreHeard = "could not filter PgBouncer's sockets: if PostgreSQL crashes, clients are rejected until there is a primary again"
 
 // architectures has the kernel's numbers of the processors that ramd is built for.
 var architectures = map[string]uint32{"amd64": unix.AUDIT_ARCH_X86_64, "arm64": unix.AUDIT_ARCH_AARCH64}

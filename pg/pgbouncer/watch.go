@@ -146,7 +146,7 @@ func (w *watch) ask(ctx context.Context, s Settings, server pooling.Server) {
 	}
 }
 
-var errSessionEnded = errors.New("the server has ended the session")
+var errSessionEnded = errors.New("the server closed the session")
 
 // pause waits before the server is asked. It returns early with an error when the server ends the session.
 func (w *watch) pause(ctx context.Context, conn *pgconn.PgConn, d time.Duration) error {
@@ -187,7 +187,7 @@ func look(ctx context.Context, conn *pgconn.PgConn, server pooling.Server) (pool
 		return pooling.Sight{}, err
 	}
 	if len(results) != 1 || len(results[0].Rows) != 1 {
-		return pooling.Sight{}, fmt.Errorf("node %s has not answered the question", server.Node)
+		return pooling.Sight{}, fmt.Errorf("node %s returned an unexpected result", server.Node)
 	}
 	row := results[0].Rows[0]
 	s := pooling.Sight{Server: server, Primary: string(row[0]) == "t"}

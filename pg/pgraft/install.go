@@ -42,7 +42,7 @@ func Install(ctx context.Context, postgres program.Runner) error {
 			continue
 		}
 		if postgres.User.Decides(path) {
-			return fmt.Errorf("%s could lead root to another place, because system user %s can change a directory on the way", path, postgres.User.Name)
+			return fmt.Errorf("%s is unsafe for root to write, because system user %s can modify a directory in its path", path, postgres.User.Name)
 		}
 		if err := renameio.WriteFile(path, text, 0o644, renameio.IgnoreUmask()); err != nil {
 			return err
@@ -65,7 +65,7 @@ func directory(ctx context.Context, postgres program.Runner) (string, error) {
 		return "", err
 	}
 	if !filepath.IsAbs(share) {
-		return "", errors.New("initdb does not say where PostgreSQL has its extensions")
+		return "", errors.New("initdb did not report PostgreSQL's share directory")
 	}
 	return filepath.Join(share, "extension"), nil
 }

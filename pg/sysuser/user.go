@@ -120,7 +120,7 @@ func (u User) CheckReach(path string) error {
 			return err
 		}
 		if !u.mayEnter(info) {
-			return fmt.Errorf("system user %s cannot enter %s (%s), which is on the way to %s; let it (chmod o+x %s) or choose another place",
+			return fmt.Errorf("system user %s cannot enter %s (%s), which is a parent of %s; allow it (chmod o+x %s) or choose another location",
 				u.Name, dir, info.Mode(), path, dir)
 		}
 		if dir == filepath.Dir(dir) {

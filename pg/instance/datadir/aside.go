@@ -108,7 +108,7 @@ func (d *Dir) keepWALOf(ctx context.Context, path string, keep KeepWAL) error {
 	}
 	if err != nil {
 		// An interrupted rewind, for example, may leave no control file. The rewind has already preserved the WAL.
-		d.Logger.Warn().Err(err).Str("path", path).Msg("could not see whether a replaced data directory has WAL that only this node has")
+		d.Logger.Warn().Err(err).Str("path", path).Msg("could not check a replaced data directory for diverged WAL")
 		return ctx.Err()
 	}
 	if wal.Transactions == 0 {
@@ -127,7 +127,7 @@ func (d *Dir) RemoveFormer(path string) error {
 		return err
 	}
 	if !d.made(m) {
-		d.Logger.Warn().Str("path", path).Msg("kept the former data directory, because it is marked as another node's; remove it yourself if nobody needs it")
+		d.Logger.Warn().Str("path", path).Msg("kept the previous data directory, which is marked as another node's; remove it manually if it is not needed")
 		return nil
 	}
 	former := Dir{Config: d.Config}
@@ -136,9 +136,9 @@ func (d *Dir) RemoveFormer(path string) error {
 		return err
 	}
 	if err := errors.Join(d.giveUpReserves(path), d.User.RemoveAll(path)); err != nil {
-		return fmt.Errorf("remove the former data directory: %w", err)
+		return fmt.Errorf("remove the previous data directory: %w", err)
 	}
-	d.Logger.Info().Str("path", path).Str("now", d.Path).Msg("removed the former data directory")
+	d.Logger.Info().Str("path", path).Str("now", d.Path).Msg("removed the previous data directory")
 	return nil
 }
 
@@ -170,7 +170,7 @@ func (d *Dir) Retire(ctx context.Context, at time.Time, reason string) (string, 
 	if err := d.User.Rename(d.Path, path); err != nil {
 		return "", fmt.Errorf("rename the data directory: %w", err)
 	}
-	d.Logger.Info().Str("path", path).Str("reason", reason).Msg("data directory taken out of use and kept")
+	d.Logger.Info().Str("path", path).Str("reason", reason).Msg("moved the data directory aside and kept it")
 	return path, errors.Join(d.User.SyncDir(filepath.Dir(path)), d.removeState(rewindFile))
 }
 

@@ -71,7 +71,7 @@ func (d *Dir) prepareBuild(m Marker) error {
 		return err
 	}
 	if err := d.User.MakeParents(d.Path); err != nil {
-		return fmt.Errorf("create the parent of the data directory: %w; create it yourself or change data_dir", err)
+		return fmt.Errorf("create the parent of the data directory: %w; create it manually or change data_dir", err)
 	}
 	if err := d.checkPlace(); err != nil {
 		return err
@@ -84,7 +84,7 @@ func (d *Dir) prepareBuild(m Marker) error {
 		return err
 	}
 	if err := d.User.MakeDir(d.buildDir()); err != nil {
-		return fmt.Errorf("create the directory for a new copy of the data: %w", err)
+		return fmt.Errorf("create the staging directory for a new data directory: %w", err)
 	}
 	if d.buildLock, err = Lock(d.User, d.buildDir()); err != nil {
 		return err
@@ -164,7 +164,7 @@ func (d *Dir) checkOwnBuild() error {
 	}
 	for _, entry := range entries {
 		if entry.Name() != MarkerFile+sysuser.TempSuffix {
-			return fmt.Errorf("%s is in the way and was not made for node %s of cluster %s; move it away", d.buildDir(), d.Node, d.Cluster)
+			return fmt.Errorf("%s already exists and was not created for node %s of cluster %s; move it away", d.buildDir(), d.Node, d.Cluster)
 		}
 	}
 	return nil
@@ -183,7 +183,7 @@ func (d *Dir) endOrphans() {
 		}
 		found = true
 		_ = syscall.Kill(p.PID, syscall.SIGKILL)
-		d.Logger.Warn().Int("pid", p.PID).Str("program", filepath.Base(args[0])).Msg("killed a program that an earlier ramd had started")
+		d.Logger.Warn().Int("pid", p.PID).Str("program", filepath.Base(args[0])).Msg("killed a process that a previous ramd had started")
 	}
 	if found {
 		time.Sleep(sourceNotices)
@@ -193,7 +193,7 @@ func (d *Dir) endOrphans() {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	if err := guard.KillLeftovers(ctx, d.buildData()); err != nil {
-		d.Logger.Warn().Err(err).Msg("a temporary server of an interrupted restore does not end")
+		d.Logger.Warn().Err(err).Msg("the temporary server of an interrupted restore did not exit")
 	}
 }
 

@@ -62,7 +62,7 @@ func (d *Dir) SaveCertificate(files pg.ConfigFiles) error {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("keep the certificate and the key of this server: %w", err)
+		return fmt.Errorf("save the certificate and key of this server: %w", err)
 	}
 	return nil
 }

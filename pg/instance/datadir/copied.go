@@ -24,7 +24,7 @@ func (d *Dir) LabelStart() (pg.LSN, error) {
 	}
 	match := labelStart.FindSubmatch(label)
 	if match == nil {
-		return 0, fmt.Errorf("%s/backup_label does not say where recovery begins", d.Path)
+		return 0, fmt.Errorf("%s/backup_label has no start WAL location", d.Path)
 	}
 	return pg.ParseLSN(string(match[1]))
 }
@@ -74,7 +74,7 @@ func (d *Dir) beginsAt(name string, at pg.LSN) bool {
 }
 
 // errIncomplete is returned for a data directory that lacks files, or shares them with another server.
-var errIncomplete = errors.New("the copy is not complete")
+var errIncomplete = errors.New("the data directory is incomplete")
 
 // CheckCopied returns an error if the WAL directory or a tablespace of a pre-seeded data directory is missing, or is in
 // use by another server on this host.
@@ -97,10 +97,10 @@ func (d *Dir) CheckCopied() error {
 	}
 	for _, place := range places {
 		if used[place] {
-			return fmt.Errorf("%w: another server of this host uses its tablespace %s", errIncomplete, place)
+			return fmt.Errorf("%w: another server on this host uses its tablespace %s", errIncomplete, place)
 		}
 		if empty, err := d.User.WithoutRoot().IsEmptyOrAbsent(place); err != nil || empty {
-			return fmt.Errorf("%w: there is nothing in its tablespace %s", errIncomplete, place)
+			return fmt.Errorf("%w: its tablespace %s is empty", errIncomplete, place)
 		}
 	}
 	return nil
@@ -113,7 +113,7 @@ func (d *Dir) checkWAL(wal string) error {
 	}
 	for _, server := range servers {
 		if other, err := d.User.Readlink(filepath.Join(server, "pg_wal")); filepath.Join(server, "pg_wal") == wal || err == nil && other == wal {
-			return fmt.Errorf("%w: its pg_wal leads to %s, which the server in %s uses", errIncomplete, wal, server)
+			return fmt.Errorf("%w: its pg_wal points to %s, which the server in %s uses", errIncomplete, wal, server)
 		}
 	}
 	return nil

@@ -89,16 +89,16 @@ var (
 	// not touch it.
 	ErrWrongSystem = errors.New("belongs to another cluster")
 	// ErrRunning is returned when a server runs on a data directory that must not be in use.
-	ErrRunning = errors.New("a server runs on the data directory")
+	ErrRunning = errors.New("a server is running on the data directory")
 	// ErrPlace is returned when the data directory cannot be renamed, and therefore cannot be replaced.
-	ErrPlace = errors.New("cannot hold a data directory that ram replaces as a whole")
+	ErrPlace = errors.New("cannot be used as a data directory, which ram must be able to rename")
 )
 
 // Resolve returns an absolute path in which the symbolic links of all existing elements are resolved. A data directory
 // may be renamed later, and the rename must apply to the directory rather than to a link to it.
 func Resolve(path string) (string, error) {
 	if path == "" {
-		return "", errors.New("no data directory is given; set data_dir")
+		return "", errors.New("no data directory is specified; set data_dir")
 	}
 	path, err := filepath.Abs(path)
 	if err != nil {
@@ -166,7 +166,7 @@ func (d *Dir) checkPlace() error {
 			path, ErrPlace, filepath.Join(path, "data"))
 	}
 	if err := d.User.CheckWritable(parent); err != nil {
-		return fmt.Errorf("%s %w: its parent directory cannot be written: %w; make %s writable for system user %s or change data_dir",
+		return fmt.Errorf("%s %w: its parent directory is not writable: %w; make %s writable for system user %s or change data_dir",
 			path, ErrPlace, err, parent, d.User.Name)
 	}
 	return d.User.CheckReach(parent)
@@ -187,7 +187,7 @@ func (d *Dir) TryPlace() error {
 		err = d.User.Remove(test)
 	}
 	if err != nil {
-		return fmt.Errorf("data directory %s cannot be made: %w; correct that, or change data_dir", d.Path, err)
+		return fmt.Errorf("data directory %s cannot be created: %w; correct that, or change data_dir", d.Path, err)
 	}
 	if parent == filepath.Dir(d.Path) {
 		return d.checkPlace()
@@ -210,7 +210,7 @@ func unescapeMount(s string) string {
 // WrongSystem returns an error that wraps ErrWrongSystem and includes both system identifiers. The argument what names
 // the server or directory.
 func WrongSystem(what string, have, want pg.SystemID) error {
-	return fmt.Errorf("%s %w: its system identifier is %s and not %s", what, ErrWrongSystem, have, want)
+	return fmt.Errorf("%s %w: its system identifier is %s, not %s", what, ErrWrongSystem, have, want)
 }
 
 // IsReplaceableDamage reports whether a clone of the given generation may replace the data directory although Describe

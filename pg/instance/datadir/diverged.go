@@ -31,7 +31,7 @@ func (d *Dir) readHistory(dir string, timeline pg.Timeline) (pg.TimelineHistory,
 	path := history.Path(dir, timeline)
 	text, exists, err := d.User.ReadFile(path)
 	if err == nil && !exists && timeline > 1 {
-		err = fmt.Errorf("there is no %s", path)
+		err = fmt.Errorf("%s does not exist", path)
 	}
 	if err != nil {
 		return pg.TimelineHistory{}, err

@@ -36,7 +36,7 @@ func (d *Dir) ConfigNames() (names []string, err error) {
 func (d *Dir) Adopt(names []string, generation uint64) error {
 	return d.Locked(func() error {
 		if err := d.keepFormer(names); err != nil {
-			return fmt.Errorf("keep the present configuration files: %w", err)
+			return fmt.Errorf("save the original configuration files: %w", err)
 		}
 		return d.WriteMarker(d.Path, Marker{Cluster: d.Cluster, Node: d.Node, Generation: generation})
 	})

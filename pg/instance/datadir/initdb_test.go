@@ -132,7 +132,7 @@ func TestWhatIsInTheWayOfANewDirectoryIsNotRemoved(t *testing.T) {
 	if err := os.MkdirAll(precious, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	pgtest.WantError(t, n.Init(t.Context(), datadir.InitOptions{}), nil, "is in the way", "move it away")
+	pgtest.WantError(t, n.Init(t.Context(), datadir.InitOptions{}), nil, "already exists and was not created for node", "move it away")
 	if _, err := os.Stat(precious); err != nil {
 		t.Error(err)
 	}

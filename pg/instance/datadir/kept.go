@@ -63,7 +63,7 @@ func (d *Dir) Kept() ([]pg.KeptFiles, error) {
 	slices.SortFunc(kept, func(a, b pg.KeptFiles) int { return cmp.Or(a.At.Compare(b.At), strings.Compare(a.Path, b.Path)) })
 	asides, _, err := d.asides()
 	for _, path := range asides {
-		kept = append(kept, pg.KeptFiles{Path: path, Reason: "it was replaced by a new copy", Temporary: true})
+		kept = append(kept, pg.KeptFiles{Path: path, Reason: "it was replaced by a new clone", Temporary: true})
 	}
 	return kept, err
 }
@@ -72,7 +72,7 @@ func (d *Dir) Kept() ([]pg.KeptFiles, error) {
 // It returns an error if the node has no current data directory, and never removes files that a running server uses.
 func (d *Dir) RemoveKept(paths []string) error {
 	if state, err := StateOf(d.User, d.Path); err != nil || state != pg.DirCluster {
-		return fmt.Errorf("there is no data directory at %s, so what is kept may be the only copy: delete it by hand if nobody needs it", d.Path)
+		return fmt.Errorf("there is no data directory at %s, so the kept files may be the only copy: delete them manually if they are not needed", d.Path)
 	}
 	kept, err := d.Kept()
 	if err != nil {
@@ -85,7 +85,7 @@ func (d *Dir) RemoveKept(paths []string) error {
 		if err := d.removeKept(k.Path); err != nil {
 			return fmt.Errorf("delete %s: %w", k.Path, err)
 		}
-		d.Logger.Info().Str("path", k.Path).Msg("deleted what was kept, because an operator asked for it")
+		d.Logger.Info().Str("path", k.Path).Msg("deleted kept files at an operator's request")
 	}
 	return nil
 }

@@ -56,7 +56,7 @@ func (r Reserve) Make(size int64) error {
 // GiveUp frees the reserved space. It does nothing if the file does not exist.
 func (r Reserve) GiveUp() error {
 	if err := r.as.Remove(r.Path); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("give up reserved disk space: %w", err)
+		return fmt.Errorf("free reserved disk space: %w", err)
 	}
 	return nil
 }

@@ -82,4 +82,4 @@ func (d *Dir) EndRewind(ctx context.Context, generation, term uint64, files pg.C
 }
 
 // ErrRewinding is returned for a data directory whose rewind was interrupted.
-var ErrRewinding = errors.New("pg_rewind was begun and not finished")
+var ErrRewinding = errors.New("pg_rewind was interrupted")

@@ -43,8 +43,8 @@ func (d *Dir) CheckStatePlace() error {
 	if !d.User.Decides(d.SocketDir()) {
 		return nil
 	}
-	return fmt.Errorf("ramd's directory %s is in a place that system user %s can change, or belongs to that user: "+
-		"move it to a directory of root's, such as /var/lib/ram, and start ramd with that --data-dir", d.StateDir, d.User.Name)
+	return fmt.Errorf("ramd's directory %s is in a location that system user %s can modify, or belongs to that user: "+
+		"move it to a directory owned by root, such as /var/lib/ram, and start ramd with that --data-dir", d.StateDir, d.User.Name)
 }
 
 // WriteState writes a state file into StateDir, as JSON, atomically and durably.

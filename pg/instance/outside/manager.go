@@ -77,7 +77,7 @@ func (m Manager) obstacle() string {
 	}
 	does := "start or stop it"
 	if m.Name == repmgrd {
-		does = "make another server the primary"
+		does = "promote another server"
 	}
 	return fmt.Sprintf("%s manages this server and is not paused, so it would %s: run %s, and plan again", m, does, m.pauseCommand)
 }
@@ -138,22 +138,22 @@ func (m Manager) signal(signal syscall.Signal) error {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("end %s: %w", m, err)
+		return fmt.Errorf("terminate %s: %w", m, err)
 	}
 	defer unix.Close(process)
 	for _, signal := range []syscall.Signal{signal, syscall.SIGKILL} {
 		if err := unix.PidfdSendSignal(process, signal, nil, 0); err != nil && !errors.Is(err, unix.ESRCH) {
-			return fmt.Errorf("end %s: %w: end it by hand", m, err)
+			return fmt.Errorf("terminate %s: %w: terminate it manually", m, err)
 		}
 		if err := m.GoOn(); err != nil { // a suspended process handles the signal only once it is resumed
-			return fmt.Errorf("end %s: %w", m, err)
+			return fmt.Errorf("terminate %s: %w", m, err)
 		}
 		ended := []unix.PollFd{{Fd: int32(process), Events: unix.POLLIN}}
 		if n, err := unix.Poll(ended, int(endTimeout.Milliseconds())); n > 0 && err == nil {
 			return nil
 		}
 	}
-	return fmt.Errorf("%s does not end", m)
+	return fmt.Errorf("%s did not exit", m)
 }
 
 // KeepAway disables the manager's service, so that it is not started again. It does not stop the running process.

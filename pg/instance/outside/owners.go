@@ -30,7 +30,7 @@ func Owners(ctx context.Context, as sysuser.User, s Server, dataDir string, sett
 	case manager.PID != 0:
 		add(manager.obstacle())
 	case unknown.PID != 0 && (unknown.Name != repmgrd || letsRepmgrdRun(settings)):
-		add(fmt.Sprintf("%s may manage this server, and ramd cannot read its configuration: pause it, end it on every host, keep it from coming back at the next boot, and plan again", unknown))
+		add(fmt.Sprintf("%s may manage this server, and ramd cannot read its configuration: pause it, stop it on every host, disable it at boot, and plan again", unknown))
 	default:
 		add(formerPatroni(ctx, as, dataDir))
 		add(formerRepmgrd(ctx, as, dataDir, settings))
@@ -90,7 +90,7 @@ func (p process) owns(isParent bool) string {
 	switch p.name {
 	case "pg_autoctl", "supervisord", "runsv", "s6-supervise":
 		if isParent {
-			return fmt.Sprintf("%s (process %d) would start the server again: have it leave PostgreSQL alone, start PostgreSQL with pg_ctl, and plan again", p.name, p.pid)
+			return fmt.Sprintf("%s (process %d) would start the server again: configure it not to manage PostgreSQL, start PostgreSQL with pg_ctl, and plan again", p.name, p.pid)
 		}
 	}
 	return ""

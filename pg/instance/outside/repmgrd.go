@@ -145,7 +145,7 @@ func (m Manager) AwaitPaused(ctx context.Context, connect func(ctx context.Conte
 			return err
 		}
 		if !clock.Sleep(ctx, noticeInterval) {
-			return fmt.Errorf("%s has yet to notice that PostgreSQL was restarted, and might promote this standby: see its log, or end it", m)
+			return fmt.Errorf("%s has not yet detected that PostgreSQL was restarted, and might promote this standby: see its log, or stop it", m)
 		}
 	}
 }
@@ -200,7 +200,7 @@ func formerRepmgrd(ctx context.Context, as sysuser.User, dataDir string, found p
 		return ""
 	}
 	if file := startedByDebian(readRepmgrdDefaults()); file != "" && isSameDir(as, readRepmgrConf(as, file)["data_directory"], dataDir) {
-		return fmt.Sprintf("%s would start repmgrd again at the next boot, which would make another server the primary: run %s, and plan again", repmgrdDefaults, disableRepmgrd)
+		return fmt.Sprintf("%s would start repmgrd again at the next boot, which would promote another server: run %s, and plan again", repmgrdDefaults, disableRepmgrd)
 	}
 	return comesBack(repmgrd, enabledUnit(ctx, "repmgr*.service"))
 }

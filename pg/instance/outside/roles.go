@@ -30,7 +30,7 @@ func DropRoles(ctx context.Context, conn *pgx.Conn, wanted ...string) error {
 		config := conn.Config().Copy()
 		config.Database = database
 		if err := execIn(ctx, config, "REASSIGN OWNED BY "+names+" TO CURRENT_USER; DROP OWNED BY "+names); err != nil {
-			return fmt.Errorf("free the objects of roles in database %s: %w", database, err)
+			return fmt.Errorf("reassign the objects of roles in database %s: %w", database, err)
 		}
 	}
 	if _, err := conn.Exec(ctx, "DROP ROLE "+names); err != nil {

@@ -77,12 +77,12 @@ func (s *Server) ReadCommand(dataDir, configFile string) error {
 		s.Env, err = proc.Environ()
 	}
 	if err != nil {
-		return fmt.Errorf("find out how PostgreSQL (process %d) was started: %w", s.PID, err)
+		return fmt.Errorf("determine how PostgreSQL (process %d) was started: %w", s.PID, err)
 	}
 	process := filepath.Join("/proc", strconv.Itoa(s.PID))
 	program, err := os.Readlink(filepath.Join(process, "exe"))
 	if err != nil {
-		return fmt.Errorf("find out which program PostgreSQL (process %d) is: %w", s.PID, err)
+		return fmt.Errorf("determine the executable of PostgreSQL (process %d): %w", s.PID, err)
 	}
 	s.makeAbsolute(strings.TrimSuffix(program, " (deleted)"), dataDir, configFile) // an upgrade may have replaced the binary
 	log := filepath.Join(process, "fd", "2")
@@ -137,7 +137,7 @@ func (s *Server) makeAbsolute(program, dataDir, configFile string) {
 // guard, and outlives ramd.
 func (s *Server) Start(ctx context.Context, as sysuser.User, dataDir string) error {
 	if len(s.Args) == 0 {
-		return errors.New("it is not known how PostgreSQL was started before")
+		return errors.New("the original command line of PostgreSQL is unknown")
 	}
 	cmd := exec.Command(s.Args[0], s.Args[1:]...)
 	cmd.Dir, cmd.Env = "/", s.Env
@@ -158,7 +158,7 @@ func (s *Server) Start(ctx context.Context, as sysuser.User, dataDir string) err
 		select {
 		case <-tick.C:
 		case err := <-ended:
-			return fmt.Errorf("PostgreSQL has ended during its start (%w)%s", err, s.reason(as, dataDir))
+			return fmt.Errorf("PostgreSQL exited during startup (%w)%s", err, s.reason(as, dataDir))
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -184,7 +184,7 @@ func (s *Server) AwaitReady(ctx context.Context, as sysuser.User, dataDir string
 		case runs:
 			seen = time.Now()
 		case time.Since(seen) > endedAfter:
-			return server, fmt.Errorf("PostgreSQL has ended during its start%s", s.reason(as, dataDir))
+			return server, fmt.Errorf("PostgreSQL exited during startup%s", s.reason(as, dataDir))
 		}
 		if !clock.Sleep(ctx, 20*time.Millisecond) {
 			return server, errors.New("PostgreSQL is still starting: see its log")

@@ -44,7 +44,7 @@ func TestServerThatEndsWhileItStartsIsNotReady(t *testing.T) {
 		want  string
 	}{
 		{"it comes up", []Server{{PID: 7}, {PID: 7, Ready: true}}, ""},
-		{"its port is taken", []Server{{PID: 7}, {PID: 7}}, "has ended during its start"},
+		{"its port is taken", []Server{{PID: 7}, {PID: 7}}, "exited during startup"},
 		{"recovery takes long", make([]Server, 1000), "is still starting"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

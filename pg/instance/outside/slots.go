@@ -21,7 +21,7 @@ func PassOnSlot(ctx context.Context, conn *pgx.Conn, from, to string) error {
 		_, err = conn.Exec(ctx, "SELECT pg_copy_physical_replication_slot($1, $2)", from, to)
 	}
 	if err != nil {
-		return fmt.Errorf("have replication slot %s keep the WAL of %s: %w", to, from, err)
+		return fmt.Errorf("make replication slot %s retain the WAL of slot %s: %w", to, from, err)
 	}
 	return nil
 }

@@ -28,7 +28,7 @@ type Binaries struct {
 }
 
 // ErrNoBinaries is returned when no usable installation was found.
-var ErrNoBinaries = errors.New("PostgreSQL's server programs were not found")
+var ErrNoBinaries = errors.New("PostgreSQL's server binaries were not found")
 
 // programs are the programs that ram runs. Every distribution ships them in its server package.
 var programs = []string{"postgres", "initdb", "pg_basebackup", "pg_rewind", "pg_waldump"}
@@ -72,7 +72,7 @@ func find(dirs []string, major int, as User) (Binaries, error) {
 		}
 		looked = append(looked, fmt.Sprintf("%s (%v)", dir, err))
 	}
-	return Binaries{}, fmt.Errorf("%w, version %d; looked in %s; install them (apt-get install postgresql-%d, or dnf install postgresql%d-server) or set bin_dir",
+	return Binaries{}, fmt.Errorf("%w, version %d; searched %s; install them (apt-get install postgresql-%d, or dnf install postgresql%d-server) or set bin_dir",
 		ErrNoBinaries, major, strings.Join(looked, ", "), major, major)
 }
 

@@ -75,14 +75,14 @@ func (r *Recoverer) checkPages(ctx context.Context, dir string, progress func(Re
 		if bad.count > len(bad.found) {
 			more = fmt.Sprintf(" and %d more", bad.count-len(bad.found))
 		}
-		return fmt.Errorf("%w: %d pages have wrong checksums: %s%s", ErrCorrupt, bad.count, strings.Join(bad.found, ", "), more)
+		return fmt.Errorf("%w: %d pages have invalid checksums: %s%s", ErrCorrupt, bad.count, strings.Join(bad.found, ", "), more)
 	}
 	if err != nil {
 		return err
 	}
 	pages, files := pagesScanned.FindStringSubmatch(out.String()), filesScanned.FindStringSubmatch(out.String())
 	if pages == nil || files == nil {
-		return errors.New("pg_checksums did not print how many pages it has checked")
+		return errors.New("pg_checksums did not print the number of checked pages")
 	}
 	checked.Pages, _ = strconv.ParseInt(pages[1], 10, 64)
 	checked.Files, _ = strconv.ParseInt(files[1], 10, 64)

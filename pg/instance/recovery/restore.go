@@ -215,7 +215,7 @@ func (r *Recoverer) checkFetched(ctx context.Context, dir string, wanted ...pg.S
 		}
 	}
 	if !copied.BackupLabel {
-		return errors.New("the backup has no backup_label, so it may be incomplete without PostgreSQL noticing; take another base backup")
+		return errors.New("the backup has no backup_label, so PostgreSQL cannot detect whether it is incomplete; take another base backup")
 	}
 	return nil
 }

@@ -159,9 +159,9 @@ func (s *tempServer) failure() error {
 		return fmt.Errorf("the temporary server was stopped by another process; see %s", s.logFile())
 	}
 	if len(said) == 0 {
-		return fmt.Errorf("the temporary server ended: %w; see %s", s.err, s.logFile())
+		return fmt.Errorf("the temporary server exited: %w; see %s", s.err, s.logFile())
 	}
-	err := fmt.Errorf("the temporary server ended: %s; see %s", strings.Join(said, "; "), s.logFile())
+	err := fmt.Errorf("the temporary server exited: %s; see %s", strings.Join(said, "; "), s.logFile())
 	if s.log.contains("invalid page in block") || s.log.contains("page verification failed") {
 		err = fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}

@@ -145,7 +145,7 @@ func (e *TargetError) Error() string {
 	}
 	last := "no commit was replayed"
 	if !e.Reached.Time.IsZero() {
-		last = "the last commit replayed is of " + e.Reached.Time.UTC().Format(TimeLayout)
+		last = "the last replayed commit was at " + e.Reached.Time.UTC().Format(TimeLayout)
 	}
 	return fmt.Sprintf("%v: WAL ends %s, and %s, without %s; choose an earlier target, or check that the archive has the missing WAL",
 		ErrTarget, far, last, e.Target)

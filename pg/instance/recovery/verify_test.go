@@ -127,7 +127,7 @@ func TestVerifyLooksAtEveryPageAndIndexBesideARunningServer(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, err := w.Recovery.Verify(t.Context(), recovery.VerifyOptions{Fetch: w.Fetch, Dir: dir})
-		pgtest.WantError(t, err, nil, "is in the way", "move it away")
+		pgtest.WantError(t, err, nil, "already exists and was not created for node", "move it away")
 		if _, err := os.Stat(filepath.Join(dir, "photos")); err != nil {
 			t.Error(err)
 		}

@@ -10,14 +10,14 @@ import (
 
 // The known reasons why a server does not start.
 var (
-	ErrPortInUse     = errors.New("the port is taken by another process")
-	ErrPermissions   = errors.New("the data directory has wrong owner or permissions")
+	ErrPortInUse     = errors.New("the port is in use by another process")
+	ErrPermissions   = errors.New("the data directory has the wrong owner or permissions")
 	ErrLockFile      = errors.New("another postmaster has a lock file here")
 	ErrConfiguration = errors.New("the configuration is invalid")
 	ErrLibrary       = errors.New("a library cannot be loaded")
 	ErrMemory        = errors.New("there is not enough memory or shared memory")
 	// ErrHistory is permanent: a standby with this error must be re-cloned.
-	ErrHistory = errors.New("its data and its WAL do not fit together")
+	ErrHistory = errors.New("its data and its WAL are inconsistent")
 )
 
 // logTail is how many bytes at the end of the log are read.

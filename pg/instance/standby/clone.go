@@ -83,7 +83,7 @@ func (d dir) clone(ctx context.Context, o CloneOptions) error {
 			return err
 		}
 		if copied.SystemID != o.SystemID {
-			return datadir.WrongSystem("the copy that was made", copied.SystemID, o.SystemID)
+			return datadir.WrongSystem("the new clone", copied.SystemID, o.SystemID)
 		}
 		return nil
 	}})

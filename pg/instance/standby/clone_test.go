@@ -132,7 +132,7 @@ func TestCloneRefusals(t *testing.T) {
 		b := pgtest.New(t, "b")
 		o := pgtest.CloneOptions(t, a)
 		o.Source["port"] = strconv.Itoa(pgtest.FreePort(t))
-		pgtest.WantError(t, b.Clone(t.Context(), o), nil, "reach the source of the clone", "refused")
+		pgtest.WantError(t, b.Clone(t.Context(), o), nil, "connect to the source of the clone", "refused")
 		untouched(t, b, 0)
 	})
 	t.Run("no such slot", func(t *testing.T) {

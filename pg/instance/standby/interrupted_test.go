@@ -90,7 +90,7 @@ func TestHalfRewoundDirectoryNeedsACopy(t *testing.T) {
 	pgtest.WaitClosed(t, "the first copied byte", copying)
 	time.Sleep(100 * time.Millisecond)
 	pgtest.Kill(t, pgRewind(a), syscall.SIGKILL)
-	pgtest.WantError(t, <-done, standby.ErrRewindImpossible, "begun and not finished")
+	pgtest.WantError(t, <-done, standby.ErrRewindImpossible, "pg_rewind was interrupted")
 	a.OnStep = nil
 
 	was := pgtest.Inspect(t, b).SystemID
@@ -104,7 +104,7 @@ func TestHalfRewoundDirectoryNeedsACopy(t *testing.T) {
 	if got := pgtest.Inspect(t, a); !got.Rewinding || got.Generation != 1 || got.SystemID != was {
 		t.Errorf("without a control file: %+v", got)
 	}
-	pgtest.WantError(t, a.Process.Start(t.Context(), instance.StartOptions{}), nil, "begun and not finished", "needs a new copy")
+	pgtest.WantError(t, a.Process.Start(t.Context(), instance.StartOptions{}), nil, "pg_rewind was interrupted", "must be re-cloned")
 	o.Source["port"] = strconv.Itoa(b.Config.Port)
 	pgtest.WantError(t, a.Rewind(t.Context(), o), standby.ErrRewindImpossible)
 	c := pgtest.CloneOptions(t, b)

@@ -92,7 +92,7 @@ func (d dir) checkRecovers(ctx context.Context) error {
 		return err
 	}
 	if begin == 0 {
-		return fmt.Errorf("%w: pg_rewind left no backup_label that says where recovery begins", ErrRewindImpossible)
+		return fmt.Errorf("%w: pg_rewind left no backup_label with a start WAL location", ErrRewindImpossible)
 	}
 	control, err := d.ReadControl(ctx)
 	if err != nil {

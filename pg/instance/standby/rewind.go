@@ -33,7 +33,7 @@ type RewindOptions struct {
 }
 
 // ErrRewindImpossible is returned when a rewind can never succeed. The node must be re-cloned.
-var ErrRewindImpossible = errors.New("the data directory cannot be rewound and needs a new copy")
+var ErrRewindImpossible = errors.New("the data directory cannot be rewound and must be re-cloned")
 
 // Rewind resynchronizes the data directory of a stopped server with a primary from whose timeline it has diverged,
 // using pg_rewind. A crashed server is recovered first. Afterwards the directory has this node's marker and
@@ -203,7 +203,7 @@ func (d dir) checkSameTimeline(ctx context.Context, o RewindOptions, control pg.
 		return err
 	}
 	if string(own) != source.history && (len(own) > 0 || control.Timeline == source.timeline) {
-		return fmt.Errorf("%w: its timeline %d began elsewhere than the primary's", ErrRewindImpossible, source.timeline)
+		return fmt.Errorf("%w: its timeline %d began at a different position than the primary's", ErrRewindImpossible, source.timeline)
 	}
 	switch control.State {
 	case "shut down in recovery", "in archive recovery":
@@ -212,5 +212,5 @@ func (d dir) checkSameTimeline(ctx context.Context, o RewindOptions, control pg.
 	if err := d.checkFollows(ctx, o, control); !errors.Is(err, ErrCopyUnusable) {
 		return err // nil for a clone of the primary that was killed during its first start
 	}
-	return fmt.Errorf("%w: it has WAL of its own on the primary's timeline %d", ErrRewindImpossible, source.timeline)
+	return fmt.Errorf("%w: it has diverged WAL on the primary's timeline %d", ErrRewindImpossible, source.timeline)
 }

@@ -292,7 +292,7 @@ func TestRewindsThatAreImpossible(t *testing.T) {
 			if x, y := pgtest.Inspect(t, a).Timeline, pgtest.Probe(t, b).Timeline; x != y {
 				t.Fatalf("timelines %d and %d", x, y)
 			}
-		}, false, "began elsewhere"},
+		}, false, "began at a different position"},
 		"a copy that never started": {func(t *testing.T, a, b *pgtest.Node) {
 			b.MustStop(t)
 			if err := a.Clone(t.Context(), standby.CloneOptions{}); err == nil {

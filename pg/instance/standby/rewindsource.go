@@ -35,7 +35,7 @@ func (o RewindOptions) conninfo(major int) pg.Conninfo {
 }
 
 // errSourceStandby is returned if the source is not a primary.
-var errSourceStandby = errors.New("the source is in recovery; only a primary can be rewound to")
+var errSourceStandby = errors.New("the source is in recovery; the source of a rewind must be a primary")
 
 // readRewindSource reads system identifier, timeline and history of the primary. After a
 // promotion the control file has the old timeline until the next checkpoint, and pg_rewind
@@ -56,7 +56,7 @@ func (d dir) readRewindSource(ctx context.Context, o RewindOptions) (found rewin
 		}
 		source, upToDate, err = askRewindSource(ctx, conn)
 		if err == nil && !upToDate {
-			err = errors.New("the control file of the primary still has another timeline than its WAL after a checkpoint")
+			err = errors.New("the timeline in the primary's control file still differs from that of its WAL after a checkpoint")
 		}
 	}
 	return source, err

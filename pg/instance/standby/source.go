@@ -43,7 +43,7 @@ func (d dir) checkSource(ctx context.Context, o CloneOptions) error {
 	defer cancel()
 	conn, err := connectToReplicate(ctx, o.Source, o.Password)
 	if err != nil {
-		return fmt.Errorf("reach the source of the clone: %w", err)
+		return fmt.Errorf("connect to the source of the clone: %w", err)
 	}
 	defer conn.Close(context.WithoutCancel(ctx))
 	results, err := conn.Exec(ctx, "IDENTIFY_SYSTEM").ReadAll()
@@ -91,7 +91,7 @@ func connectToReplicate(ctx context.Context, to pg.Conninfo, password string) (*
 func (d dir) mapTablespaces(ctx context.Context, o CloneOptions) map[string]string {
 	locations, err := d.tablespacesAt(ctx, o)
 	if err != nil {
-		d.Logger.Warn().Err(err).Msg("could not ask the source for its tablespaces; they keep their paths")
+		d.Logger.Warn().Err(err).Msg("could not query the tablespaces of the source; they keep their paths")
 		return nil
 	}
 	find, places := d.PlaceTablespaces(o.Generation), make(map[string]string)

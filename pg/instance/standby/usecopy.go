@@ -18,7 +18,7 @@ import (
 )
 
 // ErrCopyUnusable is returned for a pre-seeded data directory that cannot become a standby of the primary.
-var ErrCopyUnusable = errors.New("the copy of the data that somebody has put there cannot be used")
+var ErrCopyUnusable = errors.New("the pre-seeded data directory cannot be used")
 
 // UseCopy turns a pre-seeded data directory, one that was not created by ramd, into this node's standby. PostgreSQL
 // itself checks whether a base backup or a copy of a standby can follow the primary. It would not detect that a copy of
@@ -76,7 +76,7 @@ func (d dir) checkFollows(ctx context.Context, o RewindOptions, control pg.Contr
 		return err
 	}
 	if !history.Contains(control.Timeline, end) {
-		return fmt.Errorf("%w: it has WAL up to %s on timeline %d, which the primary left before", ErrCopyUnusable, end, control.Timeline)
+		return fmt.Errorf("%w: it has WAL up to %s on timeline %d, which the primary left at an earlier position", ErrCopyUnusable, end, control.Timeline)
 	}
 	conn, err := o.connect(ctx, d.Major)
 	if err != nil {
@@ -138,7 +138,7 @@ func (d dir) compareWAL(ctx context.Context, conn *pgx.Conn, control pg.ControlD
 			return fmt.Errorf("read WAL of the primary: %w", err)
 		}
 		if sha256.Sum256(own) != [sha256.Size]byte(sum) {
-			return fmt.Errorf("%w: it has WAL that the primary lacks, because somebody has started a server on it", ErrCopyUnusable)
+			return fmt.Errorf("%w: it has WAL that the primary lacks, because a server was started on it", ErrCopyUnusable)
 		}
 		at = next
 	}

@@ -132,7 +132,7 @@ func TestCopyOnWhichSomebodyHasStartedAServerIsNotUsed(t *testing.T) {
 			}
 			a.SQL(t, "CREATE TABLESPACE other LOCATION '"+place+"'")
 			return copyOf(t, a)
-		}, "another server of this host uses its tablespace"},
+		}, "another server on this host uses its tablespace"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			a, _ := pgtest.Pair(t)
