@@ -22,8 +22,8 @@ var byteUnits = []struct {
 	size Bytes
 }{{"TB", TB}, {"GB", GB}, {"MB", MB}, {"kB", KB}, {"B", 1}}
 
-// ParseBytes reads a size such as "16MB". A number without a unit means bytes. Upper and lower case of
-// units matter, as in PostgreSQL. A negative size is an error.
+// ParseBytes parses a size such as "16MB". A number without a unit means bytes. Units are case-sensitive, as in
+// PostgreSQL. It returns an error for a malformed, negative or overflowing size.
 func ParseBytes(s string) (Bytes, error) {
 	text := strings.TrimSpace(s)
 	for _, unit := range byteUnits {
@@ -60,14 +60,14 @@ func (b Bytes) String() string {
 	return "0B"
 }
 
-// Human returns a rounded form for people with at most three digits, such as 4.3 MB, 61 MB or 1.2 GB.
+// Human returns a rounded, human-readable form, such as 4.3 MB, 61 MB or 1.2 GB.
 func (b Bytes) Human() string {
 	for _, unit := range byteUnits {
 		if b < unit.size || unit.size == 1 {
 			continue
 		}
 		value, digits := float64(b)/float64(unit.size), 0
-		if value < 9.95 { // what rounds to 10 needs no decimal
+		if value < 9.95 { // values that round to 10 need no decimal
 			digits = 1
 		}
 		return strconv.FormatFloat(value, 'f', digits, 64) + " " + unit.name

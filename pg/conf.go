@@ -10,9 +10,9 @@ import (
 
 // ConfEntry is a setting or an include directive in a configuration file.
 type ConfEntry struct {
-	Name  string // as written; PostgreSQL ignores upper and lower case in names
+	Name  string // as written; names are case-insensitive
 	Value string // without quotes and escapes
-	Line  int    // from 1
+	Line  int    // starts at 1
 }
 
 // Include reports whether the entry is a directive that reads another file
@@ -46,7 +46,7 @@ func RenderConf(header string, settings map[string]string) string {
 	return text.String()
 }
 
-// quoteConf quotes a value. A quoted value must be on one line, so line ends are escaped.
+// quoteConf quotes a value. A quoted value must be on one line, so newlines are escaped.
 func quoteConf(value string) string {
 	if !strings.ContainsAny(value, "'\\\n\r") {
 		return "'" + value + "'"
@@ -54,12 +54,14 @@ func quoteConf(value string) string {
 	return "'" + strings.NewReplacer(`'`, `''`, `\`, `\\`, "\n", `\n`, "\r", `\r`).Replace(value) + "'"
 }
 
-// ParseConf reads a configuration file as PostgreSQL does: with comments, an optional equals sign, words and
-// numbers without quotes, and doubled quotes and backslash escapes inside quotes. The entries are in the
-// order of the file. Names may be repeated, and include directives are entries that are not followed.
+// ParseConf parses a configuration file as PostgreSQL does: it accepts comments, an optional equals sign, unquoted
+// words and numbers, and doubled quotes and backslash escapes inside quotes. The entries are in file order. Names may
+// be repeated. Include directives are returned as entries and not followed.
 //
-// PostgreSQL rejects a file with a syntax error. The error then names every bad line, and the entries are
-// those of the good lines.
+// PostgreSQL rejects a file with a syntax error. In that case the error lists every invalid line, and the entries of
+// the valid lines are still returned.
+//
+// See https://www.postgresql.org/docs/current/config-setting.html.
 func ParseConf(text string) ([]ConfEntry, error) {
 	var entries []ConfEntry
 	var problems []error
@@ -77,8 +79,8 @@ func ParseConf(text string) ([]ConfEntry, error) {
 	return entries, errors.Join(problems...)
 }
 
-// EffectiveConf returns the values that a file sets, by name in lower case. If a name is repeated, the last
-// entry counts. Include directives are left out.
+// EffectiveConf returns the values that a file sets, keyed by lower-case name. If a name is repeated, the last entry
+// wins. Include directives are omitted.
 func EffectiveConf(entries []ConfEntry) map[string]string {
 	values := make(map[string]string, len(entries))
 	for _, entry := range entries {
@@ -177,8 +179,8 @@ func scanConfWord(line string) confWord {
 	return confWord{confPlain, line[:max(integerLength(line), realLength(line))]}
 }
 
-// scanConfName reads the longest of three forms: a name, name.name, or an unquoted value, which may also
-// contain - . _ : and /. If two are equally long, the first counts.
+// scanConfName scans the longest of three forms: a name, name.name, or an unquoted value, which may also contain - . _
+// : and /. On a tie, the first form wins.
 func scanConfName(line string) confWord {
 	name := nameLength(line)
 	if name < len(line) && line[name] == '.' {

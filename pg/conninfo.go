@@ -8,9 +8,10 @@ import (
 	"strings"
 )
 
-// Conninfo is a connection string of libpq: its parameters by keyword, such as host, port, user and
-// application_name. Several hosts are one value with commas, and so are their ports. The nil Conninfo uses
-// libpq's defaults.
+// Conninfo holds the parameters of a libpq connection string by keyword, such as host, port, user and application_name.
+// Multiple hosts and their ports are comma-separated. A nil Conninfo uses libpq's defaults.
+//
+// See https://www.postgresql.org/docs/current/libpq-connect.html.
 type Conninfo map[string]string
 
 // NodeConninfo returns the parameters with which one node of a cluster connects to the server of another.
@@ -18,14 +19,14 @@ func NodeConninfo(host string, port int, user string) Conninfo {
 	return Conninfo{"host": host, "port": strconv.Itoa(port), "user": user}
 }
 
-// VerifyServer has the server prove who it is before anything is sent to it: with a certificate that names the host, of an
-// authority in the file. GSSAPI would take the place of TLS, and is not tried.
+// VerifyServer requires the server to present a certificate that matches the host name and is signed by a CA in the
+// given file (sslmode=verify-full). It disables GSSAPI encryption, which would otherwise replace TLS.
 func (c Conninfo) VerifyServer(authorities string) {
 	c["sslmode"], c["sslrootcert"], c["gssencmode"] = "verify-full", authorities, "disable"
 }
 
-// RequireAuth is the parameter that names the methods by which a server may have the client log in. libpq knows it since
-// version 16. With SCRAM the server learns no password, and has to prove that it knows the client's.
+// RequireAuth is the parameter that restricts the authentication methods that a server may request. libpq supports it
+// since version 16. With SCRAM the server does not receive the password, and must prove that it has the verifier.
 const (
 	RequireAuth = "require_auth"
 	SCRAM       = "scram-sha-256"
@@ -66,7 +67,7 @@ func (c Conninfo) String() string {
 	return strings.Join(pairs, " ")
 }
 
-// Redacted returns the same text as String, with secrets replaced by asterisks.
+// Redacted is like String, but replaces secrets with asterisks.
 func (c Conninfo) Redacted() string {
 	shown := Conninfo{}
 	for keyword, value := range c {
@@ -86,8 +87,8 @@ func quoteConninfo(value string) string {
 	return "'" + strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(value) + "'"
 }
 
-// ParseConninfo reads keyword=value pairs as libpq does. If a keyword is repeated, the last one counts. It does
-// not read URIs. Errors do not contain values.
+// ParseConninfo parses keyword=value pairs as libpq does. If a keyword is repeated, the last one wins. URIs are not
+// supported. It returns an error for malformed text; errors never contain values.
 func ParseConninfo(text string) (Conninfo, error) {
 	c := Conninfo{}
 	for {
@@ -139,7 +140,7 @@ func conninfoValue(text string) (value, rest string, err error) {
 //
 //	postgresql://ram@a:5432,b:5433/postgres?target_session_attrs=read-write
 //
-// Socket directories are in the query part, where every driver finds them. The URI includes the password.
+// Socket directories go in the query string, which every driver supports. The URI includes the password.
 func (c Conninfo) URI() string {
 	var uri strings.Builder
 	uri.WriteString("postgresql://")
@@ -208,14 +209,16 @@ func percent(text, also string) string {
 	return b.String()
 }
 
-// PassfileEntry is a line of a password file. An empty field matches everything, except Password. Host is the
-// same as in the connection string, or localhost for the default socket directory.
+// PassfileEntry is a line of a password file. An empty field other than Password matches everything. Host is the same
+// as in the connection string, or localhost for the default socket directory.
+//
+// See https://www.postgresql.org/docs/current/libpq-pgpass.html.
 type PassfileEntry struct {
 	Host, Port, Database, User, Password string
 }
 
-// Line returns the entry as a line, with its line end. A field that contains a line end is an error, because the
-// format has no escape for it. The error does not contain the field.
+// Line returns the entry as a newline-terminated line. It returns an error if a field contains a newline or NUL byte,
+// which the format cannot escape. The error does not contain the field.
 func (e PassfileEntry) Line() (string, error) {
 	fields := []string{e.Host, e.Port, e.Database, e.User, e.Password}
 	for i, field := range fields {

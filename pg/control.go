@@ -26,7 +26,7 @@ type ControlData struct {
 	// zero on a primary.
 	MinRecoveryEnd         LSN
 	MinRecoveryEndTimeline Timeline
-	// BackupStart is set as long as a restored base backup is not consistent.
+	// BackupStart is set until a restored base backup reaches consistency.
 	BackupStart LSN
 	// ChecksumVersion is zero if data pages have no checksums.
 	ChecksumVersion int
@@ -60,8 +60,8 @@ func (c ControlData) InRecovery() bool {
 	return c.State == "in archive recovery" || c.State == "shut down in recovery"
 }
 
-// controlFile is the beginning of ControlFileData in src/include/catalog/pg_control.h, as it is in PostgreSQL 13 to 18 on
-// machines that align numbers of 8 bytes.
+// controlFile is the beginning of ControlFileData in src/include/catalog/pg_control.h, as laid out by PostgreSQL 13 to
+// 18 on architectures with 8-byte alignment.
 type controlFile struct {
 	SystemID                uint64
 	ControlVersion          uint32
@@ -93,7 +93,7 @@ type controlFile struct {
 	ChecksumVersion         uint32
 }
 
-// controlFormat says how a control file differs from controlFile.
+// controlFormat describes how a control file differs from controlFile.
 type controlFormat struct {
 	// checksumAt is the offset of the checksum, which covers all bytes before it.
 	checksumAt int
@@ -106,25 +106,26 @@ var controlFormats = map[uint32]controlFormat{
 	1300: {checksumAt: 288},
 	1700: {checksumAt: 288},
 	1800: {checksumAt: 292},
-	// PostgreSQL 19 has a larger record of the checkpoint, and pages per SLRU segment before the size of WAL pages.
+	// PostgreSQL 19 has a larger checkpoint record, and stores the pages per SLRU segment before the WAL page size.
 	1905: {checksumAt: 308, added: [][2]int{{56, 64}, {232, 236}}},
 }
 
-// ErrControlFormat means that a control file has a format that ParseControlData does not know. pg_controldata of the same
-// major version can read it; see ParseControlDump.
+// ErrControlFormat is returned for a control file format that ParseControlData does not support. pg_controldata of the
+// same major version can read it; see ParseControlDump.
 var ErrControlFormat = errors.New("its format is unknown")
 
 // ErrControlDamaged means that the checksum of a control file is wrong: the file is damaged, or it was read while
 // the server wrote it.
 var ErrControlDamaged = errors.New("its checksum does not match")
 
-// ParseControlData reads the content of global/pg_control. pg_controldata prints the same, but starting a program
-// would add ten milliseconds to a switchover.
+// ParseControlData parses the content of global/pg_control. It returns ErrControlFormat for an unknown format and
+// ErrControlDamaged for a checksum mismatch. pg_controldata prints the same information, but running it would add ten
+// milliseconds to a switchover.
 func ParseControlData(content []byte) (ControlData, error) {
 	if len(content) < binary.Size(controlFile{}) {
 		return ControlData{}, fmt.Errorf("it has only %d bytes", len(content))
 	}
-	// PostgreSQL writes in the machine's own byte order.
+	// PostgreSQL writes the file in native byte order.
 	version := binary.NativeEndian.Uint32(content[8:])
 	format, known := controlFormats[version]
 	at := format.checksumAt

@@ -18,10 +18,11 @@ var controlLabels = map[string]string{
 	"max_locks_per_transaction": "max_locks_per_xact setting",
 }
 
-// ParseControlDump reads what pg_controldata prints with LC_ALL=C, its warnings included. It is for versions of PostgreSQL whose control file
-// ParseControlData cannot read. An error names the line that is missing or cannot be read.
+// ParseControlDump parses the output of pg_controldata with LC_ALL=C, including its warnings. It is the fallback for
+// formats that ParseControlData does not support. It returns ErrControlDamaged for a checksum warning, or an error that
+// names a missing or malformed line.
 func ParseControlDump(text string) (ControlData, error) {
-	// Versions differ in the spelling and in the stream of this warning. The values are printed all the same.
+	// The spelling and the output stream of this warning vary by version. The values are printed regardless.
 	if strings.Contains(strings.ToLower(text), "calculated crc checksum does not match") {
 		return ControlData{}, ErrControlDamaged
 	}
@@ -47,7 +48,7 @@ func ParseControlDump(text string) (ControlData, error) {
 	return c, d.err
 }
 
-// controlDump are the lines that pg_controldata has printed, by label, and the first error in reading them.
+// controlDump holds the output lines of pg_controldata by label, and the first parse error.
 type controlDump struct {
 	lines map[string]string
 	err   error

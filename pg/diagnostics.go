@@ -11,7 +11,7 @@ type Diagnostics struct {
 	// XID and MultiXact describe the database that is closest to the wraparound of each counter.
 	XID       DatabaseAge `json:"xid,omitzero"`
 	MultiXact DatabaseAge `json:"multixact,omitzero"`
-	// Horizon is what keeps VACUUM from freezing; nil if nothing does, and unless XID.Overdue.
+	// Horizon is the object that prevents VACUUM from freezing. It is nil if there is none, or if XID is not overdue.
 	Horizon *Horizon `json:"horizon,omitempty"`
 	// CommitWait is a lower bound of how long the oldest pending commit has waited for synchronous standbys.
 	CommitWait time.Duration `json:"commit_wait_ns,omitempty"`
@@ -37,7 +37,7 @@ const (
 	WraparoundAge = 1<<31 - 1
 	overdueAge    = 1_000_000_000
 	criticalAge   = 2_000_000_000
-	// freezeAllowance is by how much the age may exceed FreezeMaxAge while autovacuum freezes the database.
+	// freezeAllowance is the margin by which the age may exceed FreezeMaxAge while autovacuum freezes the database.
 	freezeAllowance = 100_000_000
 )
 

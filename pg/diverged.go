@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// Fork returns where two histories part: the last position that both have, and its timeline. It is
-// false if one history continues the other, or if they have nothing in common.
+// Fork returns the point at which two histories diverge: their last common position and its timeline. It returns false
+// if one history continues the other, or if they have nothing in common.
 func (h TimelineHistory) Fork(other TimelineHistory) (Switchpoint, bool) {
 	one, two := h.ranges(), other.ranges()
 	var last Switchpoint
@@ -27,7 +27,7 @@ func (h TimelineHistory) Fork(other TimelineHistory) (Switchpoint, bool) {
 	return last, last.LSN != 0 && last.LSN != endless
 }
 
-// endless is the end of a timeline that a history does not leave.
+// endless is the end position of the last timeline of a history.
 const endless = LSN(math.MaxUint64)
 
 // ranges returns all timelines of a history, oldest first, with their ends.
@@ -49,21 +49,21 @@ func (h TimelineHistory) After(fork Switchpoint) []Switchpoint {
 	return parts
 }
 
-// DivergedWAL describes WAL that one server has and another lacks, because their histories have parted.
+// DivergedWAL describes WAL that one server has and another lacks, because their histories have diverged.
 type DivergedWAL struct {
-	// Timeline is the one on which this WAL ends. From is where it begins, and To where its last record does.
+	// Timeline is the timeline on which this WAL ends. From is its start, and To the start of its last record.
 	Timeline Timeline `json:"timeline"`
 	From     LSN      `json:"from"`
 	To       LSN      `json:"to"`
-	// Transactions is how many transactions changed data and were committed, and First and Last are the
-	// times of their first and last commit.
+	// Transactions is the number of committed transactions that changed data. First and Last are the earliest and
+	// latest commit times.
 	Transactions int       `json:"transactions" compare:"-"`
 	First        time.Time `json:"first,omitzero"`
 	Last         time.Time `json:"last,omitzero"`
 }
 
-// String says how much it is and when it was committed, such as
-// "500 transactions (64 kB of WAL), committed from 2026-12-23 19:01:41 to 19:03:02 UTC".
+// String describes the amount and the commit times, such as "500 transactions (64 kB of WAL), committed from 2026-12-23
+// 19:01:41 to 19:03:02 UTC".
 func (w DivergedWAL) String() string {
 	size := w.From.Behind(w.To).Human()
 	switch w.Transactions {
@@ -80,10 +80,10 @@ func (w DivergedWAL) String() string {
 		w.First.UTC().Format(time.DateTime), w.Last.UTC().Format(last))
 }
 
-// WALDump collects what pg_waldump prints about WAL that has diverged. Its time zone must be UTC.
+// WALDump summarizes the output of pg_waldump for diverged WAL. pg_waldump must run in the UTC time zone.
 type WALDump struct {
 	DivergedWAL
-	writing map[uint64]bool // transactions that have changed something and not ended
+	writing map[uint64]bool // open transactions that have changed data
 }
 
 // walRecord matches a line of pg_waldump.
@@ -91,7 +91,7 @@ var walRecord = regexp.MustCompile(`^rmgr: (\S+) .*?, tx: +(\d+), lsn: ([0-9A-F]
 
 var commitTime = regexp.MustCompile(`\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(\.\d+)?`)
 
-// Add reads one line. A record that was read before does not count again.
+// Add processes one line of output. Records that were already added are ignored.
 func (d *WALDump) Add(line string) {
 	match := walRecord.FindStringSubmatch(line)
 	if match == nil {
@@ -109,7 +109,7 @@ func (d *WALDump) Add(line string) {
 	case kind == "Transaction" && strings.HasPrefix(what, "ABORT"):
 		delete(d.writing, id)
 	case kind == "Transaction", kind == "LogicalMessage", kind == "Standby", kind == "XLOG", id == 0:
-		// These change no data. ramd itself commits logical messages to see whether a primary can write.
+		// These change no data. ramd itself commits logical messages to check that a primary is writable.
 	default:
 		if d.writing == nil {
 			d.writing = map[uint64]bool{}

@@ -9,16 +9,18 @@ import (
 	"strings"
 )
 
-// CheckHBA returns an error if a major version of PostgreSQL would reject a line of pg_hba.conf. Blank lines and
-// comments pass. Where versions differ in anything but the methods, a line passes if one of 13 to 19 accepts it. The
-// server decides in the end (pg_hba_file_rules); this function does not know whether it was built with GSSAPI or LDAP,
-// for instance.
+// CheckHBA returns an error if the given major version of PostgreSQL would reject a line of pg_hba.conf. Blank lines
+// and comments are valid. Where versions differ in anything but the methods, a line is valid if any version from 13 to
+// 19 accepts it. The server's own check (pg_hba_file_rules) is authoritative; this function cannot detect, for
+// instance, whether the server was built with GSSAPI or LDAP.
 //
-// Some lines are refused although PostgreSQL accepts them, because they refer to files outside of the spec or are
-// probably mistakes: include directives, lists in other files (@file), quotes that are not closed, abbreviated IP
-// addresses (10/8, but not 0/0) and host names with unusual characters.
+// Some lines are rejected although PostgreSQL accepts them, because they refer to files outside the spec or are
+// probably mistakes: include directives, lists in other files (@file), unterminated quotes, abbreviated IP addresses
+// (10/8, but not 0/0) and host names with unusual characters.
 //
 // Errors do not contain the values of options, which may be secret.
+//
+// See https://www.postgresql.org/docs/current/auth-pg-hba-conf.html.
 func CheckHBA(line string, major int) error {
 	_, err := parseHBA(line, major)
 	return err
@@ -85,7 +87,8 @@ func hbaFields(line string) ([]hbaField, error) {
 	}
 }
 
-// WithoutComment returns a line of pg_hba.conf or pg_ident.conf without the comment at its end. A # inside quotes begins none.
+// WithoutComment returns a line of pg_hba.conf or pg_ident.conf without its trailing comment. A # inside quotes does
+// not start a comment.
 func WithoutComment(line string) string {
 	quoted := false
 	for i := range len(line) {
@@ -224,7 +227,8 @@ func (r *hbaRule) checkAddress() error {
 }
 
 // parseHBAAddr parses an IP address or a mask. PostgreSQL uses getaddrinfo, which also accepts the short forms of
-// inet_aton(3). Of those only zero is accepted, as in 0/0: the address in 10/8 is 0.0.0.10, which nobody means.
+// inet_aton(3). Of those only zero is accepted here, as in 0/0: the address in 10/8 is 0.0.0.10, which is never
+// intended.
 func parseHBAAddr(text string) (netip.Addr, error) {
 	if text == "0" || text == "0.0" || text == "0.0.0" {
 		return netip.IPv4Unspecified(), nil
@@ -232,8 +236,8 @@ func parseHBAAddr(text string) (netip.Addr, error) {
 	return netip.ParseAddr(text)
 }
 
-// loopbackBits returns how many bits a mask must have at least, so that a network around a loopback address has no
-// other hosts: 127.0.0.0/8 and ::1.
+// loopbackBits returns the minimum prefix length at which a network around a loopback address contains no other hosts:
+// 127.0.0.0/8 and ::1/128.
 func loopbackBits(addr netip.Addr) int {
 	if addr.Is4() {
 		return 8
@@ -293,7 +297,7 @@ func (r *hbaRule) checkMask(addr netip.Addr) error {
 	if mask.Is4() != addr.Is4() {
 		return fmt.Errorf("one of address %s and mask %s is IPv4 and the other is IPv6; use the same for both", addr, mask)
 	}
-	// A mask need not have its ones in front: a bit that it lacks among those that count lets other hosts in.
+	// A mask need not be contiguous: any zero bit within the loopback prefix admits other hosts.
 	r.otherHosts = !addr.IsLoopback() || slices.ContainsFunc(mask.AsSlice()[:loopbackBits(addr)/8], func(b byte) bool { return b != 0xff })
 	return nil
 }

@@ -116,7 +116,7 @@ func hbaList(value string) []string {
 	return items
 }
 
-// checkTogether checks which options are missing and which exclude each other.
+// checkTogether checks for missing and mutually exclusive options.
 func (r *hbaRule) checkTogether() error {
 	switch r.method {
 	case "ldap":
@@ -179,10 +179,11 @@ func (r *hbaRule) checkRADIUS() error {
 	return nil
 }
 
-// IdentMap is the name of the map in pg_ident.conf that belongs to ramd.
+// IdentMap is the name of the map in pg_ident.conf that is reserved for ramd.
 const IdentMap = "ramd"
 
-// CheckIdent returns an error if a line of pg_ident.conf is malformed. Blank lines and comments pass.
+// CheckIdent returns an error if a line of pg_ident.conf is malformed or uses IdentMap. Blank lines and comments are
+// valid.
 func CheckIdent(line string) error {
 	fields, err := hbaFields(line)
 	switch {

@@ -6,13 +6,12 @@ import (
 )
 
 const (
-	// Superuser is the role that initdb creates. It belongs to people: they may change its password
-	// and attributes, or rename it.
+	// Superuser is the role that initdb creates. It belongs to the operator, who may change its password and
+	// attributes, or rename it.
 	Superuser = "postgres"
 	// OwnSuperuser is the role with which ramd logs in. The primary's ramd creates it.
 	OwnSuperuser = "ram_superuser"
-	// Database is the database to which ramd and most clients connect when they need none in
-	// particular. initdb creates it.
+	// Database is the default database for connections of ramd and most clients. initdb creates it.
 	Database = "postgres"
 )
 
@@ -20,8 +19,8 @@ const (
 // unknown.
 type Timeline uint32
 
-// SystemID is the system identifier of a database cluster. initdb makes it, and all copies have the same. The zero
-// SystemID is unknown. In JSON it is a decimal string, because JavaScript's numbers are too small for it.
+// SystemID is the system identifier of a database cluster. initdb generates it, and all clones share it. The zero
+// SystemID is unknown. In JSON it is a decimal string, because it exceeds the precision of JavaScript's numbers.
 type SystemID uint64
 
 // ParseSystemID reads the decimal form that PostgreSQL prints. The empty string is the zero SystemID.

@@ -5,14 +5,14 @@ import "time"
 // KeptFiles are files of a node that its server no longer uses.
 type KeptFiles struct {
 	Path string `json:"path"`
-	// At is when they were last used, and Reason says why they are kept.
+	// At is when the files were last used, and Reason is why they are kept.
 	At     time.Time `json:"at,omitzero"`
 	Reason string    `json:"reason"`
-	// Size includes the tablespaces that belong to a data directory. It is zero while it is not known.
+	// Size includes the tablespaces of a data directory. It is zero while unknown.
 	Size Bytes `json:"size"`
-	// Temporary is set if ram deletes them by itself, when the new copy of the data replicates. It deletes
-	// others only on request.
+	// Temporary is set if ram deletes the files automatically once the new clone is replicating. Other files are
+	// deleted only on request.
 	Temporary bool `json:"temporary,omitempty"`
-	// WAL is what the cluster lacks and these files have; nil for nothing.
+	// WAL describes the WAL in these files that the cluster lacks; nil if there is none.
 	WAL *DivergedWAL `json:"wal,omitempty"`
 }

@@ -6,20 +6,20 @@ import (
 	"strings"
 )
 
-// MaxNameBytes is the greatest length of the names of databases, roles, replication slots and applications.
-// PostgreSQL truncates longer ones.
+// MaxNameBytes is the maximum length of database, role, replication slot and application names. PostgreSQL truncates
+// longer ones.
 const MaxNameBytes = 63
 
-// SlotPrefix begins the names of the replication slots that nodes keep for each other.
+// SlotPrefix is the prefix of the replication slots that nodes keep for each other.
 const SlotPrefix = "ram_"
 
-// SlotName returns the name of the replication slot that other nodes keep for a node: ram_ followed by the node's
-// name. The names of slots may contain only a-z, 0-9 and _, so upper case becomes lower case and every other
-// character becomes _. Nodes db-1 and db_1 would share a slot, but names of nodes have no underscore. A name that
-// would be too long ends in a hash of the node's name.
+// SlotName returns the name of the replication slot that other nodes keep for a node: ram_ followed by the node's name.
+// Slot names may contain only a-z, 0-9 and _, so letters are lowercased and every other character becomes _. Nodes db-1
+// and db_1 would share a slot, but node names cannot contain underscores. An overlong name is truncated and ends in a
+// hash of the node's name.
 func SlotName(node string) string { return nameFor(SlotPrefix, node) }
 
-// ReleasedName returns the name of the replication slot of a node whose server is no longer ram's. It is its application_name, too.
+// ReleasedName returns the replication slot name and application_name of a node whose server has been released.
 func ReleasedName(node string) string { return nameFor("standby_", node) }
 
 // PatroniSlotName returns the name that Patroni gives to the replication slot of a member. Its application_name is the plain name.

@@ -18,15 +18,15 @@ type PostmasterPID struct {
 	Port       int
 	SocketDir  string // of the first socket; empty when there is none
 	ListenAddr string // the first address, with * for all; empty when there is none
-	// SharedMemoryKey is the key and the ID of the System V shared memory that keeps a second server from starting;
-	// empty when there is none.
+	// SharedMemoryKey is the key and the ID of the System V shared memory segment that prevents a second server from
+	// starting; empty if there is none.
 	SharedMemoryKey string
 	// Status is "starting", "stopping", "ready" or "standby".
 	Status string
 }
 
-// ParsePostmasterPID reads the text of a postmaster.pid. An empty text is an error: a server has created the file and
-// not written to it yet.
+// ParsePostmasterPID parses the content of postmaster.pid. It returns an error for malformed content, and for an empty
+// file, which a server has created but not yet written.
 func ParsePostmasterPID(text string) (PostmasterPID, error) {
 	lines := strings.Split(text, "\n")
 	line := func(n int) string {

@@ -1,35 +1,36 @@
 package pg
 
-// PrimaryOnly is what a running primary has and its standbys have not. Whoever replaces the primary loses it. Most of it
-// also ends when the primary is restarted.
+// PrimaryOnly is the state of a running primary that is not replicated to its standbys. It is lost in a switchover or
+// failover, and most of it also in a restart.
 type PrimaryOnly struct {
-	// Databases have such objects, or could not be asked for them. They are sorted by name.
+	// Databases lists the databases that have such objects or could not be queried, sorted by name.
 	Databases []PrimaryOnlyObjects `json:"databases,omitempty"`
-	// ListeningSessions is how many sessions have LISTEN as their latest statement. PostgreSQL shows no others that listen.
+	// ListeningSessions is the number of sessions whose latest statement is LISTEN. PostgreSQL does not expose other
+	// listening sessions.
 	ListeningSessions int `json:"listening_sessions,omitempty"`
-	// LockingSessions is how many sessions hold advisory locks.
+	// LockingSessions is the number of sessions that hold advisory locks.
 	LockingSessions int `json:"locking_sessions,omitempty"`
-	// LogicalSlots are the names of the logical replication slots that no standby takes over, sorted.
+	// LogicalSlots are the sorted names of the logical replication slots that do not fail over to a standby.
 	LogicalSlots []string `json:"logical_slots,omitempty"`
-	// Problem is the reason why nothing of all this is known; empty if it is.
+	// Problem is the error that prevented the check; empty on success.
 	Problem string `json:"problem,omitempty"`
 }
 
 // PrimaryOnlyObjects are the objects in one database whose content is not replicated.
 type PrimaryOnlyObjects struct {
 	Database string `json:"database"`
-	// UnloggedTables begin with the largest. They survive a clean shutdown.
+	// UnloggedTables are sorted by decreasing size. Their contents survive a clean shutdown.
 	UnloggedTables []UnloggedTable `json:"unlogged_tables,omitempty"`
 	// TemporaryObjects is the number of temporary tables, views and sequences.
 	TemporaryObjects int `json:"temporary_objects,omitempty"`
-	// Problem is the reason why nothing of this is known; empty if it is.
+	// Problem is the error that prevented the check of this database; empty on success.
 	Problem string `json:"problem,omitempty"`
 }
 
 // UnloggedTable is a table whose changes are not written to WAL.
 type UnloggedTable struct {
-	// Name has the schema, and quotation marks where SQL needs them.
+	// Name is schema-qualified, and quoted where SQL requires it.
 	Name string `json:"name"`
-	// Size is without indexes; zero if it is not known, because the table is locked.
+	// Size excludes indexes. It is zero if unknown because the table is locked.
 	Size Bytes `json:"size,omitempty"`
 }

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// DirState says what is at the path of a data directory.
+// DirState classifies the contents of a data directory's path.
 type DirState string
 
 const (
@@ -28,29 +28,28 @@ type DataDirectory struct {
 	ControlState string `json:"control_state,omitempty"`
 	// Standby is set if standby.signal exists.
 	Standby bool `json:"standby,omitempty"`
-	// BackupLabel is set if backup_label exists: this copy comes from a base backup, and no server has
-	// recovered it yet.
+	// BackupLabel is set if backup_label exists: the directory comes from a base backup and has not been recovered yet.
 	BackupLabel bool `json:"backup_label,omitempty"`
 	// StandbyMinimum are the smallest values with which a standby can start on this directory.
 	StandbyMinimum StandbyMinimum `json:"standby_minimum,omitzero"`
-	// Generation is the number that the leader gave to this copy of the data when it was made. Each new copy of a
-	// node has a higher one. Zero means that the directory has none. It is the only field that can be set while State
-	// is DirUnknown: the directory is then damaged, but its marker shows that it is this node's copy.
+	// Generation is the number that the leader assigned to this data directory when it was created. Each new data
+	// directory of a node has a higher one; zero means that it has none. It is the only field that can be set while
+	// State is DirUnknown: the directory is then damaged, but its marker shows that it belongs to this node.
 	Generation uint64 `json:"generation,omitempty"`
-	// Rewinding is set if pg_rewind was interrupted. The directory is then useless and must be replaced by a new copy.
+	// Rewinding is set if pg_rewind was interrupted. The directory is then unusable and must be re-cloned.
 	Rewinding bool `json:"rewinding,omitempty"`
 	// RewoundForTerm is the term of the primary to which the directory was last rewound; zero if it never was.
 	RewoundForTerm uint64 `json:"rewound_for_term,omitempty"`
-	// Copied is set if somebody has put the directory there by other means than ramd: its ram.json is another node's, or it
-	// has none.
+	// Copied is set if the directory was not created by this node's ramd: its ram.json is missing or belongs to another
+	// node.
 	Copied bool `json:"copied,omitempty"`
-	// NextWAL is the beginning of the first WAL segment that such a directory needs from another server. It is zero while a
-	// primary runs there.
+	// NextWAL is the start of the first WAL segment that such a directory needs from another server. It is zero while a
+	// primary is running on it.
 	NextWAL LSN `json:"next_wal,omitempty"`
 }
 
-// WasPrimary reports whether the last server on this data directory was a primary. The control file tells it, even if the
-// server was killed. It is false if that is not known.
+// WasPrimary reports whether the last server on this data directory was a primary, according to the control file. This
+// holds even if the server was killed. It returns false if the role is unknown.
 func (d DataDirectory) WasPrimary() bool {
 	switch d.ControlState {
 	case "in production", "shutting down", "shut down", "in crash recovery":
@@ -59,19 +58,20 @@ func (d DataDirectory) WasPrimary() bool {
 	return false
 }
 
-// OfAnotherNode reports whether the directory is a copy of another node's, so that it may lack what was written here.
+// OfAnotherNode reports whether the directory was copied from another node, and so may lack writes made on this one.
 func (d DataDirectory) OfAnotherNode() bool { return d.Copied && d.Generation != 0 }
 
-// NotAdopted reports whether somebody else than ram has made the directory, and ram has not taken it over. ram stops no such server,
-// and leaves the directory where it is.
+// NotAdopted reports whether ram has neither created nor adopted the directory. ram does not stop such a server or move
+// its directory.
 func (d DataDirectory) NotAdopted(running Server) bool {
 	return d.State == DirCluster && d.Generation == 0 && !running.Guarded
 }
 
-// StandbyMinimum are the smallest values with which a standby starts ("Hot Standby" in PostgreSQL's manual). They are the
-// values that the primary had according to the last WAL that was replayed. If the primary is restarted with a smaller
-// value, it writes that into its WAL, and a standby may have the smaller value only after it has replayed this WAL. Zero
-// is unknown.
+// StandbyMinimum holds the smallest values with which a standby starts. They are the primary's values according to the
+// last replayed WAL. If the primary restarts with a smaller value, it logs that in its WAL, and a standby may use the
+// smaller value only after replaying that record. Zero is unknown.
+//
+// See https://www.postgresql.org/docs/current/hot-standby.html#HOT-STANDBY-ADMIN.
 type StandbyMinimum struct {
 	MaxConnections          int64 `json:"max_connections"`
 	MaxLocksPerTransaction  int64 `json:"max_locks_per_transaction"`
@@ -113,9 +113,9 @@ type ServerState string
 const (
 	ServerStopped      ServerState = "stopped"  // no process
 	ServerStarting     ServerState = "starting" // a postmaster that does not accept connections yet
-	ServerRunning      ServerState = "running"  // a session has answered
+	ServerRunning      ServerState = "running"  // a query has succeeded
 	ServerStopping     ServerState = "stopping" // it is shutting down
-	ServerUnresponsive ServerState = "hung"     // a postmaster that should accept connections and does not answer
+	ServerUnresponsive ServerState = "hung"     // a postmaster that should accept connections does not respond
 	ServerUnknown      ServerState = "unknown"  // the latest probe failed or is overdue; the server may be in any state
 )
 
@@ -126,13 +126,13 @@ type Server struct {
 	PID   int         `json:"pid,omitempty"`
 	// Guarded is set if the postmaster is the child of a guard.
 	Guarded bool `json:"guarded,omitempty"`
-	// KillingOrphans is set while the postmaster has ended and its remaining processes are being killed. State is then
+	// KillingOrphans is set while the remaining processes of an exited postmaster are being killed. State is then
 	// ServerStopping.
 	KillingOrphans bool     `json:"killing_orphans,omitempty"`
 	Recovery       bool     `json:"recovery,omitempty"`
 	Timeline       Timeline `json:"timeline,omitempty"`
-	// LSN is the end of WAL. On a primary it is what was flushed, on a standby the larger of what was received and
-	// what was replayed.
+	// LSN is the end of WAL: the flush position on a primary, and the greater of the receive and replay positions on a
+	// standby.
 	LSN LSN `json:"lsn,omitempty"`
 	// AllWALRead is set if LSN is the end of all WAL that a standby has. After a start this is not known until the
 	// standby has read all WAL on its disk.
@@ -148,12 +148,11 @@ type Server struct {
 	// DamagedUpTo is set if a standby does not stream and cannot replay beyond ReplayLSN, although its WAL continues at
 	// least up to this position. It is zero if no damage is known.
 	DamagedUpTo LSN `json:"damaged_up_to,omitempty"`
-	// ReplayedAt is when the last transaction that a standby has replayed was committed; zero if it has replayed none.
+	// ReplayedAt is the commit time of the last transaction that a standby has replayed; zero if there is none.
 	ReplayedAt time.Time    `json:"replayed_at,omitzero"`
 	Receiver   *WALReceiver `json:"receiver,omitempty"`
 	Senders    []WALSender  `json:"senders,omitempty"`
-	// Slots are the physical replication slots that outlive their session, and LogicalSlots the logical
-	// ones. Both are sorted by name.
+	// Slots are the persistent physical replication slots, and LogicalSlots the logical ones. Both are sorted by name.
 	Slots        []Slot `json:"slots,omitempty"`
 	LogicalSlots []Slot `json:"logical_slots,omitempty"`
 	// OldestWAL is the beginning of the oldest WAL that the server still has; zero if it is not known.
@@ -161,8 +160,9 @@ type Server struct {
 	// AwaitedWAL is set while State is ServerStarting and the server waits for WAL, without which it does not become
 	// consistent. It is the beginning of the segment that the server needs next.
 	AwaitedWAL LSN `json:"awaited_wal,omitempty"`
-	// Crashes counts how often a process of this postmaster has crashed, which makes PostgreSQL end all sessions and run
-	// crash recovery. It returns to zero ten minutes after the last crash, and when ramd or the postmaster is restarted.
+	// Crashes is the number of child process crashes under this postmaster, each of which makes PostgreSQL terminate
+	// all sessions and run crash recovery. It is reset ten minutes after the last crash, and when ramd or the
+	// postmaster restarts.
 	Crashes int `json:"crashes,omitempty"`
 	// CrashRecoveryFor is how long the server has been recovering from such a crash; zero if it is not.
 	CrashRecoveryFor time.Duration `json:"crash_recovery_for_ns,omitempty"`
@@ -172,16 +172,16 @@ type Server struct {
 	Defaults StandbyMinimum `json:"defaults,omitzero"`
 	// PendingRestart lists the settings whose new value needs a restart, sorted by name.
 	PendingRestart []string `json:"pending_restart,omitempty"`
-	// Size is the total size of all databases. It is updated from time to time.
+	// Size is the total size of all databases. It is updated periodically.
 	Size Bytes `json:"size,omitempty"`
-	// DatabaseSizes are the parts of Size by database. Other nodes do not get them.
+	// DatabaseSizes breaks Size down by database. It is not reported to other nodes.
 	DatabaseSizes map[string]Bytes `json:"-" compare:"-"`
 	StartedAt     time.Time        `json:"started_at,omitzero"`
 	// Version is the server's version as a number, such as 150018 for 15.18.
 	Version int `json:"version,omitempty"`
-	// Programs compares what the server runs with what is installed; nil if that is not known. It is updated from time to time.
+	// Programs compares the running binaries with the installed ones; nil if unknown. It is updated periodically.
 	Programs *Programs `json:"programs,omitempty"`
-	// Transactions are the longest open transactions. They are updated from time to time.
+	// Transactions are the oldest open transactions. They are updated periodically.
 	Transactions Transactions `json:"transactions,omitzero" compare:"-"`
 }
 
@@ -199,8 +199,8 @@ func (s Server) StuckAtDamage() bool {
 	return s.DamagedUpTo != 0 && s.LSN > s.ReplayLSN && s.LSN >= s.DamagedUpTo
 }
 
-// Transactions are the oldest open transaction, which ends when the server is stopped, and the prepared transactions,
-// which continue on the next primary. The zero Transactions means that there are none.
+// Transactions describes the oldest open transaction, which is aborted when the server stops, and the prepared
+// transactions, which survive on the next primary. The zero value means that there are none.
 type Transactions struct {
 	// PID and User are those of the session with the oldest transaction.
 	PID  int           `json:"pid,omitempty"`
@@ -232,14 +232,14 @@ type WALSender struct {
 	SentLSN     LSN    `json:"sent_lsn,omitempty"`
 	FlushLSN    LSN    `json:"flush_lsn,omitempty"`
 	ReplayLSN   LSN    `json:"replay_lsn,omitempty"`
-	// ReplayLag is how long the latest WAL took until the standby had replayed it. It is zero if there was none lately.
+	// ReplayLag is the time that the standby took to replay the most recent WAL. It is zero if there was no recent WAL.
 	ReplayLag time.Duration `json:"replay_lag_ns,omitempty"`
 	// ClientAddr is the IP address from which the client has connected; empty for a Unix socket. It is not reported to
 	// other nodes.
 	ClientAddr string `json:"-"`
 }
 
-// SendsTo reports whether the standby of a node is connected to the server to get WAL.
+// SendsTo reports whether the server has a WAL sender for the standby of the given node.
 func (s Server) SendsTo(node string) bool {
 	return slices.ContainsFunc(s.Senders, func(w WALSender) bool { return w.Application == ApplicationName(node) })
 }
@@ -251,8 +251,8 @@ type Slot struct {
 	RestartLSN LSN    `json:"restart_lsn,omitempty"`
 	// WALStatus is "reserved", "extended", "unreserved" or "lost". It is empty if the slot has never reserved WAL.
 	WALStatus string `json:"wal_status,omitempty"`
-	// Synced is set for a logical slot of a standby that PostgreSQL keeps like the primary's, from version
-	// 17 on. Nobody can use or drop it there. Once the standby is promoted, the field has no meaning.
+	// Synced is set for a logical slot on a standby that PostgreSQL 17 or later synchronizes from the primary. Such a
+	// slot cannot be used or dropped. The field has no meaning once the standby is promoted.
 	Synced bool `json:"synced,omitempty"`
 }
 
@@ -266,28 +266,29 @@ type ConfigFiles struct {
 	Standby bool   `json:"standby"` // standby.signal exists
 }
 
-// ExistingServer is what its host tells of a running server that ram did not set up and is to take over.
+// ExistingServer describes a running server that ram did not create and is to adopt.
 type ExistingServer struct {
-	// Settings are all that can be set, sorted by name.
+	// Settings lists all settable parameters, sorted by name.
 	Settings []RunningSetting `json:"settings"`
-	// Files are the configuration files in the data directory that ram replaces, and KeptIn is the directory in which it keeps them.
+	// Files are the configuration files in the data directory that ram replaces, and KeptIn is the directory in which
+	// it saves the originals.
 	Files  []string `json:"files,omitempty"`
 	KeptIn string   `json:"kept_in,omitempty"`
 	// Unarchived is the number of WAL segments that archive_command has yet to archive.
 	Unarchived int `json:"unarchived,omitempty"`
-	// Manager names the paused program that manages the server, such as "Patroni (process 7)"; empty if there is none.
+	// Manager names the paused cluster manager of the server, such as "Patroni (process 7)"; empty if there is none.
 	Manager string `json:"manager,omitempty"`
 	// Application is the name of a standby in pg_stat_replication.
 	Application string `json:"application,omitempty"`
-	// Environment has the names of the variables in its environment, sorted.
+	// Environment lists the sorted names of the server's environment variables.
 	Environment []string `json:"environment,omitempty"`
 	// HBA are the rules of pg_hba.conf, without options.
 	HBA []string `json:"hba,omitempty"`
-	// NextLog is the file that gets the server's log as soon as it is ram's, and Log the present one. NextLog is empty if a log
-	// collector goes on with its files, and Log if the server does not log into a file.
+	// Log is the server's current log file; empty if it does not log to a file. NextLog is its log file after adoption;
+	// empty if a logging collector continues to write its own files.
 	Log     string `json:"log,omitempty"`
 	NextLog string `json:"next_log,omitempty"`
-	// StartConf is the file in which Debian's tools read that the host starts the server at boot. It is empty if nothing says so.
+	// StartConf is the Debian configuration file that makes the host start the server at boot; empty if there is none.
 	StartConf string `json:"start_conf,omitempty"`
 }
 
@@ -309,7 +310,7 @@ func (s ExistingServer) Archives() bool {
 type RunningSetting struct {
 	Name  string `json:"name"`
 	Value string `json:"value"` // as SHOW prints it
-	// Default is what the server has if no configuration sets it. Numbers may lack their unit.
+	// Default is the value that applies if no configuration sets it. Numbers may lack their unit.
 	Default string `json:"default,omitempty"`
 	// Configured is set if the value comes from a file or from the command line.
 	Configured bool `json:"configured,omitempty"`

@@ -6,16 +6,16 @@ import (
 	"strings"
 )
 
-// SessionSettings returns the settings that ramd's own sessions rely on, for a server of a major version. Every session
-// of ramd gives them when it connects. They then take precedence over the configuration files, ALTER ROLE ... SET and
-// ALTER DATABASE ... SET, all of which belong to the operator. Only a superuser may set all of them.
+// SessionSettings returns the settings that ramd's own sessions rely on, for a major version. Every session of ramd
+// passes them at connection time, so that they take precedence over the operator's configuration files, ALTER ROLE ...
+// SET and ALTER DATABASE ... SET. Some of them require superuser privileges.
 func SessionSettings(major int) map[string]string {
 	settings := map[string]string{
-		// ALTER ROLE ... SET role would take the superuser's rights away.
+		// ALTER ROLE ... SET role would drop the superuser's privileges.
 		"role":        "none",
 		"search_path": "pg_catalog",
 
-		// How values are written and SQL is read.
+		// Output formats and SQL syntax.
 		"client_encoding":             "UTF8",
 		"DateStyle":                   "ISO",
 		"IntervalStyle":               "postgres",
@@ -27,11 +27,11 @@ func SessionSettings(major int) map[string]string {
 		"quote_all_identifiers":       "off",
 		"row_security":                "on",
 
-		// A standby refuses serializable transactions.
+		// A standby rejects serializable transactions.
 		"default_transaction_isolation":  "read committed",
 		"default_transaction_read_only":  "off",
 		"default_transaction_deferrable": "off",
-		// ramd repeats a write that was lost, so its commits need not wait for a standby, which may not exist yet.
+		// ramd repeats lost writes, so its commits need not wait for a standby, which may not exist yet.
 		"synchronous_commit": "local",
 
 		"statement_timeout":                   "0",
@@ -41,7 +41,7 @@ func SessionSettings(major int) map[string]string {
 
 		"jit":                             "off",
 		"max_parallel_workers_per_gather": "0",
-		// A library that is missing or broken would end the session.
+		// A missing or broken library would terminate the session.
 		"local_preload_libraries":   "",
 		"session_preload_libraries": "",
 
@@ -58,13 +58,13 @@ func SessionSettings(major int) map[string]string {
 		settings["idle_session_timeout"] = "0"
 	}
 	if major >= 17 {
-		settings["transaction_timeout"] = "0" // it would also end a session that waits for a checkpoint
-		settings["event_triggers"] = "off"    // they can refuse a login
+		settings["transaction_timeout"] = "0" // it would also terminate a session that waits for a checkpoint
+		settings["event_triggers"] = "off"    // they can reject a login
 	}
 	return settings
 }
 
-// CommandLineOptions returns settings as the value of libpq's parameter options, in the order of their names.
+// CommandLineOptions formats settings, sorted by name, as the value of libpq's options parameter.
 func CommandLineOptions(settings map[string]string) string {
 	escape := strings.NewReplacer(`\`, `\\`, " ", `\ `)
 	var options []string

@@ -7,9 +7,9 @@ import (
 	"strings"
 )
 
-// Check returns an error if PostgreSQL would reject the value. The error names the setting and says what to write
-// instead. For settings of type string every text passes, because only the server knows their rules (DateStyle,
-// log_destination and others).
+// Check returns an error if PostgreSQL would reject the value. The error names the setting and suggests a correction.
+// Any value of a string setting is accepted, because only the server can validate those (DateStyle, log_destination and
+// others).
 func (s Setting) Check(value string) error {
 	if s.Context == ContextInternal {
 		return fmt.Errorf("%s is read-only in PostgreSQL; remove it", s.Name)
@@ -56,8 +56,9 @@ func (s Setting) enumText() string {
 	return strings.Join(shown, ", ")
 }
 
-// Normalize returns the value as SHOW would print it: on and off for booleans, numbers in the largest unit in which they
-// are whole, and an enum's usual spelling. It does not change settings of type string, nor values that Check refuses.
+// Normalize returns the value as SHOW would print it: on or off for booleans, numbers in the largest unit in which they
+// are whole, and the canonical spelling of an enum. String settings and values that Check rejects are returned
+// unchanged.
 func (s Setting) Normalize(value string) string {
 	switch s.Type {
 	case SettingBool:
@@ -76,8 +77,8 @@ func (s Setting) Normalize(value string) string {
 	return value
 }
 
-// Equal reports whether two texts mean the same value, as 256MB and 262144kB do. Numbers of type real are compared to six
-// digits, since SHOW prints no more. A value that Check refuses is equal only to the same text.
+// Equal reports whether two strings denote the same value, as 256MB and 262144kB do. Real numbers are compared to six
+// digits, since SHOW prints no more. A value that Check rejects is equal only to the same string.
 func (s Setting) Equal(a, b string) bool {
 	if a == b {
 		return true
@@ -89,8 +90,7 @@ func (s Setting) Equal(a, b string) bool {
 	return s.Normalize(a) == s.Normalize(b)
 }
 
-// folding returns a function that makes equal values equal texts, for the few settings of type string whose spelling the
-// server changes.
+// folding returns a function that canonicalizes values, for the few string settings whose spelling the server changes.
 func (s Setting) folding() func(string) string {
 	switch s.Name {
 	case "TimeZone", "log_timezone":
@@ -123,7 +123,7 @@ func (s Setting) enum(value string) (string, bool) {
 	return known, ok
 }
 
-// parseBool reads on, off, true, false, yes and no, their unambiguous beginnings, and 1 and 0.
+// parseBool parses on, off, true, false, yes and no, their unambiguous prefixes, and 1 and 0.
 func parseBool(value string) (v, ok bool) {
 	if value == "1" || value == "0" {
 		return value == "1", true
@@ -181,7 +181,7 @@ func SplitList(value string) []string {
 	return items
 }
 
-// JoinList returns a list whose items SplitList and PostgreSQL read as they are, whatever they contain.
+// JoinList quotes and joins items so that SplitList and PostgreSQL parse them back unchanged.
 func JoinList(items []string) string {
 	quoted := make([]string, len(items))
 	for i, item := range items {
@@ -190,5 +190,5 @@ func JoinList(items []string) string {
 	return strings.Join(quoted, ",")
 }
 
-// QuoteListItem returns an item as SplitList and PostgreSQL read it, whatever it contains.
+// QuoteListItem quotes a list item so that SplitList and PostgreSQL parse it back unchanged.
 func QuoteListItem(item string) string { return `"` + strings.ReplaceAll(item, `"`, `""`) + `"` }

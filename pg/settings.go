@@ -23,10 +23,12 @@ const (
 	SettingEnum    SettingType = "enum"
 )
 
-// Context says who may change a setting and when a change takes effect.
+// Context determines who may change a setting and when a change takes effect.
+//
+// See https://www.postgresql.org/docs/current/view-pg-settings.html.
 type Context string
 
-// The contexts, as in pg_settings.context. The comments say when a change takes effect.
+// The contexts, as in pg_settings.context, each with the time at which a change takes effect.
 const (
 	ContextInternal         Context = "internal"          // cannot be set
 	ContextPostmaster       Context = "postmaster"        // at server start
@@ -49,8 +51,8 @@ type Setting struct {
 	Min     string // smallest number, as in pg_settings; empty for other types
 	Max     string // largest number, as in pg_settings; empty for other types
 	Enum    []string
-	// Custom is set for parameters of extensions, whose names have a dot. Nothing else is known about them: every value
-	// passes, and Context is a guess. Only the server knows whether a change needs a restart.
+	// Custom is set for parameters of extensions, whose names contain a dot. Every value is accepted for them, and
+	// Context is a guess: only the server can determine whether a change needs a restart.
 	Custom bool
 
 	synonyms map[string]string // values of an enum that the server accepts and prints differently
@@ -90,7 +92,7 @@ func parseSettings(text string) map[int]majorSettings {
 	return table
 }
 
-// parseSetting reads one line of the table, which a test proves well formed.
+// parseSetting parses one line of the table. A test verifies that the table is well formed.
 func parseSetting(line string) (setting Setting, since, until int) {
 	column := strings.Split(line, "\t")
 	from, to, _ := strings.Cut(column[1], "-")
@@ -127,8 +129,8 @@ func settingsOf(major int) majorSettings {
 	return settingsTable()[min(max(major, OldestKnownMajor), NewestKnownMajor)]
 }
 
-// LookupSetting finds a configuration parameter of a major version. Upper and lower case of the name do not matter. A name
-// of the form extension.parameter is always found, as a custom setting. Concurrent calls are safe.
+// LookupSetting finds a configuration parameter of a major version by its case-insensitive name. A name of the form
+// extension.parameter is always found, as a custom setting. It is safe for concurrent use.
 func LookupSetting(name string, major int) (Setting, bool) {
 	if setting, ok := settingsOf(major)[strings.ToLower(name)]; ok {
 		return setting, true

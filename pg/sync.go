@@ -8,8 +8,10 @@ import (
 	"strings"
 )
 
-// SyncNames is a value of synchronous_standby_names: a commit waits until K of the members have it. With the zero
-// SyncNames commits do not wait.
+// SyncNames is a value of synchronous_standby_names: a commit waits until K of the members have acknowledged it. With
+// the zero SyncNames commits do not wait.
+//
+// See https://www.postgresql.org/docs/current/runtime-config-replication.html#GUC-SYNCHRONOUS-STANDBY-NAMES.
 type SyncNames struct {
 	K       int
 	Members []string // application names, in any order

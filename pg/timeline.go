@@ -74,8 +74,8 @@ func (h TimelineHistory) Begin() LSN {
 	return h.Ancestors[len(h.Ancestors)-1].LSN
 }
 
-// Contains reports whether a position on timeline t is part of the history, so that a
-// server which is there can go on to the history's own timeline.
+// Contains reports whether a position on timeline t is part of the history, so that a server at that position can
+// follow the history to its last timeline.
 func (h TimelineHistory) Contains(t Timeline, lsn LSN) bool {
 	if t == h.Timeline {
 		return true

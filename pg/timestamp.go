@@ -9,12 +9,11 @@ import (
 	"time"
 )
 
-// ParseTimestamp reads a point in time in any form in which PostgreSQL prints one: the output of
-// SELECT now() with every DateStyle, the times in its logs (log_line_prefix with %t, %m or %n), in
-// its JSON output, and those that its programs print. A time without a zone is in local. If local is
-// nil, a time must have a zone.
+// ParseTimestamp parses a point in time in any format that PostgreSQL prints: the output of SELECT now() with every
+// DateStyle, log timestamps (log_line_prefix with %t, %m or %n), JSON output, and the output of its command-line
+// programs. A time without a zone is interpreted in local. If local is nil, a zone is required.
 //
-// The errors say what is wrong with the text and how to write it instead.
+// It returns an error that suggests a correction if the text is malformed or ambiguous.
 func ParseTimestamp(text string, local *time.Location) (time.Time, error) {
 	text = strings.Join(strings.Fields(text), " ")
 	if epochForm.MatchString(text) {
@@ -90,8 +89,8 @@ func parseWallTime(date, clock string) (time.Time, error) {
 	return time.Time{}, errDate
 }
 
-// inLocation returns the moment at which the clocks in a location show a time. A time that they
-// showed twice or never, because they were put back or forward, is refused.
+// inLocation interprets a wall-clock time in a location. It rejects a time that is ambiguous or does not exist because
+// of a daylight saving transition.
 func inLocation(text string, wall time.Time, local *time.Location) (time.Time, error) {
 	t := time.Date(wall.Year(), wall.Month(), wall.Day(), wall.Hour(), wall.Minute(), wall.Second(), wall.Nanosecond(), local)
 	const layout = "2006-01-02 15:04:05"
@@ -104,15 +103,14 @@ func inLocation(text string, wall time.Time, local *time.Location) (time.Time, e
 	return t.UTC(), nil
 }
 
-// zoneOffset returns how far a zone is ahead of UTC: an offset, an abbreviation as in PostgreSQL's
-// log, or a name of the IANA database. local is the zone of the reader, or nil. Its own abbreviations
-// come first, because several zones share some.
+// zoneOffset returns the UTC offset of a zone, which is given as an offset, an abbreviation as in PostgreSQL's log, or
+// an IANA name. local is the user's zone, or nil. Its abbreviations take precedence, because some are ambiguous.
 func zoneOffset(zone string, wall time.Time, local *time.Location) (time.Duration, error) {
 	if parts := offsetForm.FindStringSubmatch(zone); parts != nil {
 		return parseOffset(parts)
 	}
 	if local != nil {
-		// An hour more or less finds the abbreviation at the end of daylight saving time too.
+		// Trying an hour earlier and later also finds the abbreviation at the end of daylight saving time.
 		for _, near := range []time.Duration{0, -time.Hour, time.Hour} {
 			t := time.Date(wall.Year(), wall.Month(), wall.Day(), wall.Hour(), wall.Minute(), wall.Second(), 0, local).Add(near)
 			if name, offset := t.Zone(); name == zone {
@@ -156,8 +154,8 @@ func formatOffset(minutes int) string {
 	return fmt.Sprintf("%+03d:%02d", minutes/60, max(minutes, -minutes)%60)
 }
 
-// zoneAbbreviations has the minutes by which zones are ahead of UTC, by the abbreviations of the IANA
-// database in capital letters. Those with several values are in use in several parts of the world.
+// zoneAbbreviations maps upper-case IANA abbreviations to UTC offsets in minutes. Ambiguous abbreviations have several
+// offsets.
 var zoneAbbreviations = map[string][]int{
 	"ACDT": {630}, "ACST": {570}, "ADT": {-180}, "AEDT": {660}, "AEST": {600}, "AKDT": {-480}, "AKST": {-540},
 	"AST": {-240}, "AWST": {480}, "BST": {60}, "CAT": {120}, "CDT": {-300, -240}, "CEST": {120}, "CET": {60}, "CHST": {600},

@@ -24,11 +24,11 @@ func (v Version) String() string {
 	return v.Text
 }
 
-// versionLine matches what PostgreSQL's programs print with --version. Distributions may add text after the number.
+// versionLine matches the --version output of PostgreSQL's programs. Distributions may add text after the number.
 var versionLine = regexp.MustCompile(`^\S+ \([^()]*\) ((\d{1,4})(?:\.(\d{1,4}))?(?:\.\d+)*(?:devel|(?:alpha|beta|rc)\d+)?)(?:\s|$)`)
 
-// ParseVersion reads what a program prints with --version, such as
-// "postgres (PostgreSQL) 15.18 (Debian 15.18-0+deb12u1)".
+// ParseVersion parses the --version output of a PostgreSQL program, such as "postgres (PostgreSQL) 15.18 (Debian
+// 15.18-0+deb12u1)". It returns an error for any other text.
 func ParseVersion(text string) (Version, error) {
 	m := versionLine.FindStringSubmatch(text)
 	if m == nil {
@@ -47,22 +47,22 @@ func ParseVersion(text string) (Version, error) {
 	return Version{Major: major, Minor: minor, Text: m[1]}, nil
 }
 
-// Programs compares the programs and libraries that a running server has loaded with those that are installed. Packages replace
-// files on disk, and a server uses the old ones until it is restarted.
+// Programs compares the binaries and libraries that a running server has loaded with the installed ones. A package
+// upgrade replaces files on disk, but a server uses the old ones until it restarts.
 type Programs struct {
-	// Running and Installed are versions as the setting server_version has them, such as
-	// "15.18 (Debian 15.18-0+deb12u1)". Installed is empty if no complete PostgreSQL of the server's major version is there.
+	// Running and Installed are versions in the format of server_version, such as "15.18 (Debian 15.18-0+deb12u1)".
+	// Installed is empty if there is no complete installation of the server's major version.
 	Running   string `json:"running"`
 	Installed string `json:"installed"`
-	// Replaced are the loaded files of which another one, or none, is installed, by their names and sorted: "postgres", and
+	// Replaced lists the sorted names of the loaded files that have been replaced or removed on disk: "postgres", and
 	// libraries such as "pg_stat_statements.so".
 	Replaced []string `json:"replaced,omitempty"`
 }
 
-// CompareProgramsEvery is the time after which a node compares the files of Programs again.
+// CompareProgramsEvery is the interval at which a node refreshes Programs.
 const CompareProgramsEvery = 10 * time.Second
 
-// Outdated reports whether a restart would change what the server runs. Nil does not know, and reports false.
+// Outdated reports whether a restart would load different files. It returns false for a nil receiver.
 func (p *Programs) Outdated() bool { return p != nil && len(p.Replaced) > 0 }
 
 // ReleaseOf returns the release in a version of Programs: 15.18 of "15.18 (Debian 15.18-0+deb12u1)".
@@ -71,8 +71,8 @@ func ReleaseOf(version string) string {
 	return release
 }
 
-// String says how a running server differs from what is installed, such as "15.17 runs, 15.18 is installed". It is empty if the
-// server does not differ.
+// String describes how a running server differs from the installation, such as "15.17 runs, 15.18 is installed". It is
+// empty if there is no difference.
 func (p *Programs) String() string {
 	if !p.Outdated() {
 		return ""

@@ -27,8 +27,8 @@ const (
 type WALFile struct {
 	Kind     WALFileKind
 	Timeline Timeline
-	// high and low are the two halves of the segment number as the name has them. The
-	// number depends on the segment size, which the name does not tell.
+	// high and low are the two halves of the segment number in the name. The number itself depends on the segment size,
+	// which the name does not include.
 	high, low uint32
 }
 
@@ -96,7 +96,7 @@ func ValidSegmentSize(size int64) bool {
 // HistoryFileName returns the file name of the timeline's history.
 func (t Timeline) HistoryFileName() string { return fmt.Sprintf("%08X.history", uint32(t)) }
 
-// Sizes of WAL pages as PostgreSQL is built by default, and of the headers with which pages and segments begin.
+// PostgreSQL's default WAL page size, and the sizes of the page and segment headers.
 const (
 	walPage          = 8192
 	walPageHeader    = 24

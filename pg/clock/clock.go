@@ -1,4 +1,4 @@
-// Package clock has a ticker that uses little CPU, a sleep that ends with a context, and the time since boot.
+// Package clock provides a low-overhead ticker, a cancelable sleep, and the time since boot.
 package clock
 
 import (
@@ -9,16 +9,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Ticker is a ticker that uses a timer of the kernel (timerfd). It wakes the process once for each tick. A time.Ticker
-// wakes it twice, because Go's runtime first sleeps for whole milliseconds and then for the rest. The zero value is ready
-// to use, by one goroutine at a time.
+// Ticker is a ticker backed by a timerfd. It wakes the process once per tick, whereas a time.Ticker wakes it twice,
+// because Go's runtime first sleeps for whole milliseconds and then for the remainder. The zero value is ready to use.
+// A Ticker is not safe for concurrent use.
 type Ticker struct {
 	timer    *os.File
 	interval time.Duration
 }
 
-// Wait returns true at the next tick, or false when ctx ends. Ticks that were missed count as one. A call with another
-// interval starts the timer anew.
+// Wait returns true at the next tick, or false when ctx is done. Missed ticks count as one. A call with a different
+// interval restarts the timer.
 func (m *Ticker) Wait(ctx context.Context, interval time.Duration) bool {
 	if interval != m.interval {
 		m.Close()
@@ -28,7 +28,7 @@ func (m *Ticker) Wait(ctx context.Context, interval time.Duration) bool {
 	if m.timer == nil {
 		return Sleep(ctx, interval)
 	}
-	timer := m.timer // the function below may run when m.timer is another one already
+	timer := m.timer // the function below may run after m.timer was replaced
 	stop := context.AfterFunc(ctx, func() { _ = timer.SetReadDeadline(time.Unix(1, 0)) })
 	defer stop()
 	var ticks [8]byte
@@ -62,7 +62,7 @@ func newTimer(interval time.Duration) *os.File {
 	return timer
 }
 
-// Sleep returns true after d, or false when ctx ends before.
+// Sleep returns true after d, or false if ctx is done first.
 func Sleep(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -74,12 +74,12 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// SinceBoot returns the time since the machine was started. It is the same in all processes and includes the time while the
-// machine was suspended, which the monotonic clock of package time does not.
+// SinceBoot returns the time since boot (CLOCK_BOOTTIME). It is the same in all processes and, unlike the monotonic
+// clock of package time, includes time spent suspended.
 func SinceBoot() time.Duration {
 	var now unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &now); err != nil {
-		panic("CLOCK_BOOTTIME: " + err.Error()) // Linux has it since 2.6.39
+		panic("CLOCK_BOOTTIME: " + err.Error()) // available since Linux 2.6.39
 	}
 	return time.Duration(now.Nano())
 }

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// AwaitExit blocks until a process has ended or ctx is done. The process need not be a child of the caller. AwaitExit
-// returns nil if the process has ended, and an error on kernels before Linux 5.3, which have no pidfd_open(2).
+// AwaitExit blocks until a process exits or ctx is done. The process need not be a child of the caller. It returns nil
+// if the process has exited, and an error if ctx is done or the kernel lacks pidfd_open(2) (before Linux 5.3).
 func AwaitExit(ctx context.Context, pid int) error {
 	fd, err := unix.PidfdOpen(pid, 0)
 	if errors.Is(err, unix.ESRCH) {
@@ -19,7 +19,7 @@ func AwaitExit(ctx context.Context, pid int) error {
 	if err != nil {
 		return fmt.Errorf("watch process %d: %w", pid, err)
 	}
-	if err := unix.SetNonblock(fd, true); err != nil { // so that the runtime's poller waits, and no thread
+	if err := unix.SetNonblock(fd, true); err != nil { // wait in the runtime's poller instead of blocking a thread
 		return errors.Join(err, unix.Close(fd))
 	}
 	file := os.NewFile(uintptr(fd), "pidfd")

@@ -14,9 +14,8 @@ import (
 	"github.com/ramhq/ram/pg/clock"
 )
 
-// ErrLost is returned when the connection to a guard ended without an exit event. The guard was
-// killed, and the kernel has told the postmaster to quit. Call Processes to find out whether
-// the server still runs.
+// ErrLost is returned when the connection to a guard closes without an exit event. The guard was killed, and the kernel
+// has sent the postmaster SIGQUIT. Call Processes to check whether the server is still running.
 var ErrLost = errors.New("the guard was killed before it reported PostgreSQL's exit status")
 
 // ErrNoGuard is returned when no guard listens on a socket.
@@ -25,8 +24,8 @@ var ErrNoGuard = errors.New("no guard is listening")
 // Client is a connection to a guard. Its methods may be called concurrently.
 type Client struct {
 	conn net.Conn
-	// postmasterGone is closed when the postmaster has ended or the guard is lost. done is
-	// closed by read after the last message.
+	// postmasterGone is closed when the postmaster has exited or the guard is lost. done is closed by read after the
+	// last message.
 	postmasterGone, done chan struct{}
 
 	mu      sync.Mutex
@@ -36,8 +35,8 @@ type Client struct {
 	end     error // the error of Exit; nil after an exit event
 }
 
-// Connect connects to the guard that listens on a socket. The error is ErrNoGuard if there is
-// none.
+// Connect connects to the guard that listens on socket. It returns ErrNoGuard if there is none, and ErrSocketPath if
+// the path is too long.
 func Connect(ctx context.Context, socket string) (*Client, error) {
 	if err := checkSocketPath(socket); err != nil {
 		return nil, err
@@ -75,7 +74,7 @@ func readHello(ctx context.Context, conn net.Conn, lines *bufio.Scanner) (messag
 	return m, nil
 }
 
-// read processes the guard's messages until the exit event or the end of the connection.
+// read processes the guard's messages until the exit event arrives or the connection closes.
 func (c *Client) read(lines *bufio.Scanner) {
 	end := ErrLost
 	for lines.Scan() {
@@ -98,13 +97,12 @@ func (c *Client) read(lines *bufio.Scanner) {
 	close(c.done)
 }
 
-// record stores the status of a message, passes on an answer, and reports whether the message
-// was the exit event.
+// record stores the status in a message, delivers a response to its caller, and reports whether the message was the
+// exit event.
 func (c *Client) record(m message) (last bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	// An answer that was sent before the postmaster ended may arrive after the event that it
-	// has ended.
+	// A response that was sent before the postmaster exited may arrive after the event that reports the exit.
 	if m.Status != nil && (c.last.Exit == nil || m.Status.Exit != nil) {
 		if m.Status.Exit != nil && c.last.Exit == nil {
 			close(c.postmasterGone)
@@ -118,68 +116,65 @@ func (c *Client) record(m message) (last bool) {
 	return m.Event == eventEnded
 }
 
-// Status asks the guard for its status. If the guard has ended, Status returns the last known
-// status without an error.
+// Status requests the current status. If the guard has exited normally, Status returns the last known status without an
+// error. If the guard was killed, the error is ErrLost.
 func (c *Client) Status(ctx context.Context) (Status, error) {
 	return c.call(ctx, request{Op: opStatus})
 }
 
-// Last returns the last known status without asking the guard.
+// Last returns the last known status without contacting the guard.
 func (c *Client) Last() Status {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.last
 }
 
-// Stop tells the guard to stop PostgreSQL and returns at once. After timeout the guard changes
-// to an immediate shutdown and then to a kill, even if the caller has ended. A timeout of zero
-// waits without limit.
+// Stop requests a shutdown of PostgreSQL and does not wait for it. After timeout the guard escalates to an immediate
+// shutdown and then to a kill, even if the caller has exited. Zero means no timeout.
 func (c *Client) Stop(ctx context.Context, mode Mode, timeout time.Duration) error {
 	_, err := c.call(ctx, request{Op: opStop, Mode: mode, TimeoutMS: timeout.Milliseconds()})
 	return err
 }
 
-// KillTree kills the postmaster and all its processes without a shutdown. It returns when they
-// have been signalled. Done is closed when they have ended.
+// KillTree kills the postmaster and all its descendants without a shutdown. It returns once they have been signaled.
+// Done is closed when they have exited.
 func (c *Client) KillTree(ctx context.Context) error {
 	_, err := c.call(ctx, request{Op: opKill})
 	return err
 }
 
-// Renew extends the lease: the server may run for ttl from this call on, as the primary of a
-// term. A server without a lease gets one. The guard may refuse with ErrStaleTerm, ErrLate or
-// ErrEnded. The error is ErrUnknownOp if the guard is so old that it does not know leases.
-// After any other error it is unknown whether the lease was renewed.
+// Renew extends the lease: the server may run as the primary of term for ttl from the time of this call. A server
+// without a lease acquires one. The guard may reject the renewal with ErrStaleTerm, ErrLate or ErrEnded, or with
+// ErrUnknownOp if it predates leases. After any other error it is unknown whether the lease was renewed.
 func (c *Client) Renew(ctx context.Context, term uint64, ttl time.Duration) error {
 	_, err := c.call(ctx, request{Op: opRenew, Term: term, TTLMS: ttl.Milliseconds(), SentNS: int64(clock.SinceBoot())})
 	return err
 }
 
-// Hold makes new clients wait, because the server is about to be stopped and started again. The
-// port then stays open until the guard of the next server takes it over, or the time of the hold
-// is over. The error is ErrUnknownOp if the guard is too old. After any error clients are refused while
-// the server is down.
+// Hold makes new clients wait during an imminent restart. The port stays open until the guard of the next server claims
+// it or the hold expires. It returns ErrUnknownOp if the guard is too old. After any error, connections are refused
+// while the server is down.
 func (c *Client) Hold(ctx context.Context, h Hold) error {
 	_, err := c.call(ctx, request{Op: opHold, Hold: &h, SentNS: int64(clock.SinceBoot())})
 	return err
 }
 
-// HoldAfterCrash makes new clients wait as Hold does if the server ends by itself. That is right if no other
-// node could become the primary. Nil undoes it.
+// HoldAfterCrash makes new clients wait, as Hold does, if the server exits unexpectedly. This is appropriate only if no
+// other node could become the primary. A nil h cancels the request.
 func (c *Client) HoldAfterCrash(ctx context.Context, h *Hold) error {
 	_, err := c.call(ctx, request{Op: opCrash, Hold: h})
 	return err
 }
 
-// PostmasterExited returns a channel that is closed when the postmaster has ended or the guard is lost.
-// Other processes of the server may run until Done is closed.
+// PostmasterExited returns a channel that is closed when the postmaster has exited or the guard is lost. Other server
+// processes may run until Done is closed.
 func (c *Client) PostmasterExited() <-chan struct{} { return c.postmasterGone }
 
-// Done returns a channel that is closed when all processes of the server have ended or the
-// guard is lost. Exit tells which.
+// Done returns a channel that is closed when all server processes have exited or the guard is lost. Exit distinguishes
+// the two cases.
 func (c *Client) Done() <-chan struct{} { return c.done }
 
-// Exit returns how the server ended, or ErrLost. Call it after Done is closed.
+// Exit returns the exit status of the server, or ErrLost. Call it after Done is closed.
 func (c *Client) Exit() (Exit, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -199,7 +194,7 @@ func (c *Client) Close() error {
 	return err
 }
 
-// call sends a request and waits for the answer.
+// call sends a request and waits for the response.
 func (c *Client) call(ctx context.Context, r request) (Status, error) {
 	reply := make(chan message, 1)
 	if err := c.send(ctx, &r, reply); err != nil {
@@ -248,8 +243,8 @@ func (c *Client) send(ctx context.Context, r *request, reply chan message) error
 	return nil
 }
 
-// whenDone returns the result of a request that could not be sent or answered. A request for
-// the status gets the last known one.
+// whenDone returns the result of a request that could not be sent or got no response. A status request returns the last
+// known status.
 func (c *Client) whenDone(r request, err error) (Status, error) {
 	select {
 	case <-c.done:
@@ -259,7 +254,7 @@ func (c *Client) whenDone(r request, err error) (Status, error) {
 	if _, exitErr := c.Exit(); exitErr != nil {
 		return c.Last(), exitErr
 	}
-	// The guard may exit before it responds to the request that ended the server.
+	// The guard may exit before it responds to the request that stopped the server.
 	if r.Op == opStatus || r.Op == opStop || r.Op == opKill {
 		return c.Last(), nil
 	}

@@ -22,7 +22,7 @@ const maxSocketPath = 107
 type Config struct {
 	// Version is the version of the ramd that starts the guard. It is only shown in Status.
 	Version string `json:"version,omitempty"`
-	// Binary is the absolute path of the postgres program, and Args are its arguments.
+	// Binary is the absolute path of the postgres executable, and Args are its arguments.
 	Binary string   `json:"binary"`
 	Args   []string `json:"args,omitempty"`
 	// Env is the complete environment of the postmaster.
@@ -32,27 +32,26 @@ type Config struct {
 	DataDir string `json:"data_dir"`
 	// Credential is the system user of the postmaster. Nil is the guard's own user.
 	Credential *Credential `json:"credential,omitempty"`
-	// Socket is the guard's control socket. ExitFile is where the guard records how the
-	// postmaster ended. The output of the postmaster is appended to ServerLog.
+	// Socket is the guard's control socket. ExitFile is where the guard records the postmaster's exit status. The
+	// output of the postmaster is appended to ServerLog.
 	Socket    string `json:"socket"`
 	ExitFile  string `json:"exit_file"`
 	ServerLog string `json:"server_log"`
 	// GuardLog is the guard's own log.
 	GuardLog string `json:"guard_log"`
-	// StopTimeout applies when the guard itself is told to end. It is how long the fast
-	// shutdown may take before it becomes an immediate one. The default is one minute.
+	// StopTimeout applies when the guard itself receives SIGTERM or SIGINT. It limits the fast shutdown, after which
+	// the guard escalates to an immediate one. The default is one minute.
 	StopTimeout time.Duration `json:"stop_timeout,omitempty"`
 	// Lease is how long the server may run, counted from the call of Spawn, until the first
 	// renewal. Term is the term of the lease. Zero starts the server without a lease, as a
 	// standby.
 	Lease time.Duration `json:"lease,omitempty"`
 	Term  uint64        `json:"term,omitempty"`
-	// Watchdog is the path of a kernel watchdog such as /dev/watchdog, or empty. It resets the
-	// machine if the guard of a server with a lease stops running. If it cannot be opened, the
-	// guard only logs a warning.
+	// Watchdog is the path of a kernel watchdog such as /dev/watchdog, or empty. It resets the machine if the guard
+	// hangs or dies while its server holds a lease. If the device cannot be opened, the guard only logs a warning.
 	Watchdog string `json:"watchdog,omitempty"`
-	// Hold makes new clients wait until the server accepts them. Nil refuses them, as PostgreSQL
-	// does while it starts.
+	// Hold makes new clients wait until the server accepts connections. If it is nil, PostgreSQL rejects them during
+	// startup as usual.
 	Hold *Hold `json:"hold,omitempty"`
 	// SpawnedNS is the time of the call of Spawn, on CLOCK_BOOTTIME. Spawn sets it.
 	SpawnedNS int64 `json:"spawned_ns,omitempty"`
@@ -65,7 +64,7 @@ type Credential struct {
 	Groups []uint32 `json:"groups,omitempty"`
 }
 
-// user returns the system user of the postmaster, who owns its files.
+// user returns the system user that runs the postmaster and owns its files.
 func (cfg Config) user() sysuser.User {
 	c := cfg.Credential
 	if c == nil {

@@ -14,13 +14,13 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// writeLimit is how long the guard waits for a client that does not read.
+// writeLimit is the timeout for writing to a client.
 const writeLimit = time.Second
 
 // call is a request for the guard's loop.
 type call struct {
 	request request
-	reply   chan message // buffered, for one answer
+	reply   chan message // buffered for one response
 }
 
 // controlServer accepts connections on the control socket and passes their requests to the
@@ -73,7 +73,7 @@ func (d *controlServer) serve() {
 	}
 }
 
-// handle sends the hello event to a connection and then answers its requests.
+// handle sends the hello event on a connection and then serves its requests.
 func (d *controlServer) handle(v *clientConn) {
 	defer v.conn.Close()
 	hello, ok := d.ask(request{Op: opStatus})
@@ -104,7 +104,7 @@ func (d *controlServer) handle(v *clientConn) {
 	}
 }
 
-// ask returns the loop's answer to a request, or false if the guard is ending.
+// ask passes a request to the guard's loop and returns the response, or false if the guard is exiting.
 func (d *controlServer) ask(r request) (message, bool) {
 	c := call{request: r, reply: make(chan message, 1)}
 	select {

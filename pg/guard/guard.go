@@ -19,7 +19,7 @@ import (
 // killed. The postmaster itself kills its children after 5 s.
 const killAfterImmediate = 6 * time.Second
 
-// killAgainEvery is the time between two attempts to kill a server that has not ended.
+// killAgainEvery is the retry interval for killing a server that has not exited.
 const killAgainEvery = 100 * time.Millisecond
 
 // guard is the state of the guard process. Only loop uses it, except server and control.
@@ -32,12 +32,12 @@ type guard struct {
 	pid     int
 	started time.Time
 	lease   *lease
-	// watchdog is written to while the lease has not run out.
+	// watchdog is fed while the lease is valid.
 	watchdog *watchdog
 	// hold keeps new clients waiting. It is nil unless the server restarts.
 	hold *hold
-	// crashHold begins if the server ends by itself. It is nil unless spare has copies of the postmaster's
-	// sockets.
+	// crashHold is the hold to start if the server exits unexpectedly. It is nil unless spare holds duplicates of the
+	// postmaster's sockets.
 	crashHold *Hold
 	spare     []int
 	// holdDecided is set by decideHold.
@@ -45,8 +45,7 @@ type guard struct {
 
 	state     State
 	requested string
-	// escalate fires when the current shutdown has taken too long. It is nil if there is no
-	// time limit.
+	// escalate fires when the current shutdown times out. It is nil if there is no timeout.
 	escalate <-chan time.Time
 	// killAgain fires when the server has to be killed again. It is nil unless state is Killing.
 	killAgain <-chan time.Time
@@ -61,7 +60,7 @@ func (g *guard) start() error {
 	}
 	cfg := g.cfg
 	cfg.Env = append(append([]string(nil), cfg.Env...), protectFromOOM()...)
-	// The record of an earlier server must not be mistaken for this one's.
+	// The exit record of a previous server must not be mistaken for this one's.
 	if err := os.Remove(cfg.ExitFile); err != nil && !os.IsNotExist(err) {
 		return err
 	}
@@ -97,9 +96,8 @@ func (g *guard) start() error {
 	return nil
 }
 
-// loop handles one event at a time until all processes of the server have ended. It checks the
-// lease before each event: after the guard was suspended several events are ready at once, and
-// select picks any of them.
+// loop handles one event at a time until all server processes have exited. It checks the lease before each event,
+// because after a suspension several events are ready at once and select picks one at random.
 func (g *guard) loop(signals <-chan os.Signal) {
 	go g.control.serve()
 	feeding := time.NewTicker(feedEvery)
@@ -139,7 +137,7 @@ func (g *guard) loop(signals <-chan os.Signal) {
 	}
 }
 
-// fence kills the server if its lease has run out.
+// fence kills the server if its lease has expired.
 func (g *guard) fence() {
 	if g.state == Killing || !g.lease.ranOutAt(clock.SinceBoot()) || g.server.exit() != nil {
 		return
@@ -166,7 +164,7 @@ func (g *guard) feedWatchdog() {
 	}
 }
 
-// answer executes a request.
+// answer executes a request and returns the response.
 func (g *guard) answer(r request) message {
 	var err *Error
 	switch r.Op {
@@ -191,8 +189,10 @@ var stopSignals = map[Mode]syscall.Signal{
 	Smart: syscall.SIGTERM, Fast: syscall.SIGINT, Immediate: syscall.SIGQUIT,
 }
 
-// stop sends PostgreSQL the signal for a shutdown. A stronger mode may follow a weaker one.
-// After timeout the shutdown becomes an immediate one; zero sets no limit.
+// stop sends PostgreSQL the signal for a shutdown mode. A stronger mode may follow a weaker one. After timeout the
+// guard escalates to an immediate shutdown; zero means no timeout.
+//
+// See https://www.postgresql.org/docs/current/server-shutdown.html.
 func (g *guard) stop(mode Mode, timeout time.Duration) *Error {
 	sig, known := stopSignals[mode]
 	if !known {
@@ -227,9 +227,8 @@ func (g *guard) escalateStop() {
 	}
 }
 
-// kill kills the server with all its processes. From then on the server gets no lease, and the
-// kill is repeated until the postmaster has ended: one attempt may fail, or leave a process that
-// the kernel does not end yet.
+// kill kills all server processes. From then on renewals are rejected, and the kill is retried until the postmaster has
+// exited: an attempt may fail, or the kernel may not terminate a process immediately.
 func (g *guard) kill(reason string) error {
 	if g.server.exit() != nil {
 		return os.ErrProcessDone
@@ -241,8 +240,7 @@ func (g *guard) kill(reason string) error {
 	return g.tryKill()
 }
 
-// tryKill sends the signals that kill the server, and has itself called again as long as the
-// postmaster runs.
+// tryKill sends the kill signals, and schedules a retry while the postmaster is running.
 func (g *guard) tryKill() error {
 	g.killAgain = nil
 	err := g.server.kill()
@@ -270,7 +268,6 @@ func signalError(err error) *Error {
 	return &Error{CodeSignal, "signal the postmaster: " + err.Error()}
 }
 
-// snapshot returns the current status.
 func (g *guard) snapshot() *Status {
 	s := &Status{
 		Protocol: Protocol, Version: g.cfg.Version, GuardPID: os.Getpid(),
@@ -284,9 +281,9 @@ func (g *guard) snapshot() *Status {
 	return s
 }
 
-// finish is called when all processes of the server have ended. ramd may start the next server
-// as soon as it receives the exit event. So the record is written, and the socket and the lock
-// are released, before the event is sent. The port may stay open for the next server.
+// finish is called when all server processes have exited. ramd may start the next server as soon as it receives the
+// exit event, so the exit record is written, and the socket and the lock are released, before the event is sent. The
+// port may stay open for the next server.
 func (g *guard) finish(signals <-chan os.Signal) {
 	status := g.snapshot()
 	status.State = Ended
@@ -301,7 +298,7 @@ func (g *guard) finish(signals <-chan os.Signal) {
 	if err := removeLocksOf(g.cfg.user(), g.cfg.DataDir, status.Exit.PID); err != nil {
 		g.logger.Warn().Err(err).Msg("could not remove PostgreSQL's lock file; the next start removes it")
 	}
-	g.decideHold() // the loop may have seen the end of all processes first
+	g.decideHold() // the loop may have seen server.gone before postmasterGone
 	keeper, err := keepPort(g.hold, g.cfg.Socket)
 	if err != nil {
 		g.logger.Warn().Err(err).Msg("could not keep PostgreSQL's port open; clients are refused until it runs again")
@@ -324,9 +321,8 @@ func writeExit(path string, e Exit) error {
 	return renameio.WriteFile(path, append(text, '\n'), 0o600)
 }
 
-// ReadExit reads the record of how a server ended, for clients that were not connected at that
-// time. The error is fs.ErrNotExist if there is no record: no server has run yet, one is
-// running, or its guard was killed.
+// ReadExit reads the exit record of a server, for clients that were not connected when it exited. It returns
+// fs.ErrNotExist if there is no record: no server has run yet, one is running, or its guard was killed.
 func ReadExit(path string) (Exit, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {

@@ -19,35 +19,35 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// Hold says that new clients wait while a server restarts, instead of being refused. See
-// DESIGN.md.
+// Hold configures the guard to make new clients wait while a server restarts, instead of refusing their connections.
+// See DESIGN.md.
 type Hold struct {
-	// Except are the addresses whose connections do not wait, such as those of standbys.
+	// Except lists the addresses that are exempt from the hold, such as those of standbys.
 	Except []netip.Addr `json:"except,omitempty"`
-	// Limit is how long clients wait at most. After that they are served or refused, whatever
-	// state the server is in.
+	// Limit is the maximum duration of the hold. After it, clients are served or refused, whatever the state of the
+	// server.
 	Limit time.Duration `json:"limit_ns"`
 }
 
-// holdPoll is how often the guard looks whether a server listens, or accepts clients.
+// holdPoll is the interval at which the guard checks whether a server listens or accepts clients.
 const holdPoll = time.Millisecond
 
-// hold keeps new clients waiting until end is called or its time is over.
+// hold keeps new clients waiting until end is called or the hold expires.
 type hold struct {
 	except []netip.Addr
 	until  time.Time
-	// keepPort is set if the port stays open when the postmaster has ended, for the next server.
+	// keepPort is set if the port stays open for the next server after the postmaster exits.
 	keepPort bool
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the following fields
 	timer   *time.Timer
 	over    bool
-	sockets []int // copies of the postmaster's
+	sockets []int // duplicates of the postmaster's listeners
 }
 
 func newHold(h Hold, keepPort bool) *hold {
 	begun := &hold{except: h.Except, until: time.Now().Add(h.Limit), keepPort: keepPort}
-	begun.mu.Lock() // the time may be over already
+	begun.mu.Lock() // the timer may fire immediately
 	defer begun.mu.Unlock()
 	begun.timer = time.AfterFunc(h.Limit, begun.end)
 	return begun
@@ -62,7 +62,7 @@ func (h *hold) cover(pid int) (listens bool, err error) {
 	return true, h.take(sockets)
 }
 
-// take makes the clients of a postmaster's sockets wait, and closes the sockets in the end.
+// take makes new clients of the postmaster's sockets wait. It takes ownership of the sockets.
 func (h *hold) take(sockets []int) (err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -78,8 +78,9 @@ func (h *hold) take(sockets []int) (err error) {
 	return err
 }
 
-// disconnectQueued ends the connections that a dead postmaster has not accepted any more. The clients may try again
-// at once, and then wait. It goes on until the hold is over, because the filter lets handshakes end that had begun before.
+// disconnectQueued closes the connections that a dead postmaster left in its accept queue. The clients may retry
+// immediately, and are then held. It runs until the hold is over, because the filter lets handshakes that were already
+// in progress complete.
 func (h *hold) disconnectQueued() {
 	for ; !h.isOver(); time.Sleep(holdPoll) {
 		h.disconnectQueuedNow()
@@ -95,7 +96,7 @@ func (h *hold) disconnectQueuedNow() {
 		}
 		for {
 			client, _, err := unix.Accept4(s, unix.SOCK_CLOEXEC)
-			if err != nil { // there is none left
+			if err != nil { // the queue is empty
 				break
 			}
 			unix.Close(client)
@@ -103,8 +104,7 @@ func (h *hold) disconnectQueuedNow() {
 	}
 }
 
-// end lets new clients in, and closes the copies of the sockets. It may be called again, and on
-// nil.
+// end admits new clients and closes the duplicated sockets. It is idempotent and accepts a nil receiver.
 func (h *hold) end() {
 	if h == nil {
 		return
@@ -147,8 +147,9 @@ func (h *hold) coverUntilReady(pid int, dataDir string) error {
 	return nil
 }
 
-// decideHold is called when the postmaster has ended, and may be called again. New clients go on waiting for a restart
-// that was asked for. Otherwise another node may become the primary, and they had better go there at once.
+// decideHold is called when the postmaster has exited, and is idempotent. New clients keep waiting during a requested
+// restart, or after a crash if crashHold is set. Otherwise another node may become the primary, so they are refused and
+// can try it without delay.
 func (g *guard) decideHold() {
 	if g.holdDecided {
 		return
@@ -171,7 +172,7 @@ func (g *guard) decideHold() {
 	}
 }
 
-// holdAfterCrash prepares decideHold.
+// holdAfterCrash sets or clears the hold that decideHold starts after a crash.
 func (g *guard) holdAfterCrash(h *Hold) *Error {
 	closeAll(g.spare)
 	g.crashHold, g.spare = nil, nil
@@ -207,8 +208,8 @@ func (g *guard) holdClients(r request) *Error {
 	return &Error{CodeHold, err.Error()}
 }
 
-// portSocket returns the socket through which a guard whose server has ended is told that the
-// next server needs the port. Its path is no longer than that of the control socket.
+// portSocket returns the socket on which a guard whose server has exited receives the request to release the port. Its
+// path is no longer than that of the control socket.
 func portSocket(controlSocket string) string {
 	return filepath.Join(filepath.Dir(controlSocket), "port.sock")
 }
@@ -233,8 +234,7 @@ func keepPort(h *hold, controlSocket string) (*portKeeper, error) {
 	return &portKeeper{h, listener}, nil
 }
 
-// run returns when the next guard has asked for the port, the time of the hold is over, or the
-// process is told to end.
+// run returns when the next guard requests the port, the hold expires, or the process receives a signal.
 func (k *portKeeper) run(signals <-chan os.Signal) {
 	go func() {
 		<-signals
@@ -256,12 +256,11 @@ func (k *portKeeper) run(signals <-chan os.Signal) {
 			conn.Close()
 			return
 		}
-		conn.Close() // somebody only wanted to know whether the port is kept
+		conn.Close() // a probe by KeepsPort
 	}
 }
 
-// KeepsPort reports whether a guard keeps the port of its former server open for the next one. The
-// argument is the guard's control socket.
+// KeepsPort reports whether a guard is keeping the port of its previous server open for the next one.
 func KeepsPort(controlSocket string) bool {
 	conn, err := net.DialTimeout("unix", portSocket(controlSocket), releaseTimeout)
 	if err != nil {
@@ -274,8 +273,8 @@ func KeepsPort(controlSocket string) bool {
 // releaseTimeout is how long a guard may take to close a port that it keeps.
 const releaseTimeout = time.Second
 
-// ReleasePort makes the guard of a former server close its port, and waits for that. It kills a
-// guard that does not answer. It does nothing if no guard keeps the port.
+// ReleasePort makes the guard of a previous server close its port, and waits until it has. It kills a guard that does
+// not respond, and returns an error only if that fails. It does nothing if no guard is keeping the port.
 func ReleasePort(ctx context.Context, controlSocket string) error {
 	ctx, cancel := context.WithTimeout(ctx, releaseTimeout)
 	defer cancel()
@@ -308,16 +307,16 @@ func killListener(conn *net.UnixConn) error {
 	}); err != nil || peerErr != nil {
 		return errors.Join(err, peerErr)
 	}
-	// It runs, or the connection would have ended. So nobody else has its process ID.
+	// The peer is alive, or the connection would have closed, so its process ID has not been reused.
 	if err := unix.Kill(int(peer.Pid), unix.SIGKILL); err != nil {
 		return fmt.Errorf("kill process %d, which does not release PostgreSQL's port: %w", peer.Pid, err)
 	}
 	_ = conn.SetDeadline(time.Now().Add(releaseTimeout))
-	_, _ = conn.Read(make([]byte, 1)) // returns when the process has ended
+	_, _ = conn.Read(make([]byte, 1)) // returns when the process has exited
 	return nil
 }
 
-// since returns what is left of a hold that was asked for at a time on CLOCK_BOOTTIME.
+// since returns the remainder of a hold that was requested at the given time on CLOCK_BOOTTIME.
 func (h Hold) since(asked time.Duration) Hold {
 	h.Limit -= clock.SinceBoot() - asked
 	return h

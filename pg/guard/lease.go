@@ -9,17 +9,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// lease is the permission for the server to run until a certain time. The time is measured on
-// CLOCK_BOOTTIME, which continues while the machine is suspended. CLOCK_MONOTONIC, which Go
-// uses, does not.
+// lease is the permission for the server to run until a certain time. The time is measured on CLOCK_BOOTTIME, which,
+// unlike Go's CLOCK_MONOTONIC, advances while the machine is suspended.
 //
-// Invariant: only renew changes until, and it is only called before the lease has run out. Only
-// the guard's loop uses the fields, except expired.
+// Invariant: only renew changes until, and it is called only before the lease has expired. Only the guard's loop uses
+// the fields, except expired.
 type lease struct {
 	term  uint64
 	until time.Duration // on CLOCK_BOOTTIME; zero if there is no lease
 	alarm *os.File      // a timerfd
-	// expired receives a value when the lease may have run out. watchTimer sends it.
+	// expired receives a value from watchTimer when the lease may have expired.
 	expired chan struct{}
 }
 
@@ -33,7 +32,7 @@ func newLease() (*lease, error) {
 	return l, nil
 }
 
-// watchTimer passes on the events of the timer until close.
+// watchTimer forwards timer events until close is called.
 func (l *lease) watchTimer() {
 	count := make([]byte, 8)
 	for {
@@ -49,10 +48,10 @@ func (l *lease) watchTimer() {
 
 func (l *lease) close() { l.alarm.Close() }
 
-// heldAt reports whether there is a lease that has not run out.
+// heldAt reports whether there is an unexpired lease.
 func (l *lease) heldAt(now time.Duration) bool { return l.until > now }
 
-// ranOutAt reports whether there was a lease and it has run out.
+// ranOutAt reports whether there was a lease and it has expired.
 func (l *lease) ranOutAt(now time.Duration) bool { return l.until != 0 && l.until <= now }
 
 // left returns the remaining lease, or nil if there is none.
@@ -63,9 +62,8 @@ func (l *lease) left(now time.Duration) *Lease {
 	return &Lease{Term: l.term, Left: max(0, l.until-now)}
 }
 
-// renew sets the end of the lease to ttl after asked, the time at which ramd sent the request
-// (on CLOCK_BOOTTIME). If asked is zero or in the future, the current time counts. The newest
-// request decides, even if it shortens the lease.
+// renew sets the expiry to ttl after sentAt, the time at which ramd sent the request (on CLOCK_BOOTTIME). If sentAt is
+// zero or in the future, the current time is used. The latest request wins, even if it shortens the lease.
 func (l *lease) renew(now time.Duration, term uint64, ttl, asked time.Duration) *Error {
 	if term < l.term {
 		return &Error{CodeStaleTerm, fmt.Sprintf("the lease belongs to term %d and cannot be renewed for the earlier term %d", l.term, term)}
@@ -77,7 +75,7 @@ func (l *lease) renew(now time.Duration, term uint64, ttl, asked time.Duration) 
 	if ttl <= 0 || until <= now {
 		return &Error{CodeLate, fmt.Sprintf("a renewal for %s arrived %s after it was sent", ttl, now-asked)}
 	}
-	if err := l.setAlarm(until); err != nil { // the current lease stays as it is
+	if err := l.setAlarm(until); err != nil { // the current lease is unchanged
 		return &Error{CodeTimer, "set the lease's timer: " + err.Error()}
 	}
 	l.term, l.until = term, until

@@ -16,17 +16,17 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// Process is a PostgreSQL process that works in a certain data directory.
+// Process is a PostgreSQL process that uses a certain data directory.
 type Process struct {
 	PID    int
 	Parent int
-	// Sleeping is set if it neither runs nor waits for a disk.
+	// Sleeping is set if the process is in interruptible sleep: neither running nor waiting for disk I/O.
 	Sleeping bool
 }
 
-// Processes returns the PostgreSQL processes that work in a data directory, whoever started
-// them. All PostgreSQL processes have the data directory as their working directory, even after
-// their postmaster has ended. Processes reads all of /proc, which takes some milliseconds.
+// Processes returns the PostgreSQL processes that use a data directory, regardless of how they were started. All
+// PostgreSQL processes have the data directory as their working directory, even after their postmaster has exited.
+// Processes scans all of /proc, which takes a few milliseconds. A missing directory is not an error.
 func Processes(dataDir string) ([]Process, error) {
 	dir, err := os.Stat(dataDir)
 	if err != nil {
@@ -54,7 +54,7 @@ func DataDirs() ([]string, error) {
 		}
 		dir, err := workingDir(pid, os.Readlink)
 		if os.IsNotExist(err) {
-			continue // it has ended
+			continue // the process has exited
 		}
 		if err != nil {
 			return nil, fmt.Errorf("determine the data directory of PostgreSQL process %d: %w", pid, err)
@@ -100,8 +100,8 @@ func workingDir[T any](pid int, read func(path string) (T, error)) (T, error) {
 	return found, err
 }
 
-// Postmaster returns the process ID of the postmaster that runs on a data directory, whoever
-// started it, or zero. Other processes without a postmaster do not count.
+// Postmaster returns the process ID of the postmaster that is running on a data directory, regardless of how it was
+// started, or zero. Orphaned backends do not count.
 func Postmaster(dataDir string) int {
 	pid := readLock(filepath.Join(dataDir, "postmaster.pid")).PID
 	if pid == 0 || !runsOn(dataDir, pid) {
@@ -118,7 +118,7 @@ func Port(dataDir string) int {
 	return readLock(filepath.Join(dataDir, "postmaster.pid")).Port
 }
 
-// runsOn reports whether a process is a PostgreSQL process that works in a data directory.
+// runsOn reports whether pid is a PostgreSQL process that uses a data directory.
 func runsOn(dataDir string, pid int) bool {
 	dir, err := os.Stat(dataDir)
 	if err != nil {
@@ -142,10 +142,9 @@ func readLock(path string) pg.PostmasterPID {
 	return lock
 }
 
-// RemoveStaleLocks removes the lock files of a dead postmaster if another process has its
-// process ID. PostgreSQL only checks whether such a process exists. It may be a zombie that
-// nobody has reaped, or an unrelated process after a reboot. The caller holds the lock of the
-// data directory and has checked that no process works there.
+// RemoveStaleLocks removes the lock files of a dead postmaster if its process ID is in use. PostgreSQL checks only
+// whether such a process exists, but it may be an unreaped zombie, or an unrelated process after a reboot. The caller
+// must hold the lock of the data directory and have checked that no process uses it.
 func RemoveStaleLocks(as sysuser.User, dataDir string) error {
 	path := filepath.Join(dataDir, "postmaster.pid")
 	lock := readLock(path)
@@ -155,8 +154,8 @@ func RemoveStaleLocks(as sysuser.User, dataDir string) error {
 	return removeLocks(as, path, lock)
 }
 
-// removeLocksOf removes the lock files of a killed postmaster, so that nobody needs to check
-// whether it still runs. The caller knows that all processes of the server have ended.
+// removeLocksOf removes the lock files of a killed postmaster, which saves later checks of whether it is still running.
+// All server processes must have exited.
 func removeLocksOf(as sysuser.User, dataDir string, postmaster int) error {
 	path := filepath.Join(dataDir, "postmaster.pid")
 	lock := readLock(path)
@@ -191,10 +190,9 @@ func pidInUse(pid int) bool {
 	return true
 }
 
-// KillLeftovers kills every PostgreSQL process that works in a data directory and has no guard:
-// those that a dead postmaster has left, and servers that somebody started by hand. It returns
-// when all have ended, or when ctx ends. It also removes their shared memory if it can be
-// identified.
+// KillLeftovers kills every PostgreSQL process that uses a data directory without a guard: orphans of a dead
+// postmaster, and servers that were started manually. It returns when all have exited, or with an error when ctx is
+// done. It also removes their shared memory if it can be identified.
 func KillLeftovers(ctx context.Context, dataDir string) error {
 	for {
 		found, err := Processes(dataDir)
@@ -202,7 +200,7 @@ func KillLeftovers(ctx context.Context, dataDir string) error {
 			return fmt.Errorf("find the PostgreSQL processes of %s: %w", dataDir, err)
 		}
 		if len(found) == 0 {
-			_ = clearSharedMemory(dataDir) // on an error, PostgreSQL removes it at the next start here
+			_ = clearSharedMemory(dataDir) // if this fails, PostgreSQL removes it at the next start
 			return nil
 		}
 		killTrees(dataDir, found)
@@ -256,9 +254,8 @@ func signalIn(dataDir string, pid int, sig syscall.Signal) (sent bool) {
 	return syscall.Kill(pid, sig) == nil
 }
 
-// Signal signals a PostgreSQL process that works in a data directory, such as its walreceiver.
-// It returns false if the process has ended, and never signals another process that got the
-// same process ID.
+// Signal signals a PostgreSQL process that uses a data directory, such as its walreceiver. It returns false if the
+// process has exited, and never signals another process that has reused the process ID.
 func Signal(dataDir string, pid int, sig syscall.Signal) (sent bool) {
 	return signalIn(dataDir, pid, sig)
 }

@@ -12,11 +12,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// copyListeners returns copies of the TCP sockets on which a process listens. They are the same
-// sockets: while a copy is open, the port stays open after the end of the process. The caller
-// closes them.
+// copyListeners duplicates the TCP sockets on which a process listens. While a duplicate is open, the port stays open
+// even after the process exits. The caller must close them.
 //
-// It needs Linux 5.6 and the right to trace the process. In a container root often lacks it.
+// It needs Linux 5.6 and permission to trace the process, which root often lacks in a container. See
+// https://man7.org/linux/man-pages/man2/pidfd_getfd.2.html.
 func copyListeners(pid int) (sockets []int, err error) {
 	process, err := unix.PidfdOpen(pid, 0)
 	if err != nil {
@@ -28,7 +28,7 @@ func copyListeners(pid int) (sockets []int, err error) {
 	if err != nil {
 		return nil, err
 	}
-	var numbers []int // all of them before the first copy, which is a new socket if the process is this one
+	var numbers []int // listed up front: if pid is this process, each duplicate adds an entry
 	for _, entry := range entries {
 		target, err := os.Readlink(filepath.Join(dir, entry.Name()))
 		if number, _ := strconv.Atoi(entry.Name()); err == nil && strings.HasPrefix(target, "socket:") {
@@ -62,9 +62,9 @@ func closeAll(sockets []int) {
 	}
 }
 
-// dropNewClients makes the kernel drop the first packet of each new connection to a socket,
-// unless it comes from one of the given addresses. A client then sends it again: after a second, and so on. So
-// it waits, without an error, until admitNewClients is called. Existing connections are not affected.
+// dropNewClients makes the kernel drop the SYN of each new connection to a socket, unless it comes from one of the
+// given addresses. Clients retransmit the SYN with backoff, starting after a second, and so wait without an error until
+// admitNewClients is called. Existing connections are not affected.
 func dropNewClients(socket int, except []netip.Addr) error {
 	family, err := unix.GetsockoptInt(socket, unix.SOL_SOCKET, unix.SO_DOMAIN)
 	if err != nil {
@@ -80,18 +80,16 @@ func admitNewClients(socket int) error {
 }
 
 const (
-	keepPacket = 1<<32 - 1 // all of its bytes
+	keepPacket = 1<<32 - 1 // keep the whole packet
 	// Offset and bits of the flags in a TCP header.
 	atFlags, flagSYN, flagACK = 13, 0x02, 0x10
-	// networkHeader is where a filter finds the IP header (SKF_NET_OFF). It sees the packet from
-	// the TCP header on.
+	// networkHeader is the offset at which a filter finds the IP header (SKF_NET_OFF). Offset zero is the TCP header.
 	networkHeader = 1<<32 - 0x100000
-	// Offsets of the sender in the IP headers.
+	// Offsets of the source address in the IPv4 and IPv6 headers.
 	atSender4, atSender6 = 12, 8
 )
 
-// newClientsFilter returns a program that drops packets with SYN and without ACK, except from
-// some addresses.
+// newClientsFilter returns a BPF program that drops packets with SYN and without ACK, except from the given addresses.
 func newClientsFilter(ipv6 bool, except []netip.Addr) []unix.SockFilter {
 	const (
 		loadByte, loadWord = unix.BPF_LD | unix.BPF_B | unix.BPF_ABS, unix.BPF_LD | unix.BPF_W | unix.BPF_ABS

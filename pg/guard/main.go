@@ -26,10 +26,9 @@ type report struct {
 	Busy bool `json:"busy,omitempty"`
 }
 
-// Main runs a guard and returns the exit code of the process. It reads the configuration from
-// in, as Spawn writes it. It writes one line to out when the postmaster was started or could
-// not be, and logs to logs. No other code may run in the process, because Main reaps all
-// children and handles all signals.
+// Main runs a guard and returns the exit code of the process. It reads the configuration, as written by Spawn, from in.
+// It writes one line to out when the postmaster has started or failed to start, and logs to logs. No other code may run
+// in the process, because Main reaps all children and handles all signals.
 func Main(in io.Reader, out, logs io.Writer) int { return run(in, out, logs, syscall.Kill) }
 
 // run is Main with the function that sends signals to the postmaster.
@@ -74,7 +73,7 @@ func run(in io.Reader, out, logs io.Writer, sendSignal func(int, syscall.Signal)
 	return 0
 }
 
-// timestamp adds the time to each line, as the log of ramd has it. It implements zerolog.Hook.
+// timestamp is a zerolog.Hook that adds the time to each line, in the format of ramd's log.
 type timestamp struct{}
 
 // Run implements zerolog.Hook.
@@ -88,7 +87,7 @@ func refuse(out io.Writer, logger zerolog.Logger, err error) int {
 	return 1
 }
 
-// writeLine ignores errors: the reader may have ended.
+// writeLine ignores errors, because the reader may have exited.
 func writeLine(w io.Writer, v any) {
 	line, err := json.Marshal(v)
 	if err == nil {
@@ -99,13 +98,11 @@ func writeLine(w io.Writer, v any) {
 // ErrBusy is returned when another guard has locked the data directory.
 var ErrBusy = errors.New("another guard holds the data directory")
 
-// lockWait is how long a guard waits for the lock of one that has sent its exit event and is
-// about to end.
+// lockWait is how long a guard waits for the lock of a previous guard that is about to exit.
 const lockWait = 2 * time.Second
 
-// lockDataDir takes the lock that only one guard of a data directory can hold. The lock is on
-// the directory itself: it needs no file, ends with its holder, and stays with the directory
-// when that is renamed.
+// lockDataDir takes the lock that allows only one guard per data directory. The lock is on the directory itself: it
+// needs no file, is released when its holder exits, and follows the directory through a rename.
 func lockDataDir(as sysuser.User, path string) (*os.File, error) {
 	dir, err := as.OpenDir(path)
 	if err != nil {
@@ -121,14 +118,12 @@ func lockDataDir(as sysuser.User, path string) (*os.File, error) {
 	return dir, nil
 }
 
-// dyingWait is longer than a postmaster needs to end after its guard was killed: it kills its
-// own children after 5 s.
+// dyingWait is longer than a postmaster needs to exit after its guard was killed: it kills its own children after 5 s.
 const dyingWait = 8 * time.Second
 
-// clearLeftovers makes sure that no process of an earlier server works in the data directory.
-// If a guard was killed, its postmaster is shutting down, and clearLeftovers waits for it. It
-// kills processes without a postmaster, because they would keep committing and would keep the
-// shared memory in use.
+// clearLeftovers ensures that no process of a previous server uses the data directory. If a guard was killed, its
+// postmaster is shutting down, and clearLeftovers waits for it. Orphaned processes are killed, because they could
+// continue to commit and would keep the shared memory in use.
 func clearLeftovers(as sysuser.User, dataDir string, logger zerolog.Logger) error {
 	for deadline := time.Now().Add(dyingWait); ; time.Sleep(5 * time.Millisecond) {
 		pid := Postmaster(dataDir)
@@ -154,10 +149,11 @@ func clearLeftovers(as sysuser.User, dataDir string, logger zerolog.Logger) erro
 	return RemoveStaleLocks(as, dataDir)
 }
 
-// protectFromOOM makes the kernel prefer other processes when it runs out of memory: if the
-// postmaster is killed, all sessions end. It returns environment variables with which
-// PostgreSQL gives its child processes the normal risk. Without CAP_SYS_RESOURCE nothing
-// changes.
+// protectFromOOM makes the OOM killer prefer other processes, because killing the postmaster terminates all sessions.
+// It returns the environment variables with which PostgreSQL resets the score of its children. It has no effect without
+// CAP_SYS_RESOURCE.
+//
+// See https://www.postgresql.org/docs/current/kernel-resources.html#LINUX-MEMORY-OVERCOMMIT.
 func protectFromOOM() []string {
 	const own = "/proc/self/oom_score_adj"
 	if err := os.WriteFile(own, []byte(strconv.Itoa(-900)), 0); err != nil {

@@ -6,10 +6,9 @@ import (
 	"time"
 )
 
-// Protocol is the version of the protocol between ramd and guard. A guard outlives the ramd
-// that started it, so both may meet older and newer versions. Fields and operations may be
-// added without a new version: unknown fields are ignored, and an unknown operation is answered
-// with CodeUnknownOp.
+// Protocol is the version of the protocol between ramd and the guard. A guard outlives the ramd that started it, so
+// either side may be the older one. Fields and operations may be added without a new version: unknown fields are
+// ignored, and an unknown operation is rejected with CodeUnknownOp.
 const Protocol = 1
 
 // Mode is a shutdown mode of PostgreSQL.
@@ -28,11 +27,11 @@ const (
 	Running        State = "running"  // the postmaster is running
 	Stopping       State = "stopping" // the postmaster is shutting down
 	Killing        State = "killing"  // all processes of the server are being killed
-	KillingOrphans State = "clearing" // the postmaster has ended, other processes are being killed
-	Ended          State = "ended"    // all processes have ended
+	KillingOrphans State = "clearing" // the postmaster has exited; its orphans are being killed
+	Ended          State = "ended"    // all processes have exited
 )
 
-// Status is what a guard reports about its server.
+// Status is a guard's report about its server.
 type Status struct {
 	Protocol int `json:"protocol"`
 	// Version is the version of the ramd that started the guard.
@@ -44,7 +43,7 @@ type Status struct {
 	State    State     `json:"state"`
 	// Lease is nil if the server runs without a lease.
 	Lease *Lease `json:"lease,omitempty"`
-	// Exit is set if the state is Clearing or Ended.
+	// Exit is set if State is KillingOrphans or Ended.
 	Exit *Exit `json:"exit,omitempty"`
 }
 
@@ -52,25 +51,24 @@ type Status struct {
 type Lease struct {
 	// Term is the term for which the server is the primary.
 	Term uint64 `json:"term"`
-	// Left is the remaining time when the guard sent the status. It is zero if the lease has
-	// run out.
+	// Left is the time that remained when the guard sent the status. It is zero if the lease has expired.
 	Left time.Duration `json:"left_ns"`
 }
 
-// Exit says how a postmaster ended.
+// Exit is the exit status of a postmaster.
 type Exit struct {
 	PID int `json:"pid"`
 	// Code is the exit code. It has no meaning if Signal is set.
 	Code int `json:"code"`
-	// Signal is the name of the signal that ended the postmaster, such as "killed". It is empty
-	// if the postmaster exited.
+	// Signal is the name of the signal that terminated the postmaster, such as "killed". It is empty if the postmaster
+	// exited normally.
 	Signal string    `json:"signal,omitempty"`
 	Core   bool      `json:"core,omitempty"`
 	At     time.Time `json:"at"`
-	// Requested is the request that ended the server: "smart", "fast", "immediate" or "kill",
-	// or "lease" if its lease ran out. It is empty if the postmaster ended by itself.
+	// Requested is the request that stopped the server: "smart", "fast", "immediate" or "kill", or "lease" if its lease
+	// expired. It is empty if the guard did not stop the postmaster.
 	Requested string `json:"requested,omitempty"`
-	// Cleared counts the processes that were killed after the postmaster had ended.
+	// Cleared is the number of processes that were killed after the postmaster had exited.
 	Cleared int `json:"cleared,omitempty"`
 }
 
@@ -96,7 +94,7 @@ const (
 	opCrash  = "hold_after_crash"
 )
 
-// endedByLease is the value of Exit.Requested if the lease ran out.
+// endedByLease is the value of Exit.Requested if the lease expired.
 const endedByLease = "lease"
 
 // request is one line from ramd to the guard.
@@ -105,27 +103,26 @@ type request struct {
 	ID      uint64 `json:"id"`
 	Op      string `json:"op"`
 	Mode    Mode   `json:"mode,omitempty"`
-	// TimeoutMS is the number of milliseconds after which a shutdown becomes an immediate one.
-	// Zero sets no limit.
+	// TimeoutMS is the time in milliseconds after which a shutdown is escalated to an immediate one. Zero means no
+	// timeout.
 	TimeoutMS int64 `json:"timeout_ms,omitempty"`
-	// Term and TTLMS belong to a renewal. SentNS is when it was sent, on CLOCK_BOOTTIME. If it
-	// is zero, the lease counts from the receipt.
+	// Term and TTLMS are the arguments of opRenew. SentNS is the time at which the request was sent, on CLOCK_BOOTTIME.
+	// If it is zero, the lease starts on receipt.
 	Term   uint64 `json:"term,omitempty"`
 	TTLMS  int64  `json:"ttl_ms,omitempty"`
 	SentNS int64  `json:"sent_ns,omitempty"`
-	// Hold belongs to the two operations of that name.
+	// Hold is the argument of opHold and opCrash.
 	Hold *Hold `json:"hold,omitempty"`
 }
 
 // Events that a guard sends to every connection.
 const (
 	eventHello    = "hello"    // the first line of a connection
-	eventClearing = "clearing" // the postmaster has ended; other processes are being killed
-	eventEnded    = "ended"    // the exit event: all processes of the server have ended
+	eventClearing = "clearing" // the postmaster has exited; its orphans are being killed
+	eventEnded    = "ended"    // the exit event: all server processes have exited
 )
 
-// message is one line from the guard to ramd: the answer to the request with the same ID, or an
-// event.
+// message is one line from the guard to ramd: either the response to the request with the same ID, or an event.
 type message struct {
 	Version int     `json:"v"`
 	ID      uint64  `json:"id,omitempty"`
@@ -148,12 +145,12 @@ const (
 
 // The errors that errors.Is recognises in an Error.
 var (
-	// ErrUnknownOp is returned by a guard of an older ramd that does not know the operation. A
-	// restart of PostgreSQL starts a new guard.
+	// ErrUnknownOp is returned by the guard of an older ramd that does not support the operation. Restarting PostgreSQL
+	// starts a new guard.
 	ErrUnknownOp = errors.New("the guard is older than this ramd and does not support the operation")
-	// ErrEnded is returned when the server has ended or is being killed.
+	// ErrEnded is returned when the server has exited or is being killed.
 	ErrEnded = errors.New("the guarded server has exited")
-	// ErrStaleTerm is returned for a renewal with a lower term than the lease has.
+	// ErrStaleTerm is returned for a renewal whose term is lower than that of the lease.
 	ErrStaleTerm = errors.New("the lease belongs to a later term")
 	// ErrLate is returned for a renewal that had expired when it arrived. The lease is
 	// unchanged.

@@ -18,8 +18,7 @@ import (
 // under mu, before the kernel can give the process ID to another process. So no unrelated
 // process is ever signalled.
 type server struct {
-	// postmasterGone is closed when the postmaster has been reaped, gone when all processes of
-	// the server have ended.
+	// postmasterGone is closed when the postmaster has been reaped, and gone when all server processes have exited.
 	postmasterGone, gone chan struct{}
 	// sendSignal is syscall.Kill, except in tests.
 	sendSignal func(pid int, sig syscall.Signal) error
@@ -41,11 +40,10 @@ func newServer(sendSignal func(int, syscall.Signal) error) *server {
 	return &server{postmasterGone: make(chan struct{}), gone: make(chan struct{}), sendSignal: sendSignal}
 }
 
-// run starts the postmaster, sends the result to tell, and waits until all processes of the
-// server have ended.
+// run starts the postmaster, sends the result on startedCh, and waits until all server processes have exited.
 //
-// The kernel sends the parent-death signal when the thread that forked ends. So run keeps its
-// thread until the last child has ended.
+// The kernel sends the parent-death signal when the forking thread exits, so run stays locked to its thread until the
+// last child has exited. See PR_SET_PDEATHSIG in https://man7.org/linux/man-pages/man2/prctl.2.html.
 func (s *server) run(cfg Config, tell chan<- started) {
 	runtime.LockOSThread()
 	defer close(s.gone)
@@ -98,14 +96,13 @@ func (s *server) start(cfg Config) (pid int, err error) {
 	return pid, nil
 }
 
-// logGrace is how long PostgreSQL's log collector may write the last lines. It does not touch
-// data, and ends by itself when all processes that log have ended.
+// logGrace is how long PostgreSQL's logging collector is given to write its last lines. It does not modify data, and
+// exits once all processes that log have exited.
 const logGrace = 500 * time.Millisecond
 
-// reap reaps children that have ended. Once the postmaster has ended, reap kills the remaining
-// processes of the server. They are children of the guard by then, because it is a subreaper. A
-// process may fork while it is being killed; the new process becomes a child of the guard too,
-// and the next call kills it.
+// reap reaps exited children. Once the postmaster has exited, reap kills the remaining server processes, which have
+// been reparented to the guard because it is a subreaper. A process may fork while it is being killed; the new process
+// is also reparented, and the next call kills it.
 func (s *server) reap() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -132,8 +129,7 @@ func (s *server) reap() {
 	}
 }
 
-// killRest kills all remaining processes, including the log collector, and does so again until
-// there are none.
+// killRest kills all remaining processes, including the logging collector, and repeats until there are none.
 func (s *server) killRest() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -168,7 +164,7 @@ func (s *server) kill() error {
 	return s.sendSignal(s.pid, syscall.SIGKILL)
 }
 
-// exit returns how the postmaster ended, or nil if it is running.
+// exit returns the exit status of the postmaster, or nil if it is running.
 func (s *server) exit() *Exit {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -21,7 +21,7 @@ import (
 const (
 	blockMagic   = 679834894
 	controlMagic = 0x9a503d32
-	blockSize    = 48 // the smallest
+	blockSize    = 48 // minimum
 	// Offsets in the block. The inode follows the device.
 	atControl, atDevice, atDevice19 = 24, 40, 32
 	// Offsets in the list: the number of used items, the number of available items, and the
@@ -32,10 +32,9 @@ const (
 // sharedMemoryDir is Linux's directory for POSIX shared memory.
 const sharedMemoryDir = "/dev/shm"
 
-// clearSharedMemory removes the shared memory of a killed server. PostgreSQL removes it only
-// when it starts on the same directory again. If the directory is replaced instead, a System V
-// block, of which a machine has 4,096, and a megabyte of memory would stay in use for ever. The
-// caller has checked that no process works in the directory.
+// clearSharedMemory removes the shared memory of a killed server. PostgreSQL removes it only when it starts on the same
+// directory again. If the directory were replaced instead, a megabyte of memory and one of the machine's 4,096 System V
+// segments would leak. The caller must have checked that no process uses the directory.
 func clearSharedMemory(dataDir string) error {
 	id, exists := blockOf(dataDir)
 	if !exists {
@@ -56,7 +55,7 @@ func clearSharedMemory(dataDir string) error {
 		return err
 	}
 	if control != 0 {
-		// The list is in memory of that user, who must not make root remove files of others.
+		// That user controls the list, and must not be able to make root remove other users' files.
 		owner := sysuser.User{UID: info.Perm.Uid, GID: info.Perm.Gid, Other: os.Geteuid() == 0 && info.Perm.Uid != 0}
 		removeDynamic(owner.WithoutRoot(), control)
 	}

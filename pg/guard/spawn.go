@@ -15,12 +15,11 @@ import (
 	"github.com/ramhq/ram/pg/clock"
 )
 
-// Spawn starts a guard, which starts the postmaster, and connects to it. command is a program
-// with arguments that runs Main. The guard has a session of its own and keeps running if the
-// caller is killed.
+// Spawn starts a guard, which starts the postmaster, and connects to it. command is the command line of a process that
+// runs Main. The guard runs in its own session and survives the caller.
 //
-// Spawn returns when the postmaster has been started, not when it accepts connections. The
-// error is ErrBusy if another guard has locked the data directory.
+// Spawn returns when the postmaster has been started, not when it accepts connections. It returns ErrBusy if another
+// guard has locked the data directory.
 func Spawn(ctx context.Context, command []string, cfg Config) (*Client, error) {
 	if err := cfg.check(); err != nil {
 		return nil, err
@@ -58,7 +57,7 @@ func launch(ctx context.Context, command []string, cfg Config) (report, error) {
 		return report{}, err
 	}
 	defer out.Close()
-	// exec.CommandContext would kill the guard when ctx ends.
+	// exec.CommandContext would kill the guard when ctx is done.
 	cmd := exec.Command(command[0], command[1:]...)
 	cmd.Dir = "/"
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "LC_ALL=C"}
@@ -71,7 +70,7 @@ func launch(ctx context.Context, command []string, cfg Config) (report, error) {
 	if err != nil {
 		return report{}, err
 	}
-	// This reaps the guard if it ends before the caller.
+	// Reap the guard if it exits before the caller.
 	go func() { _ = cmd.Wait() }()
 	stop := context.AfterFunc(ctx, func() { _ = out.SetReadDeadline(time.Unix(1, 0)) })
 	defer stop()

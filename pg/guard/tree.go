@@ -95,6 +95,6 @@ func isLogCollector(pid int) bool {
 
 func killAll(pids []int) {
 	for _, pid := range pids {
-		_ = syscall.Kill(pid, syscall.SIGKILL) // it may have ended already
+		_ = syscall.Kill(pid, syscall.SIGKILL) // it may have exited already
 	}
 }

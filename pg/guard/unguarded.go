@@ -11,10 +11,9 @@ import (
 // ErrNotRunning is returned when no postmaster runs on the data directory.
 var ErrNotRunning = errors.New("no postmaster runs on the data directory")
 
-// StopUnguarded stops a postmaster that somebody has started without a guard. It returns when
-// all processes of the server have ended. After timeout the shutdown becomes an immediate one
-// and then a kill; zero waits as long as ctx. StopUnguarded also kills processes that a dead
-// postmaster has left.
+// StopUnguarded stops a postmaster that was started without a guard. It returns when all server processes have exited,
+// or with an error when ctx is done. After timeout it escalates to an immediate shutdown and then to a kill; zero means
+// no timeout. It also kills the orphans of a dead postmaster.
 func StopUnguarded(ctx context.Context, dataDir string, mode Mode, timeout time.Duration) error {
 	sig, known := stopSignals[mode]
 	if !known {
@@ -39,9 +38,8 @@ func StopUnguarded(ctx context.Context, dataDir string, mode Mode, timeout time.
 	return KillLeftovers(ctx, dataDir)
 }
 
-// awaitPostmaster waits until a postmaster has ended or timeout has passed. It returns an error
-// only if ctx ends. It checks the process, because the lock file disappears before the
-// postmaster exits.
+// awaitPostmaster waits until a postmaster has exited or timeout has passed. It returns an error only if ctx is done.
+// It checks the process, because the lock file disappears before the postmaster exits.
 func awaitPostmaster(ctx context.Context, dataDir string, pid int, timeout time.Duration) error {
 	limit := time.After(timeout)
 	tick := time.NewTicker(5 * time.Millisecond)
@@ -58,8 +56,8 @@ func awaitPostmaster(ctx context.Context, dataDir string, pid int, timeout time.
 	return nil
 }
 
-// Reload tells a postmaster to reload its configuration files. It signals the postmaster
-// directly, because a request to the guard would take longer than the reload.
+// Reload sends SIGHUP to make a postmaster reload its configuration files. It signals the postmaster directly, because
+// a request to the guard would take longer than the reload. It returns ErrNotRunning if there is no postmaster.
 func Reload(dataDir string) error {
 	pid := Postmaster(dataDir)
 	if pid == 0 {

@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// feedEvery is how often the guard writes to the watchdog. Kernel watchdogs have a time limit
-// of 15 to 60 s by default, and at least one second.
+// feedEvery is the interval between writes to the watchdog. Kernel watchdogs have a timeout of 15 to 60 s by default,
+// and of at least one second.
 const feedEvery = 500 * time.Millisecond
 
 // watchdog is a kernel watchdog (Documentation/watchdog/watchdog-api.rst). Once it is open, the
@@ -46,7 +46,7 @@ func (w *watchdog) feed() {
 	}
 }
 
-// close disarms the watchdog: the driver takes the character V for an intended end.
+// close disarms the watchdog with the "magic close" character V.
 func (w *watchdog) close() {
 	if !w.armed {
 		return

@@ -8,11 +8,12 @@ import (
 	"github.com/ramhq/ram/reconcile/pooling"
 )
 
-// backInterval is the time between two attempts to log in to a server that is away.
+// backInterval is the retry interval for logging in to an unavailable server.
 const backInterval = 100 * time.Millisecond
 
-// noticeReturn has PgBouncer log in again as soon as a server is back that does not answer it. PgBouncer itself does not hear that a port
-// is closed (see sockets.go), and its kernel repeats an attempt after ever longer times, up to 8 s. ctx is that of the process.
+// noticeReturn makes PgBouncer reconnect as soon as an unresponsive server is available again. PgBouncer does not see
+// that a port is closed (see sockets.go), and the kernel retransmits its SYN with a backoff of up to 8 s. ctx is the
+// context of the process.
 func (p *process) noticeReturn(ctx context.Context, load Load) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -44,7 +45,7 @@ func (p *process) noticeReturn(ctx context.Context, load Load) {
 	})
 }
 
-// awaits reports whether PgBouncer still connects clients to this server, and no hold has begun.
+// awaits reports whether PgBouncer still routes clients to server and no hold has begun.
 func (p *process) awaits(server pooling.Server) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -21,32 +21,33 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// bouncer is the child process PgBouncer.
+// bouncer is the PgBouncer child process.
 type bouncer struct {
 	log  zerolog.Logger
 	logs io.Writer // for PgBouncer's own messages
-	// started receives a value when PgBouncer has been started. It holds one at most.
+	// started receives a value when PgBouncer has been started. It has a buffer of one.
 	started chan struct{}
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the following fields
 	child   *exec.Cmd  // nil while PgBouncer does not run
 	problem string     // the latest error that PgBouncer has logged since its start
-	// listens is set when PgBouncer has logged that it listens on a TCP port, and whyNotListen is why it could not on one.
+	// listens is set when PgBouncer has logged that it listens on a TCP port. whyNotListen is its latest failure to
+	// listen.
 	listens      bool
 	whyNotListen string
 }
 
 const (
-	// A PgBouncer that ends soon after its start is started again after a pause, which grows.
+	// A PgBouncer that exits soon after starting is restarted with exponential backoff.
 	restartPause    = 100 * time.Millisecond
 	maxRestartPause = 5 * time.Second
 	soon            = 10 * time.Second
 )
 
-// run starts PgBouncer, and again whenever it has ended, until ctx ends. command returns its command line.
+// run starts PgBouncer and restarts it whenever it exits, until ctx is done. command returns its command line.
 //
-// The kernel kills PgBouncer when the thread ends that has started it. So run keeps its thread. Without its parent, PgBouncer
-// could hold clients for ever.
+// The kernel kills PgBouncer when the thread that started it exits, so run stays locked to its thread. An orphaned
+// PgBouncer could hold clients forever.
 func (b *bouncer) run(ctx context.Context, command func(context.Context) ([]string, error)) {
 	runtime.LockOSThread()
 	if made, err := makeSockets(b.log); err != nil {
@@ -99,8 +100,8 @@ func (b *bouncer) runOnce(ctx context.Context, command func(context.Context) ([]
 	return fmt.Errorf("PgBouncer exited: %w", err)
 }
 
-// kill ends PgBouncer at once, and all connections of its clients with it. Signals that ask it to end mean different things to
-// different versions.
+// kill kills PgBouncer, which closes all client connections. The graceful shutdown signals are not used, because their
+// meaning varies by version.
 func (b *bouncer) kill() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -109,7 +110,7 @@ func (b *bouncer) kill() {
 	}
 }
 
-// restart ends PgBouncer so that run starts it again. Until then its problem is that it starts, and not that it was killed.
+// restart kills PgBouncer so that run starts it again. Until then it is reported as starting rather than killed.
 func (b *bouncer) restart() {
 	b.mu.Lock()
 	b.problem = state.PoolerStarting
@@ -117,10 +118,12 @@ func (b *bouncer) restart() {
 	b.kill()
 }
 
-// ownLogin is what PgBouncer logs each time this process uses its console, which is every second. No setting turns it off.
+// ownLogin is the message that PgBouncer logs whenever this process uses its console, which is every second. It cannot
+// be disabled.
 const ownLogin = "pgbouncer access from unix socket"
 
-// Write takes what PgBouncer logs, and remembers errors. It never fails: PgBouncer has to go on when the disk of its log is full.
+// Write receives PgBouncer's log output and records errors. It never fails, because PgBouncer must keep running when
+// the log's disk is full.
 func (b *bouncer) Write(text []byte) (int, error) {
 	for line := range bytes.Lines(text) {
 		if bytes.Contains(line, []byte(ownLogin)) {
@@ -134,8 +137,8 @@ func (b *bouncer) Write(text []byte) (int, error) {
 	return len(text), nil
 }
 
-// note takes a line of PgBouncer's log. It reports whether PgBouncer has started without its port: it would go on with its Unix socket
-// alone, and never try again.
+// note processes a line of PgBouncer's log. It reports whether PgBouncer has started without its TCP port, in which
+// case it would continue with only its Unix socket and never retry.
 func (b *bouncer) note(line string) (useless bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -172,7 +175,8 @@ func (b *bouncer) running() bool {
 	return pid != 0
 }
 
-// Version asks the program for its version.
+// Version runs a PgBouncer binary with --version. It returns an error if the binary fails or its output is not
+// recognized.
 func Version(ctx context.Context, program string) (pooling.Version, error) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()

@@ -13,10 +13,10 @@ import (
 	"github.com/ramhq/ram/reconcile/pooling"
 )
 
-// consoleTimeout is how long PgBouncer may take to answer a command. It answers at once, unless it hangs.
+// consoleTimeout limits a console command. PgBouncer responds immediately unless it hangs.
 const consoleTimeout = 5 * time.Second
 
-// openConsole connects to PgBouncer's console.
+// openConsole connects to PgBouncer's admin console. See https://www.pgbouncer.org/usage.html.
 func openConsole(ctx context.Context, c pooling.Config) (*pgconn.PgConn, error) {
 	config, err := pgconn.ParseConfig(fmt.Sprintf("host='%s' port=%d user=%s dbname=%s password=unset sslmode=disable",
 		c.Dir, c.Pooler.Port, pooling.ConsoleUser, pooling.ConsoleDatabase))
@@ -52,8 +52,8 @@ func command(ctx context.Context, c pooling.Config, text string) ([]map[string]s
 	return rows, nil
 }
 
-// pause has PgBouncer hold its clients. It returns when no transaction runs any more, or when ctx ends. PgBouncer never answers if
-// clients go on before.
+// pause makes PgBouncer hold its clients. It returns when all transactions have finished or ctx is done. PgBouncer
+// never responds if clients are resumed first.
 func pause(ctx context.Context, c pooling.Config) error {
 	conn, err := openConsole(ctx, c)
 	if err != nil {
@@ -61,19 +61,19 @@ func pause(ctx context.Context, c pooling.Config) error {
 	}
 	defer conn.Conn().Close()
 	defer context.AfterFunc(ctx, func() { conn.Conn().Close() })()
-	// Cancelling the context would send PgBouncer a request to cancel the command, and that ends every hold.
+	// Canceling the context would send PgBouncer a cancel request, which ends every hold.
 	_, err = conn.Exec(context.WithoutCancel(ctx), "PAUSE").ReadAll()
 	return unlessRefused(err)
 }
 
-// resume lets clients go on. It is no error if they were not held, because PgBouncer has been started again.
+// resume resumes clients. It is not an error if they are not held, as after a restart of PgBouncer.
 func resume(ctx context.Context, c pooling.Config) error {
 	_, err := command(ctx, c, "RESUME")
 	return unlessRefused(err)
 }
 
-// unlessRefused returns nil for the errors with which PgBouncer answers PAUSE and RESUME: "already suspended/paused", and "pooler is
-// not paused/suspended".
+// unlessRefused returns nil for PgBouncer's error responses to PAUSE and RESUME: "already suspended/paused" and "pooler
+// is not paused/suspended".
 func unlessRefused(err error) error {
 	var refusal *pgconn.PgError
 	if errors.As(err, &refusal) {
@@ -82,7 +82,6 @@ func unlessRefused(err error) error {
 	return err
 }
 
-// loadOf asks PgBouncer how much it has to do.
 func loadOf(ctx context.Context, c pooling.Config) (Load, error) {
 	pools, err := command(ctx, c, "SHOW POOLS")
 	return sum(pools), err
@@ -104,7 +103,7 @@ func sum(pools []map[string]string) (all Load) {
 		all.LongestWait = max(all.LongestWait, wait)
 		all.loggingIn += number("sv_login")
 		for column := range pool {
-			if strings.HasPrefix(column, "sv_") { // each of them is in one state, and later versions have more states
+			if strings.HasPrefix(column, "sv_") { // each connection is in one state; later versions add states
 				all.Connections += number(column)
 			}
 		}
@@ -112,10 +111,11 @@ func sum(pools []map[string]string) (all Load) {
 	return all
 }
 
-// maxOpen is how many open transactions a process names.
+// maxOpen limits the number of open transactions in a response.
 const maxOpen = 50
 
-// openTransactions returns the transactions that run although clients are held. It is empty if PgBouncer does not say.
+// openTransactions returns the transactions that are still running during a hold. The result is empty if the console
+// fails.
 func (p *process) openTransactions(ctx context.Context) (open []pooling.OpenTransaction) {
 	p.mu.Lock()
 	config := p.settings.Config

@@ -11,39 +11,41 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// hold is the time in which clients wait for a planned change of the primary.
+// hold is a period in which clients wait for a planned change of the primary.
 type hold struct {
-	// idle is closed when no transaction runs any more, and ended when clients go on.
+	// idle is closed when all transactions have finished, and ended when clients are resumed.
 	idle, ended chan struct{}
 	idleOnce    sync.Once
-	// cancel is closed when the change does not take place.
+	// cancel is closed when the change is canceled.
 	cancel     chan struct{}
 	cancelOnce sync.Once
-	asked      time.Time // when a planned change asked for it
+	asked      time.Time // when the hold was requested
 
-	// What follows is guarded by process.mu.
+	// The following fields are guarded by process.mu.
 
 	deadline time.Time
-	// begun is set when the present primary has answered, so that clients can be told to wait, and ending when they are about to go on.
+	// begun is set once the current primary has responded, so that clients can be paused. ending is set when they are
+	// about to be resumed.
 	begun, ending bool
-	// resumed is set if they go on because a change does not take place. Another one may be waiting too.
+	// resumed is set if clients are resumed because a change was canceled. Another change may be waiting for the same
+	// hold.
 	resumed bool
 }
 
-// sessionWait is how long a planned change waits for clients that keep their connection to PostgreSQL until they disconnect. It
-// makes no sense to wait for them, but new clients should be held by then.
+// sessionWait is how long a planned change waits in session pooling mode, where clients keep their server connection
+// until they disconnect. Waiting for them is pointless, but new clients should be held by then.
 const sessionWait = 100 * time.Millisecond
 
 var errNotHeld = errors.New("clients could not be held")
 
-// holdClients lets running transactions end, and has the next ones wait until there is a new primary. It returns true when no
-// transaction runs any more, and false if that takes longer than limit, or if another change has let clients go on. Clients go on after
-// twice that time at the latest, whatever becomes of ramd and of the primary. A repeated call begins that time again. Clients that read
-// at a standby do not have to wait.
+// holdClients lets running transactions finish and holds new ones until there is a new primary. It returns true when
+// all transactions have finished, and false if that takes longer than limit or another change has resumed clients.
+// Clients are resumed after at most twice limit, even if ramd or the primary fails. A repeated call restarts that
+// timeout. Clients that read from a standby are not held.
 func (p *process) holdClients(ctx context.Context, limit time.Duration) (idle bool, err error) {
 	asked, timeout := time.Now(), time.After(limit)
 	p.mu.Lock()
-	for p.hold != nil && p.hold.ending { // clients are about to go on, and have to wait once more
+	for p.hold != nil && p.hold.ending { // clients are about to be resumed and must be held again
 		before := p.hold
 		p.mu.Unlock()
 		select {
@@ -94,7 +96,7 @@ func (p *process) newHold(ctx context.Context, asked time.Time, limit time.Durat
 	return h
 }
 
-// resumeClients ends a hold because the change does not take place.
+// resumeClients ends a hold because the change was canceled.
 func (p *process) resumeClients() {
 	p.mu.Lock()
 	h := p.hold
@@ -130,15 +132,15 @@ func (p *process) keepHold(ctx context.Context, h *hold, limit time.Duration) {
 		h.ending = true
 		p.mu.Unlock()
 		stopPausing()
-		paused.Wait() // after the hold, PAUSE would hold clients for ever
+		paused.Wait() // a PAUSE after the hold would block clients forever
 	} else {
 		p.log.Warn().Str("server", had.Node).Msg("clients are not held, because their server is not the primary, or does not respond to the pooler")
 	}
 	p.endHold(ctx, h, to)
 }
 
-// awaitFirstSight waits until the present primary has said who it is. Without that, it could not be told from the next one. It
-// returns false if that takes longer than limit, or if another server has become the primary.
+// awaitFirstSight waits for a first observation of the current primary, which is needed to distinguish it from the next
+// one. It returns false if that takes longer than limit, or if another server has become the primary.
 func (p *process) awaitFirstSight(h *hold, w *watch, had pooling.Server, limit time.Duration) bool {
 	timeout := time.After(limit)
 	for {
@@ -158,7 +160,7 @@ func (p *process) awaitFirstSight(h *hold, w *watch, had pooling.Server, limit t
 	}
 }
 
-// keepPaused has PgBouncer hold its clients until ctx ends, and so has one that is started meanwhile.
+// keepPaused keeps PgBouncer paused until ctx is done, including across restarts of PgBouncer.
 func (p *process) keepPaused(ctx context.Context, h *hold) {
 	if p.hook != nil {
 		p.keepHeld(ctx, h)
@@ -181,8 +183,8 @@ func (p *process) keepPaused(ctx context.Context, h *hold) {
 	}
 }
 
-// awaitPrimary waits until there is a new primary, the change is given up, or the time is over. It returns the server for the
-// clients.
+// awaitPrimary waits until there is a new primary, the change is canceled, or the hold expires. It returns the server
+// to which clients should be routed.
 func (p *process) awaitPrimary(ctx context.Context, h *hold, w *watch, before pooling.Hold, had pooling.Server) pooling.Server {
 	for {
 		if to, ok := before.NewPrimary(w.sights()); ok {
@@ -207,10 +209,10 @@ func (p *process) awaitPrimary(ctx context.Context, h *hold, w *watch, before po
 	}
 }
 
-// resumeAttempts is how often PgBouncer is asked to let clients go on, before it is started again.
+// resumeAttempts is the number of attempts to resume clients before PgBouncer is restarted.
 const resumeAttempts = 5
 
-// endHold connects clients to a server and lets them go on. A PgBouncer that does not do so is started again.
+// endHold routes clients to a server and resumes them. If that fails, PgBouncer is restarted.
 func (p *process) endHold(ctx context.Context, h *hold, to pooling.Server) {
 	if p.hook != nil {
 		p.endHookHold(ctx, h, to)

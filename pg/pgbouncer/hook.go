@@ -18,26 +18,25 @@ import (
 )
 
 const (
-	// resumeLimit is how long the operator's command may take that lets clients go on.
+	// resumeLimit is the timeout of the operator's resume command.
 	resumeLimit = 10 * time.Second
 	// holdLimit is longer than any hold.
 	holdLimit = time.Hour
-	// resumePause is the time between two attempts if the command fails.
+	// resumePause is the retry interval of a failed resume command.
 	resumePause = 5 * time.Second
 )
 
-// hook runs the operator's commands, which hold the clients of poolers that ramd does not run.
+// hook runs the operator's commands that hold the clients of external poolers.
 type hook struct {
 	node    string // the name of this node
 	log     zerolog.Logger
-	running sync.Mutex // held while a command runs, so that they keep their order
+	running sync.Mutex // serializes the commands
 
-	mu sync.Mutex // guards what follows
-	// holdProblem and resumeProblem are why the latest commands have failed; nil if they have not.
+	mu sync.Mutex // guards the following fields
+	// holdProblem and resumeProblem are the errors of the latest commands, or nil.
 	holdProblem, resumeProblem error
 }
 
-// commandError is why a command has failed.
 type commandError struct {
 	command string // hold or resume
 	at      time.Time
@@ -49,7 +48,7 @@ func (e *commandError) Error() string {
 	return fmt.Sprintf("the %s command failed at %s: %v", e.command, e.at.UTC().Format(time.RFC3339), e.err)
 }
 
-// keepHeld is keepPaused for the operator's poolers. If their command fails, clients go on.
+// keepHeld is the equivalent of keepPaused for external poolers. If the command fails, clients are resumed.
 func (p *process) keepHeld(ctx context.Context, h *hold) {
 	p.mu.Lock()
 	command, primary := p.settings.Hook.Hold, p.target
@@ -61,7 +60,7 @@ func (p *process) keepHeld(ctx context.Context, h *hold) {
 	case ctx.Err() != nil:
 		err = errors.New("the hold command was still running when clients had to be resumed")
 	}
-	if !ended(h.cancel) { // otherwise it was only ended, perhaps because a transaction takes too long
+	if !ended(h.cancel) { // otherwise it was canceled, perhaps because of a long transaction
 		p.hook.noteHold(err)
 	}
 	if err != nil {
@@ -78,10 +77,12 @@ func ended(c <-chan struct{}) bool {
 	}
 }
 
-// hookAttempts is how often the command is run at the end of a hold. After that, it is run as after a failover.
+// hookAttempts is the number of attempts of the resume command at the end of a hold. Later attempts are made as after a
+// failover.
 const hookAttempts = 3
 
-// endHookHold is endHold for the operator's poolers. It goes on when this process is told to end, because nobody else would let clients go on.
+// endHookHold is the equivalent of endHold for external poolers. It continues even if this process is shutting down,
+// because nothing else would resume the clients.
 func (p *process) endHookHold(ctx context.Context, h *hold, to pooling.Server) {
 	var err error
 	for range hookAttempts {
@@ -98,7 +99,7 @@ func (p *process) endHookHold(ctx context.Context, h *hold, to pooling.Server) {
 	p.follow(ctx)
 }
 
-// resumeAt connects clients of the operator's poolers to a server and lets them go on.
+// resumeAt routes the clients of external poolers to a server and resumes them.
 func (p *process) resumeAt(ctx context.Context, to pooling.Server) error {
 	p.mu.Lock()
 	command := p.settings.Hook.Resume
@@ -110,7 +111,7 @@ func (p *process) resumeAt(ctx context.Context, to pooling.Server) error {
 	return err
 }
 
-// resumeAtPrimary is connectTo for the operator's poolers.
+// resumeAtPrimary is the equivalent of connectTo for external poolers.
 func (p *process) resumeAtPrimary(ctx context.Context, to pooling.Server) error {
 	if err := p.resumeAt(ctx, to); err != nil {
 		clock.Sleep(ctx, resumePause)
@@ -125,7 +126,7 @@ func (p *process) resumeAtPrimary(ctx context.Context, to pooling.Server) error 
 	return nil
 }
 
-// run runs a command with the present primary, or the next one.
+// run runs a command, passing the current or next primary in its environment.
 func (h *hook) run(ctx context.Context, what string, command program.Line, limit time.Duration, primary pooling.Server) error {
 	h.running.Lock()
 	defer h.running.Unlock()
@@ -148,8 +149,8 @@ func (h *hook) noteHold(err error) {
 	h.holdProblem = err
 }
 
-// noteResume keeps the time of the first failure while the reason is the same. The command is run until it works, and people would be
-// told of each attempt otherwise.
+// noteResume keeps the time of the first failure while the error stays the same. The command is retried until it
+// succeeds, and each attempt would otherwise cause a notification.
 func (h *hook) noteResume(err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -160,7 +161,7 @@ func (h *hook) noteResume(err error) {
 	h.resumeProblem = err
 }
 
-// problem says what is wrong with the commands; empty if nothing is.
+// problem returns the latest error of the commands, or an empty string.
 func (h *hook) problem() string {
 	h.mu.Lock()
 	defer h.mu.Unlock()

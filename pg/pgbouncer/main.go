@@ -20,8 +20,8 @@ import (
 	"github.com/ramhq/ram/pg/flock"
 )
 
-// Main runs PgBouncer and returns the exit code of the process. It reads its Settings from in, as Node writes them, and
-// writes one line to out when it answers requests, or cannot. It runs as PostgreSQL's system user.
+// Main supervises PgBouncer and returns the exit code of the process. It reads its Settings as JSON from in, and writes
+// one line to out when it is ready for requests or has failed to start. It runs as PostgreSQL's system user.
 func Main(in io.Reader, out, logs io.Writer) int {
 	log := zerolog.New(logs).With().Timestamp().Int("pooler", os.Getpid()).Logger()
 	err := run(in, out, logs, log)
@@ -74,7 +74,7 @@ func run(in io.Reader, out, logs io.Writer, log zerolog.Logger) error {
 	<-ctx.Done()
 	work.Wait()
 	p.close()
-	time.Sleep(10 * time.Millisecond) // for the answer to opStop
+	time.Sleep(10 * time.Millisecond) // let the response to opStop be sent
 	return nil
 }
 
@@ -89,7 +89,7 @@ func raiseFileLimit() {
 
 var errBusy = errors.New("another process runs PgBouncer in this directory")
 
-// lockDir takes the lock that only one process of a directory can hold. It ends with the process.
+// lockDir takes the lock that allows only one supervisor per directory. It is released when the process exits.
 func lockDir(dir string) (*os.File, error) {
 	lock, err := os.OpenFile(filepath.Join(dir, "pooler.lock"), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
@@ -102,7 +102,7 @@ func lockDir(dir string) (*os.File, error) {
 	return lock, nil
 }
 
-// listen opens the socket, in place of the one that a killed process has left. The caller holds the lock of the directory.
+// listen opens the socket, replacing a stale one. The caller holds the lock of the directory.
 func listen(path string) (net.Listener, error) {
 	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
@@ -110,7 +110,7 @@ func listen(path string) (net.Listener, error) {
 	return net.Listen("unix", path)
 }
 
-// serve answers one request on each connection until the listener is closed.
+// serve handles one request per connection until the listener is closed.
 func serve(ctx context.Context, listener net.Listener, answerTo func(request) Response) {
 	for {
 		conn, err := listener.Accept()
@@ -137,7 +137,7 @@ func serve(ctx context.Context, listener net.Listener, answerTo func(request) Re
 	}
 }
 
-// writeLine ignores errors: the reader may have ended.
+// writeLine ignores errors, because the reader may have exited.
 func writeLine(w io.Writer, v any) {
 	if line, err := json.Marshal(v); err == nil {
 		_, _ = w.Write(append(line, '\n'))

@@ -24,22 +24,22 @@ type process struct {
 	hook    *hook    // nil if ramd runs the pooler
 	log     zerolog.Logger
 
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards the following fields
 	settings Settings
 	version  pooling.Version
 	// target is the server to which PgBouncer connects its clients.
 	target pooling.Server
-	// certificate identifies the files with the certificate that PgBouncer has read.
+	// certificate identifies the version of the certificate files that PgBouncer has loaded.
 	certificate string
-	// outdated is set while PgBouncer has yet to load its files, or the operator's poolers have yet to be told of target. restart is set
-	// while PgBouncer has to be started again for that.
+	// outdated is set until PgBouncer has reloaded its files, or external poolers have been notified of target. restart
+	// is set if PgBouncer must be restarted to load them.
 	outdated, restart bool
 	hold              *hold // nil while clients are not held
-	// stopFollowing ends the goroutine that waits for another primary, as awaited says; nil if there is none.
+	// stopFollowing stops the goroutine that waits for the primary in awaited; nil if there is none.
 	stopFollowing context.CancelFunc
 	awaited       awaited
-	// watched are the settings with which that goroutine looks for a standby instead, and progress is what it has learnt
-	// of the servers.
+	// watched are the settings with which that goroutine selects a standby instead, and progress is the servers'
+	// progress that it has observed.
 	watched  Settings
 	progress pooling.Progress
 	// awaitsReturn is set while noticeReturn waits for a server.
@@ -47,7 +47,7 @@ type process struct {
 	background   sync.WaitGroup
 }
 
-// awaited is another primary to which clients are to be connected, and how the process asks it whether it accepts writes.
+// awaited is a new primary to which clients will be routed, with the parameters for checking that it accepts writes.
 type awaited struct {
 	server   pooling.Server
 	config   pooling.Config
@@ -58,7 +58,7 @@ func newProcess(s Settings, logs io.Writer, log zerolog.Logger) *process {
 	p := &process{bouncer: &bouncer{log: log, logs: logs, started: make(chan struct{}, 1)}, log: log, settings: s}
 	if s.Hook != nil {
 		p.hook = &hook{node: s.Node, log: log}
-		p.outdated = true // a process before this one may have left clients waiting
+		p.outdated = true // a previous process may have left clients held
 	}
 	p.target, _ = s.server(s.Primary)
 	if p.target == (pooling.Server{}) && len(s.Servers) > 0 {
@@ -76,7 +76,8 @@ func (p *process) close() {
 	p.background.Wait()
 }
 
-// commandLine writes the files of PgBouncer and returns its command line. The program may have been upgraded.
+// commandLine writes PgBouncer's files and returns its command line. It checks the version again, because the binary
+// may have been upgraded.
 func (p *process) commandLine(ctx context.Context) ([]string, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -92,8 +93,8 @@ func (p *process) commandLine(ctx context.Context) ([]string, error) {
 	return []string{p.settings.Program, p.settings.Config.File()}, nil
 }
 
-// writeFiles writes PgBouncer's configuration for the present settings and target. The caller holds mu. Nobody needs these files after a
-// crash of the host, and clients may wait for them, so it does not wait for the disk.
+// writeFiles writes PgBouncer's configuration for the current settings and target. The caller holds mu. The files are
+// not synced to disk: they are not needed after a host crash, and clients may be waiting.
 func (p *process) writeFiles() error {
 	p.certificate = identify(p.settings.Config)
 	c := p.settings.Config
@@ -108,7 +109,7 @@ func replaceFile(path, text string) error {
 	return os.Rename(written, path)
 }
 
-// identify returns a text that changes when somebody replaces a file that PgBouncer reads.
+// identify returns a fingerprint that changes when a TLS file that PgBouncer reads is replaced.
 func identify(c pooling.Config) (text string) {
 	for _, path := range []string{c.Certificate, c.Key, c.Authorities} {
 		if info, err := os.Stat(path); err == nil {
@@ -118,7 +119,7 @@ func identify(c pooling.Config) (text string) {
 	return text
 }
 
-// answer carries out a request of ramd's.
+// answer executes a request from ramd.
 func (p *process) answer(ctx context.Context, r request) (a Response) {
 	var err error
 	switch {
@@ -166,13 +167,14 @@ func (p *process) status(ctx context.Context) Status {
 	return s
 }
 
-// apply takes over new settings, and those that PgBouncer could not load the last time. It is started again only if it cannot load them.
+// apply applies new settings, and retries any that PgBouncer failed to load. PgBouncer is restarted only if it cannot
+// reload them.
 func (p *process) apply(ctx context.Context, s Settings) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	before := p.settings
 	if (s.Hook != nil) != (p.hook != nil) {
-		return nil // the status says so, and another process is started
+		return nil // ramd sees the mismatch in the status and starts a new process
 	}
 	p.settings = s
 	if p.hook != nil {
@@ -194,7 +196,7 @@ func (p *process) apply(ctx context.Context, s Settings) error {
 	switch {
 	case !p.bouncer.running(): // it reads its files when it starts
 		if startsAnew {
-			p.bouncer.restart() // why it did not start with the former settings says nothing any more
+			p.bouncer.restart() // clear the startup error of the previous settings
 		}
 		return nil
 	case p.restart:
@@ -210,7 +212,7 @@ func (p *process) apply(ctx context.Context, s Settings) error {
 	return nil
 }
 
-// load writes PgBouncer's files for the present settings and target, and has it read them. The caller holds mu.
+// load writes PgBouncer's files for the current settings and target, and reloads it. The caller holds mu.
 func (p *process) load(ctx context.Context) error {
 	err := p.writeFiles()
 	if err == nil && p.bouncer.running() {
@@ -220,7 +222,7 @@ func (p *process) load(ctx context.Context) error {
 	return err
 }
 
-// follow connects clients to another server when that is time. The caller holds mu.
+// follow starts or updates the goroutine that reroutes clients when their server should change. The caller holds mu.
 func (p *process) follow(ctx context.Context) {
 	if p.settings.Config.Reads {
 		p.followStandbys(ctx)
@@ -229,13 +231,13 @@ func (p *process) follow(ctx context.Context) {
 	}
 }
 
-// followPrimary connects clients to the primary of the record as soon as it accepts writes. The caller holds mu.
+// followPrimary routes clients to the primary in the cluster state as soon as it accepts writes. The caller holds mu.
 func (p *process) followPrimary(ctx context.Context) {
 	to, ok := p.settings.server(p.settings.Primary)
 	next := awaited{to, p.settings.Config, p.settings.Password}
 	if p.stopFollowing != nil {
 		if ok && !p.leadsTo(to) && next == p.awaited {
-			return // settings come every second, and a login at a busy server may take longer
+			return // settings arrive every second; a login to a busy server may take longer
 		}
 		p.stopFollowing()
 		p.stopFollowing = nil
@@ -266,14 +268,14 @@ func (p *process) followPrimary(ctx context.Context) {
 	})
 }
 
-// leadsTo reports whether clients are connected to a server already.
+// leadsTo reports whether clients are already routed to a server.
 func (p *process) leadsTo(to pooling.Server) bool {
 	return to == p.target && (p.hook == nil || !p.outdated)
 }
 
 var errHeld = errors.New("clients are held for a planned change")
 
-// connectTo has PgBouncer connect its clients to another server from now on.
+// connectTo routes clients to another server. It returns errHeld during a hold.
 func (p *process) connectTo(ctx context.Context, to pooling.Server) error {
 	if p.hook != nil {
 		return p.resumeAtPrimary(ctx, to)

@@ -13,22 +13,23 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Settings are what the process needs to know.
+// Settings is the configuration of the supervisor.
 type Settings struct {
 	// Program is the path of pgbouncer.
 	Program string `json:"program"`
-	// Hook has the commands for poolers that ramd does not run. There is no PgBouncer then, and Config says only how to ask servers.
+	// Hook holds the commands for external poolers. If it is set, no PgBouncer runs, and Config is used only for
+	// polling the servers.
 	Hook *spec.PoolerHook `json:"hook,omitempty"`
-	// Node is the name of this node, which a hook is told.
+	// Node is the name of this node, which is passed to the hook.
 	Node   string         `json:"node,omitempty"`
 	Config pooling.Config `json:"config"`
 	// Servers are all PostgreSQL servers of the cluster.
 	Servers []pooling.Server `json:"servers"`
 	// Primary is the node of the primary. It is empty while there is none.
 	Primary string `json:"primary,omitempty"`
-	// Readers says where clients read, if Config has Reads.
+	// Readers selects the server for clients if Config.Reads is set.
 	Readers pooling.Readers `json:"readers,omitzero"`
-	// Password is that of pooling.LoginRole.
+	// Password is the password of pooling.LoginRole.
 	Password string `json:"password"`
 }
 
@@ -46,13 +47,13 @@ func SocketPath(dir string) string { return filepath.Join(dir, "pooler.sock") }
 
 // Status is the state of PgBouncer.
 type Status struct {
-	// Version is that of PgBouncer; empty while it does not run.
+	// Version is PgBouncer's version; empty while it is not running.
 	Version string `json:"version,omitempty"`
 	// PID is the process ID of PgBouncer; zero while it does not run.
 	PID int `json:"pid,omitempty"`
-	// Hook is set if the process runs commands of the operator's, and no PgBouncer.
+	// Hook is set if the supervisor runs the operator's commands instead of PgBouncer.
 	Hook bool `json:"hook,omitempty"`
-	// Problem says why PgBouncer does not run, or why these commands fail; empty if all is well.
+	// Problem is the reason why PgBouncer is not running or the commands fail; empty if there is no problem.
 	Problem string `json:"problem,omitempty"`
 	// Server is the node to which clients are connected.
 	Server string `json:"server,omitempty"`
@@ -61,25 +62,25 @@ type Status struct {
 	Load
 }
 
-// Load is how much PgBouncer has to do.
+// Load holds PgBouncer's client and connection counts.
 type Load struct {
-	// Clients is the number of connected clients, and Waiting how many of them wait for a connection to PostgreSQL. LongestWait is how
-	// long the first of these has waited.
+	// Clients is the number of connected clients, and Waiting the number of those that are waiting for a server
+	// connection. LongestWait is the age of the oldest wait.
 	Clients     int           `json:"clients,omitempty"`
 	Waiting     int           `json:"waiting,omitempty"`
 	LongestWait time.Duration `json:"longest_wait_ns,omitempty"`
 	// Connections is the number of connections to PostgreSQL.
 	Connections int `json:"connections,omitempty"`
-	// loggingIn is how many of them PgBouncer has yet to log in to.
+	// loggingIn is the number of those that are still logging in.
 	loggingIn int
 }
 
-// request is one line that ramd writes to the socket. The process answers with one line, and closes the connection. An
-// operation that it does not know is an error, and unknown fields are ignored: ramd may be newer than the process.
+// request is one line that ramd writes to the socket. The supervisor responds with one line and closes the connection.
+// ramd may be newer than the supervisor: an unknown operation is an error, and unknown fields are ignored.
 type request struct {
 	Op       string    `json:"op"`
 	Settings *Settings `json:"settings,omitempty"`
-	// HoldNS is how long running transactions may take to end, for opHold.
+	// HoldNS is the argument of opHold: the time that running transactions have to finish.
 	HoldNS time.Duration `json:"hold_ns,omitempty"`
 }
 
@@ -94,14 +95,15 @@ const (
 // Response is the supervisor's reply to a request.
 type Response struct {
 	Status Status `json:"status"`
-	// Idle is the answer to opHold: whether no transaction runs any more.
+	// Idle is the result of opHold: whether all transactions have finished.
 	Idle bool `json:"idle,omitempty"`
-	// Open are transactions that still run, if Idle is false. There may be more.
+	// Open lists transactions that are still running if Idle is false. The list may be truncated.
 	Open  []pooling.OpenTransaction `json:"open,omitempty"`
 	Error string                    `json:"error,omitempty"`
 }
 
-// MaxResponse is how many bytes an answer may have. PostgreSQL's user could put a process of its own in the place of this one.
+// MaxResponse limits the size of a response in bytes. The peer is not trusted, because PostgreSQL's user could replace
+// the supervisor with a process of its own.
 const MaxResponse = 64 << 10
 
 // call sends a request to the process that uses a directory.

@@ -7,10 +7,10 @@ import (
 	"time"
 )
 
-// followStandbys asks all servers all the time, and connects clients to the one at which they are to read. The caller holds mu.
+// followStandbys polls all servers continuously and routes clients to the one selected for reads. The caller holds mu.
 func (p *process) followStandbys(ctx context.Context) {
 	settings := p.settings
-	settings.Primary = "" // the servers say who it is
+	settings.Primary = "" // determined by polling
 	if p.stopFollowing != nil {
 		if reflect.DeepEqual(settings, p.watched) {
 			return
@@ -25,7 +25,7 @@ func (p *process) followStandbys(ctx context.Context) {
 		w.start(ctx, settings, settings.Servers)
 		defer w.close()
 		for ctx.Err() == nil {
-			_ = w.lead(ctx) // it is tried again after the next answer
+			_ = w.lead(ctx) // retried after the next response
 			select {
 			case <-ctx.Done():
 			case <-w.changed:
@@ -37,7 +37,7 @@ func (p *process) followStandbys(ctx context.Context) {
 
 var errNotAsked = errors.New("not all servers have been polled yet")
 
-// leadReaders connects clients to the server at which they are to read, as the answers say.
+// leadReaders routes clients to the server selected for reads, based on the latest observations.
 func (p *process) leadReaders(ctx context.Context, s Settings, answers *watch) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()

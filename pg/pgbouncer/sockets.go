@@ -10,29 +10,31 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// When a server refuses a connection, as the port of a crashed primary does, PgBouncer turns away every client that begins a
-// transaction, until it has logged in somewhere. When it gets no answer, as from a lost host, clients wait. So the process that runs
-// PgBouncer makes its TCP sockets, and these ignore refusals. See DESIGN.md.
+// When a server refuses a connection, as the port of a crashed primary does, PgBouncer rejects every client that begins
+// a transaction until a login succeeds. When it gets no response, as from a lost host, clients wait. The supervisor
+// therefore creates PgBouncer's TCP sockets itself, with a filter that ignores refusals. See DESIGN.md.
 
-// sockets makes the TCP sockets of the programs that a thread starts.
+// sockets creates the TCP sockets of the child processes that a thread starts.
 type sockets struct {
-	// calls is readable while the kernel keeps such a program waiting for a socket. It refers to a seccomp filter.
+	// calls is the seccomp notification descriptor. It is readable while a child is blocked in socket(2).
 	calls *os.File
 	log   zerolog.Logger
 }
 
-// refusalsAreHeard is logged where the host does not allow this.
+// refusalsAreHeard is logged if the host does not allow the filter.
 const refusalsAreHeard = "could not filter PgBouncer's sockets: if PostgreSQL crashes, clients are rejected until there is a primary again"
 
-// architectures has the kernel's numbers of the processors that ramd is built for.
+// architectures maps each supported GOARCH to the kernel's audit architecture.
 var architectures = map[string]uint32{"amd64": unix.AUDIT_ARCH_X86_64, "arm64": unix.AUDIT_ARCH_AARCH64}
 
 // socketType masks the type of a socket in an argument that also has flags.
 const socketType = 0xf
 
-// makeSockets has the kernel ask for each TCP socket of the programs that this thread starts from now on. The caller has locked its
-// goroutine to the thread, calls serve before it starts one, and close when all of them have ended. The thread itself can have no TCP
-// sockets any more.
+// makeSockets intercepts the creation of TCP sockets in all child processes that this thread starts from now on. The
+// caller must have locked its goroutine to the thread, and must call serve before starting a child and close after all
+// have exited. The thread itself can no longer create TCP sockets.
+//
+// See https://man7.org/linux/man-pages/man2/seccomp_unotify.2.html.
 func makeSockets(log zerolog.Logger) (*sockets, error) {
 	const (
 		atNumber, atArchitecture, atArguments, argumentSize = 0, 4, 16, 8 // in struct seccomp_data
@@ -55,14 +57,15 @@ func makeSockets(log zerolog.Logger) (*sockets, error) {
 		{Code: end, K: unix.SECCOMP_RET_USER_NOTIF},
 		{Code: end, K: unix.SECCOMP_RET_ALLOW},
 	}
-	// The programs do not need the capability with which this process filters packets.
+	// The children do not need the capability with which this process filters packets.
 	if err := unix.Prctl(unix.PR_CAP_AMBIENT, unix.PR_CAP_AMBIENT_CLEAR_ALL, 0, 0, 0); err != nil {
 		return nil, err
 	}
-	if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil { // or the kernel accepts no filter
+	if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil { // required for a seccomp filter
 		return nil, err
 	}
-	// TSYNC_ESRCH has no effect here. Linux before 5.7 refuses it, and could not let a call go on, as answer has to if it fails.
+	// TSYNC_ESRCH has no effect here, except that Linux before 5.7 rejects it. Such kernels could not let a call
+	// continue, which is the fallback of systemCall.respond.
 	const flags = unix.SECCOMP_FILTER_FLAG_NEW_LISTENER | unix.SECCOMP_FILTER_FLAG_SPEC_ALLOW | unix.SECCOMP_FILTER_FLAG_TSYNC_ESRCH
 	listener, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, flags,
 		uintptr(unsafe.Pointer(&unix.SockFprog{Len: uint16(len(program)), Filter: &program[0]})))
@@ -101,7 +104,7 @@ type (
 // ioctlAddFile is SECCOMP_IOCTL_NOTIF_ADDFD.
 const ioctlAddFile = 0x40182103
 
-// serve makes sockets until close is called.
+// serve creates sockets until close is called.
 func (s *sockets) serve() {
 	calls, err := s.calls.SyscallConn()
 	explained := false
@@ -115,7 +118,7 @@ func (s *sockets) serve() {
 			_, received = ioctl(listener, unix.SECCOMP_IOCTL_NOTIF_RECV, unsafe.Pointer(&call))
 			return true
 		})
-		if err != nil || received != 0 { // the program that called may have ended
+		if err != nil || received != 0 { // the calling process may have exited
 			continue
 		}
 		var failed error
@@ -129,7 +132,8 @@ func (s *sockets) serve() {
 
 func (s *sockets) close() { _ = s.calls.Close() }
 
-// answer gives the program that has called socket(2) a socket that ignores refusals. If that fails, the program gets its own.
+// answer gives the caller of socket(2) a socket that ignores refusals. If that fails, the system call continues
+// normally.
 func (c systemCall) answer(listener uintptr) error {
 	result := callResult{id: c.id}
 	number, err := c.addSocket(listener)
@@ -139,14 +143,14 @@ func (c systemCall) answer(listener uintptr) error {
 		result.flags = unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE
 	}
 	_, errno := ioctl(listener, unix.SECCOMP_IOCTL_NOTIF_SEND, unsafe.Pointer(&result))
-	if errno == unix.ENOENT { // the program has ended
+	if errno == unix.ENOENT { // the process has exited
 		return nil
 	}
 	return err
 }
 
-// addSocket returns the number of the socket in the program. SECCOMP_ADDFD_FLAG_SEND would answer the call at the same time, but a signal to
-// ramd at that moment can make the program believe that it has got the socket 0.
+// addSocket installs a socket in the calling process and returns its descriptor there. SECCOMP_ADDFD_FLAG_SEND would
+// complete the call at the same time, but a signal to ramd at that moment can make the call return descriptor 0.
 func (c systemCall) addSocket(listener uintptr) (number uintptr, err error) {
 	socket, err := unix.Socket(int(c.arguments[0]), int(c.arguments[1])|unix.SOCK_CLOEXEC, int(c.arguments[2]))
 	if err != nil {
@@ -173,8 +177,9 @@ func ioctl(file uintptr, request uint, argument unsafe.Pointer) (result uintptr,
 	}
 }
 
-// ignoreRefusals makes the kernel drop the packet by which a host says that nobody listens on a port. The kernel then tries again after a
-// second, and so on. Only this packet has the flags RST and ACK and the sequence number 0: see RFC 9293, section 3.10.7.1.
+// ignoreRefusals makes the kernel drop the reset that a host sends for a closed port, so that the SYN is retransmitted
+// with backoff, starting after a second. Only this packet has the flags RST and ACK and sequence number 0; see
+// https://www.rfc-editor.org/rfc/rfc9293#section-3.10.7.1.
 func ignoreRefusals(socket int) error {
 	const (
 		atSequence, atFlags = 4, 13 // in the TCP header, where the filter begins to read
@@ -196,8 +201,8 @@ func ignoreRefusals(socket int) error {
 	return unix.SetsockoptSockFprog(socket, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(program)), Filter: &program[0]})
 }
 
-// FilterCapability returns the capability that Linux wants of who filters the packets of a TCP socket, if this process has it. Older
-// versions want none.
+// FilterCapability returns the capability that Linux requires for attaching a filter to a TCP socket, or nil if this
+// process lacks it. Older kernels require none.
 func FilterCapability() []uintptr {
 	header, sets := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, [2]unix.CapUserData{}
 	if err := unix.Capget(&header, &sets[0]); err != nil || sets[0].Permitted&(1<<unix.CAP_NET_ADMIN) == 0 {

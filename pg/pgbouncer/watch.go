@@ -19,47 +19,48 @@ import (
 )
 
 const (
-	// lookEvery is the time between two questions to a server while clients wait.
+	// lookEvery is the polling interval while clients wait.
 	lookEvery = 10 * time.Millisecond
-	// A server that has not answered for this long is asked every second only: it may have no connections left.
+	// A server that has not responded for this long is polled only once per second: it may have run out of connections.
 	unansweredFor = 5 * time.Second
-	// answerLimit is how long a server may take to answer. Each server is asked apart from the others.
+	// answerLimit is the timeout of a login or query. Each server is polled independently.
 	answerLimit = 2 * time.Second
 )
 
-// pace is how often a watch asks a server, and how long it waits after a session has ended before it begins another.
+// pace holds the polling interval of a watch, and its delay before reconnecting.
 type pace struct{ ask, reconnect time.Duration }
 
 var (
-	// A server that shuts down starts a process and shakes hands by TLS for each login that it refuses, while everybody waits for its end.
+	// Reconnect slowly: a server that is shutting down forks a process and performs a TLS handshake for each login that
+	// it rejects, which delays the shutdown.
 	whileClientsWait = pace{lookEvery, 50 * time.Millisecond}
 	forReaders       = pace{500 * time.Millisecond, time.Second}
 )
 
-// stayAway is how long readers do not return to a server that has ended a session and lets poolers begin another one. It is about to
-// stop. See instance.Clients.SendReadersAway, which may wait for almost as long.
+// stayAway is how long readers avoid a server that has terminated the pooler's session but accepts a new one. Such a
+// server is about to stop. See instance.Clients.SendReadersAway, which may wait almost as long.
 const stayAway = 3 * time.Second
 
-// sightQuery needs no rights. The name of a WAL file begins with the timeline.
+// sightQuery needs no privileges. The name of a WAL file begins with the timeline.
 const sightQuery = `SELECT NOT pg_is_in_recovery(), (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint,
   CASE WHEN pg_is_in_recovery() THEN '0' ELSE left(pg_walfile_name(pg_current_wal_lsn()), 8) END,
   CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_lsn() END`
 
-// watch asks servers all the time whether they are primaries.
+// watch polls servers continuously for their role and position.
 type watch struct {
 	pace   pace
 	cancel context.CancelFunc
 	loops  sync.WaitGroup
-	// changed receives a value when a server has said something new. It holds one at most.
+	// changed receives a value when an observation has changed. It has a buffer of one.
 	changed chan struct{}
-	// lead connects readers to the server at which they are to read, after another one has ended its session. Nil does nothing.
+	// lead reroutes readers after a server has terminated the session. It may be nil.
 	lead func(context.Context) error
 
 	mu   sync.Mutex
-	seen map[string]pooling.Sight // by node; only servers that were asked already
+	seen map[string]pooling.Sight // by node; only servers that have been polled
 }
 
-// watchServers begins to ask each server, and asks again after some time. The caller closes the watch.
+// watchServers starts polling each server. The caller must close the watch.
 func watchServers(ctx context.Context, s Settings, pace pace, servers ...pooling.Server) *watch {
 	w := newWatch(pace)
 	w.start(ctx, s, servers)
@@ -82,14 +83,14 @@ func (w *watch) close() {
 	w.loops.Wait()
 }
 
-// sights returns what is known of the servers that were asked already.
+// sights returns the latest observations of the servers that have been polled.
 func (w *watch) sights() []pooling.Sight {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return slices.Collect(maps.Values(w.seen))
 }
 
-// sight returns what a server said last. It is empty before the first answer.
+// sight returns the latest observation of a server, or the zero value before the first one.
 func (w *watch) sight(node string) pooling.Sight {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -113,11 +114,11 @@ func (w *watch) set(s pooling.Sight) {
 
 func (w *watch) ask(ctx context.Context, s Settings, server pooling.Server) {
 	answered := time.Now()
-	left := false // whether readers have just left the server because it has ended the session
+	left := false // readers have just left the server because it closed the session
 	for ctx.Err() == nil {
 		conn, err := s.connect(ctx, server)
 		if left && err == nil {
-			err = w.pause(ctx, conn, stayAway) // the server sees this session, and may stop
+			err = w.pause(ctx, conn, stayAway) // the server sees this session and may then stop
 			left = err != nil
 		}
 		for err == nil {
@@ -129,7 +130,7 @@ func (w *watch) ask(ctx context.Context, s Settings, server pooling.Server) {
 			}
 		}
 		if conn != nil {
-			_ = conn.Conn().Close() // without a farewell, for which a lost host would have to answer
+			_ = conn.Conn().Close() // skip the Terminate message, which could block on a lost host
 		}
 		if ctx.Err() != nil {
 			return
@@ -148,11 +149,11 @@ func (w *watch) ask(ctx context.Context, s Settings, server pooling.Server) {
 
 var errSessionEnded = errors.New("the server closed the session")
 
-// pause waits before the server is asked. It returns early with an error when the server ends the session.
+// pause waits until the next poll. It returns early with an error if the server closes the session.
 func (w *watch) pause(ctx context.Context, conn *pgconn.PgConn, d time.Duration) error {
 	limited, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
-	_ = conn.WaitForNotification(limited) // there is none, and the time is over
+	_ = conn.WaitForNotification(limited) // none is expected; this times out
 	if conn.IsClosed() {
 		return errSessionEnded
 	}
@@ -173,8 +174,8 @@ func (s Settings) connect(ctx context.Context, server pooling.Server) (*pgconn.P
 		return nil, err
 	}
 	config.Password, config.RequireAuth = s.Password, pg.SCRAM
-	// Up to PostgreSQL 14 everybody may create operators in the schema public. They would run with the rights of this role, to
-	// which the server tells how all others prove their passwords.
+	// Up to PostgreSQL 14, any role may create operators in schema public. They would run with the privileges of this
+	// role, which can read the password verifiers of other roles.
 	config.RuntimeParams["search_path"] = "pg_catalog"
 	return pgconn.ConnectConfig(ctx, config)
 }

@@ -1,5 +1,4 @@
-// Package pgraft has the files of the PostgreSQL extension pgraft, whose functions ask ramd's SQL console, and puts them where
-// a server finds them.
+// Package pgraft embeds and installs the PostgreSQL extension pgraft, whose functions query ramd's SQL console.
 package pgraft
 
 import (
@@ -20,9 +19,10 @@ import (
 //go:embed pgraft.control pgraft--*.sql
 var files embed.FS
 
-// Install writes the extension's files into an installation of PostgreSQL, unless they are there already: the packages of ram
-// bring them along. Until version 17, PostgreSQL looks for extensions in this one directory only. Nothing but the two files
-// is touched, and a file that is the same is left alone.
+// Install writes the extension's files into a PostgreSQL installation, unless identical files exist, as when ram's
+// packages have installed them. Up to version 17, PostgreSQL searches only this directory for extensions. No other
+// files are modified. It returns an error if the directory cannot be found or written, or if PostgreSQL's system user
+// could redirect the path.
 func Install(ctx context.Context, postgres program.Runner) error {
 	dir, err := directory(ctx, postgres)
 	if err != nil {
@@ -51,8 +51,8 @@ func Install(ctx context.Context, postgres program.Runner) error {
 	return nil
 }
 
-// directory returns the directory in which an installation has its extensions. Only initdb is there on every distribution to
-// tell it.
+// directory returns the extension directory of an installation. It uses initdb, the only program that reports it on
+// every distribution.
 func directory(ctx context.Context, postgres program.Runner) (string, error) {
 	share := ""
 	err := postgres.Run(ctx, program.Command{Program: "initdb", Args: []string{"--show", "--pgdata", "/nonexistent"}, Line: func(line string) bool {

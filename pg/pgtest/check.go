@@ -25,8 +25,8 @@ func HasGeneration(dir string, generation uint64) bool {
 	return err == nil && marked && m.Generation == generation && versionErr == nil
 }
 
-// NoLeftovers checks that nothing is beside the data directory, that no password file is left,
-// and that all files belong to PostgreSQL's user alone.
+// NoLeftovers checks that the data directory has no leftover siblings, that no password file remains, and that all
+// files are private to PostgreSQL's user.
 func NoLeftovers(t *testing.T, n *Node) {
 	t.Helper()
 	beside, _ := filepath.Glob(n.DataDir() + "*")
@@ -52,7 +52,7 @@ func NoLeftovers(t *testing.T, n *Node) {
 	}
 }
 
-// Inspect looks at the data directory.
+// Inspect returns the state of the data directory.
 func Inspect(t *testing.T, n *Node) pg.DataDirectory {
 	t.Helper()
 	d, err := n.Data.Inspect(t.Context())
@@ -62,7 +62,7 @@ func Inspect(t *testing.T, n *Node) pg.DataDirectory {
 	return d
 }
 
-// Probe looks at the server.
+// Probe returns the state of the server.
 func Probe(t *testing.T, n *Node, names ...string) pg.Server {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
@@ -94,7 +94,7 @@ func WaitClosed(t *testing.T, what string, c <-chan struct{}) {
 	}
 }
 
-// WantError checks an error, and that its text contains some words.
+// WantError checks that err is not nil, that it wraps is unless that is nil, and that it contains each substring.
 func WantError(t *testing.T, err, is error, says ...string) {
 	t.Helper()
 	if err == nil || is != nil && !errors.Is(err, is) {

@@ -16,8 +16,8 @@ import (
 	"time"
 )
 
-// Impostor listens where a server should be, and asks every client for its password in clear text. It has a certificate
-// that names the host, and that no authority has signed.
+// Impostor listens in place of a server and requests a cleartext password from every client. It has a self-signed
+// certificate for the host.
 type Impostor struct {
 	cert    tls.Certificate
 	mu      sync.Mutex
@@ -55,7 +55,7 @@ func Impersonate(t *testing.T, address string) (i *Impostor, stop func()) {
 	return i, stop
 }
 
-// Clients returns how often clients have connected, by application name, and how often they have told a password.
+// Clients returns, by application name, the number of connections and the number of passwords received.
 func (i *Impostor) Clients() (connected, told map[string]int) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -69,10 +69,10 @@ func (i *Impostor) Clients() (connected, told map[string]int) {
 	return connected, told
 }
 
-// Distrusted is the name in Clients for those who left when they saw the impostor's certificate.
+// Distrusted is the key in Clients for clients that rejected the impostor's certificate.
 const Distrusted = "saw through it"
 
-// serve speaks the beginning of PostgreSQL's protocol.
+// serve implements the startup phase of PostgreSQL's protocol.
 func (i *Impostor) serve(conn net.Conn) {
 	const (
 		encryption = 80877103 // SSLRequest; the next one is GSSENCRequest

@@ -11,11 +11,11 @@ import (
 	"github.com/ramhq/ram/pg/instance/program"
 )
 
-// Installation is a copy of PostgreSQL's programs. Tests replace its files as packages replace those of a distribution.
+// Installation is a copy of PostgreSQL's binaries. Tests replace its files to simulate a package upgrade.
 type Installation struct {
 	// BinDir is the directory of the programs.
 	BinDir string
-	// Version is that of the programs, as the setting server_version has it.
+	// Version is the version of the binaries, in the format of server_version.
 	Version string
 }
 
@@ -36,7 +36,7 @@ func CopyInstallation(t *testing.T) *Installation {
 	}
 	i := &Installation{BinDir: filepath.Join(dir, "bin"), Version: from.ServerVersion}
 	copyDir(t, from.Dir, i.BinDir)
-	// An installation that can be moved looks for its other files beside its programs.
+	// A relocatable installation finds its other files relative to its binaries.
 	for _, name := range []string{"lib", "share"} {
 		if err := os.Symlink(filepath.Join(filepath.Dir(from.Dir), name), filepath.Join(dir, name)); err != nil {
 			t.Fatal(err)
@@ -45,7 +45,7 @@ func CopyInstallation(t *testing.T) *Installation {
 	return i
 }
 
-// Upgrade replaces all programs by those of the next minor release: the same ones, which say and report another version.
+// Upgrade simulates the next minor release by patching the version string in all binaries.
 func (i *Installation) Upgrade(t *testing.T) {
 	t.Helper()
 	release := pg.ReleaseOf(i.Version)
@@ -77,7 +77,7 @@ func (i *Installation) Upgrade(t *testing.T) {
 	}
 }
 
-// Replace replaces a program or a library as packages do: processes go on with the old file.
+// Replace replaces a binary or library as a package manager does: running processes keep the old file.
 func Replace(t *testing.T, path string, content []byte) {
 	t.Helper()
 	next := path + ".dpkg-new"
@@ -89,7 +89,7 @@ func Replace(t *testing.T, path string, content []byte) {
 	}
 }
 
-// Compared compares what the server runs with what is installed, without waiting until a probe does so again.
+// Compared compares the running binaries with the installed ones, without waiting for the next periodic comparison.
 func (n *Node) Compared(t *testing.T) *pg.Programs {
 	t.Helper()
 	pid, running := Probe(t, n).PID, n.SQL(t, "SHOW server_version")

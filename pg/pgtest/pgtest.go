@@ -139,7 +139,7 @@ func (n *Node) End(t *testing.T) {
 	}
 }
 
-// Ports for tests. The kernel gives none of them to clients (net.ipv4.ip_local_port_range).
+// The range of test ports, which is below the ephemeral range (net.ipv4.ip_local_port_range).
 const firstPort, ports = 15000, 15000
 
 // FreePort returns a port that no other test uses until this one ends, not even in another process.
@@ -147,7 +147,7 @@ func FreePort(t testing.TB) int {
 	t.Helper()
 	for begin, i := rand.IntN(ports), 0; i < ports; i++ {
 		port := firstPort + (begin+i)%ports
-		// A socket with a name that is no file is a lock: the kernel removes it with the process.
+		// An abstract socket serves as a lock that the kernel releases when the process exits.
 		lock, err := net.Listen("unix", "@ram-test-port-"+strconv.Itoa(port))
 		if err != nil {
 			continue

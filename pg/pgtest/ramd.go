@@ -49,7 +49,7 @@ func as(r string, env ...string) []string {
 	return append(append([]string{"/usr/bin/env", role + "=" + r}, env...), os.Args[0])
 }
 
-// RamdTask is what a process that stands in for ramd does.
+// RamdTask is the task of a process that simulates ramd.
 type RamdTask struct {
 	Config instance.Config
 	Clone  *standby.CloneOptions

@@ -1,4 +1,4 @@
-// Package secretfile reads and creates files with keys.
+// Package secretfile reads and creates key files.
 package secretfile
 
 import (
@@ -9,7 +9,7 @@ import (
 )
 
 // Create writes text to a new file that only its owner can read. It never overwrites a file, which may be the only copy
-// of a key; the error wraps fs.ErrExist then.
+// of a key; in that case the error wraps fs.ErrExist.
 func Create(path, text string) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
@@ -25,14 +25,13 @@ func Create(path, text string) error {
 	return nil
 }
 
-// maxSize is how many bytes a file with keys may have.
 const maxSize = 1 << 20
 
-// Read reads a regular file. It is an error if others than its owner can read the file. The error does not name it,
-// but for the command that mends its mode, and wraps fs.ErrNotExist if there is no such file.
+// Read reads a regular file of at most 1 MB. It returns an error if the group or others have any permission on the
+// file, and an error that wraps fs.ErrNotExist if the file does not exist. The caller should add the path to the error.
 func Read(path string) ([]byte, error) { return read(path, 0o077) }
 
-// ReadShared is Read for a file that others may read too, such as a certificate.
+// ReadShared is like Read for a file that other users may read, such as a certificate.
 func ReadShared(path string) ([]byte, error) { return read(path, 0) }
 
 func read(path string, forbidden os.FileMode) ([]byte, error) {

@@ -55,7 +55,7 @@ func (u User) CheckWritable(dir string) error {
 	})
 }
 
-// OpenDir opens a directory, and no link to one.
+// OpenDir opens a directory. It returns an error if path is a symbolic link.
 func (u User) OpenDir(path string) (dir *os.File, err error) {
 	err = u.At(path, func(path string) (err error) {
 		dir, err = openDir(path)
@@ -77,7 +77,8 @@ func (u User) ReadDir(path string) (entries []fs.DirEntry, err error) {
 	return entries, err
 }
 
-// Beginning returns the paths that begin with a prefix, of which the last part is a part of a name.
+// Beginning returns the paths that start with prefix, whose last element is a partial file name. A missing parent
+// directory is not an error.
 func (u User) Beginning(prefix string) ([]string, error) {
 	parent, begin := filepath.Split(prefix)
 	entries, err := u.ReadDir(filepath.Clean(parent))
@@ -127,7 +128,7 @@ func (u User) IsEmptyOrAbsent(path string) (empty bool, err error) {
 	return empty, err
 }
 
-// Rename gives a directory or file another path. It replaces an empty directory there, as the system call does.
+// Rename renames a file or directory. Like rename(2), it replaces an empty directory at the new path.
 func (u User) Rename(from, to string) error {
 	if err := u.rename(from, to); err != nil {
 		return &os.LinkError{Op: "rename", Old: from, New: to, Err: err}
@@ -152,8 +153,8 @@ func (u User) rename(from, to string) error {
 	if !isRoots && !isRootsToo {
 		return u.Do(move)
 	}
-	// Root is needed if one of the directories is root's. Then the other one has to be the user's own: what the
-	// user may not move stays where it is.
+	// Root's privileges are needed if one of the directories is root's. The other one must then be owned by the user,
+	// so that root never moves anything that the user could not.
 	if err := errors.Join(u.checkOwns(source, isRoots), u.checkOwns(target, isRootsToo)); err != nil {
 		return err
 	}
@@ -171,7 +172,7 @@ func (u User) checkOwns(dir *os.File, isRoots bool) error {
 	return err
 }
 
-// openParent opens the directory of a path, and reports whether only root can change it.
+// openParent opens the parent directory of path, and reports whether only root can modify it.
 func (u User) openParent(path string) (dir *os.File, isRoots bool, err error) {
 	parent := filepath.Dir(path)
 	if !u.Other {

@@ -10,8 +10,8 @@ import (
 	"syscall"
 )
 
-// TempSuffix marks a file that is being written. Each file has one temporary name, so the next
-// write replaces what a killed process has left.
+// TempSuffix marks a file that is being written. Each file has one temporary name, so the next write replaces the
+// leftover of a killed process.
 const TempSuffix = ".ram-tmp"
 
 // WriteFile replaces a file atomically and durably: after a crash it has either the old content
@@ -59,7 +59,7 @@ func (u User) OpenOrCreate(path string) (f *os.File, err error) {
 	return f, err
 }
 
-// CreateFlag creates an empty file that everybody may read, unless there is something of that name.
+// CreateFlag creates an empty, world-readable file, unless the path exists.
 func (u User) CreateFlag(path string) error {
 	return u.At(path, func(path string) error {
 		f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL|syscall.O_NOFOLLOW, 0o644)
@@ -73,7 +73,7 @@ func (u User) CreateFlag(path string) error {
 	})
 }
 
-// CopyFile copies a regular file durably to a path at which there is none. The copy belongs to the user.
+// CopyFile durably copies a regular file. The copy belongs to the user. It returns an error if the destination exists.
 func (u User) CopyFile(from, to string) error {
 	in, err := u.OpenRegular(from)
 	if err != nil {
@@ -90,7 +90,7 @@ func (u User) CopyFile(from, to string) error {
 	})
 }
 
-// Copy copies a regular file with its mode, or a symbolic link. It replaces what is at the new path.
+// Copy copies a regular file with its mode, or a symbolic link. It replaces the destination.
 func (u User) Copy(from, to string) error {
 	info, err := u.Lstat(from)
 	if err != nil {
@@ -119,10 +119,11 @@ func (u User) Copy(from, to string) error {
 	return u.Chmod(to, info.Mode().Perm())
 }
 
-// errNotRegular is returned for a directory, a device, a pipe or a symbolic link in the place of a file.
+// errNotRegular is returned for a directory, device, pipe or symbolic link where a file is expected.
 var errNotRegular = errors.New("is not a regular file")
 
-// OpenRegular opens a regular file. It does not wait for the writer of a pipe.
+// OpenRegular opens a regular file for reading, and returns an error for any other file type. It does not block on a
+// named pipe.
 func (u User) OpenRegular(path string) (f *os.File, err error) {
 	err = u.At(path, func(path string) (err error) {
 		f, err = os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
@@ -141,8 +142,7 @@ func (u User) OpenRegular(path string) (f *os.File, err error) {
 	return f, nil
 }
 
-// maxFile limits what ReadFile reads into memory. The largest files that ramd reads so are lists of rules and
-// histories of timelines.
+// maxFile limits the size of a file for ReadFile. The largest such files are rule lists and timeline histories.
 const maxFile = 64 << 20
 
 // ReadFile reads a regular file. For a missing file, and for anything else such as a symbolic
@@ -175,8 +175,8 @@ func (u User) Lstat(path string) (info fs.FileInfo, err error) {
 // Remove removes a file or an empty directory.
 func (u User) Remove(path string) error { return u.At(path, os.Remove) }
 
-// RemoveAll removes a file, or a directory with everything in it. It follows no links. In a directory of the user's it
-// also removes what is root's: a ramd that was killed in the middle of a restore may have left that.
+// RemoveAll removes a file or a directory tree without following links. In a directory owned by the user it also
+// removes files owned by root, which a ramd that was killed during a restore may have left.
 func (u User) RemoveAll(path string) error {
 	err := u.At(path, os.RemoveAll)
 	if !u.Other || !errors.Is(err, fs.ErrPermission) {
@@ -191,15 +191,15 @@ func (u User) RemoveAll(path string) error {
 		return err
 	}
 	defer parent.Close()
-	// What is open cannot be exchanged, and root does not leave it. The user could have removed the path anyway, or
-	// replaced it, because the directory is the user's.
+	// The open directory cannot be swapped, and os.Root confines the removal to it. The user owns the directory, and so
+	// could have removed or replaced the path anyway.
 	if info, statErr := parent.Stat("."); statErr != nil || !u.isOwner(info) {
 		return err
 	}
 	return parent.RemoveAll(filepath.Base(path))
 }
 
-// Owns reports whether a path is a directory of the user's.
+// Owns reports whether path is a directory owned by the user.
 func (u User) Owns(path string) bool {
 	info, err := u.Lstat(path)
 	return err == nil && info.IsDir() && u.isOwner(info)
@@ -210,7 +210,7 @@ func (u User) isOwner(info fs.FileInfo) bool {
 	return ok && stat.Uid == u.UID
 }
 
-// RemoveOwnDir removes an empty directory of the user's, also from a directory of root's.
+// RemoveOwnDir removes an empty directory owned by the user, even if its parent is owned by root.
 func (u User) RemoveOwnDir(path string) error {
 	if !u.Owns(path) {
 		u = u.WithoutRoot()
@@ -218,7 +218,7 @@ func (u User) RemoveOwnDir(path string) error {
 	return u.At(path, syscall.Rmdir)
 }
 
-// Readlink returns where a symbolic link leads.
+// Readlink returns the target of a symbolic link.
 func (u User) Readlink(path string) (target string, err error) {
 	err = u.At(path, func(path string) (err error) {
 		target, err = os.Readlink(path)
@@ -232,7 +232,7 @@ func (u User) Chmod(path string, mode fs.FileMode) error {
 	return u.At(path, func(path string) error { return os.Chmod(path, mode) })
 }
 
-// Symlink makes a symbolic link.
+// Symlink creates a symbolic link.
 func (u User) Symlink(target, path string) error {
 	return u.At(path, func(path string) error { return os.Symlink(target, path) })
 }

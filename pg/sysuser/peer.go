@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// AsPeer runs fn, which connects to a Unix socket, so that the server there takes ramd for the user (SO_PEERCRED). It changes the
-// effective user of one thread, and what Do says of fn holds here as well.
+// AsPeer runs fn, which connects to a Unix socket, so that the server sees the user's credentials (SO_PEERCRED). It
+// changes the effective user of one thread, and the restrictions of Do apply to fn.
 func (u User) AsPeer(fn func() error) error {
 	if !u.Other {
 		return fn()
@@ -20,15 +20,15 @@ func (u User) AsPeer(fn func() error) error {
 		}
 		defer func() {
 			if err := becomeEffective(root); err != nil {
-				panic("return from the identity of another user: " + err.Error()) // ramd must not go on with it
+				panic("return from the identity of another user: " + err.Error()) // continuing would be unsafe
 			}
 		}()
 		return fn()
 	})
 }
 
-// becomeEffective changes the effective user of the calling thread. The other threads of the process keep theirs, and the
-// real user stays, so that the thread can return.
+// becomeEffective changes the effective user of the calling thread only. The real user is unchanged, so that the thread
+// can switch back.
 func becomeEffective(uid int) error {
 	const unchanged = ^uintptr(0)
 	if _, _, errno := unix.RawSyscall(unix.SYS_SETRESUID, unchanged, uintptr(uid), unchanged); errno != 0 {

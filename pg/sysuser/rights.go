@@ -16,8 +16,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Do runs fn, which works on files, with the rights of the user and not with those of root. It changes the file
-// system identity of one thread (setfsuid), so fn must not start goroutines that open files, and no programs.
+// Do runs fn with the user's file permissions instead of root's. It changes the file system identity of one thread, so
+// fn must not start processes, or goroutines that open files. It returns the error of fn, or an error if the identity
+// cannot be changed.
+//
+// See https://man7.org/linux/man-pages/man2/setfsuid.2.html.
 func (u User) Do(fn func() error) error {
 	if !u.Other {
 		return fn()
@@ -25,16 +28,16 @@ func (u User) Do(fn func() error) error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	before := identity{gid: os.Getegid(), groups: ownGroups()}
-	before.uid, _ = unix.SetfsuidRetUid(-1) // an invalid ID changes nothing, and returns the present one
+	before.uid, _ = unix.SetfsuidRetUid(-1) // an invalid ID changes nothing and returns the current one
 	if before.uid == int(u.UID) {
 		return fn() // within another Do
 	}
-	// The kernel clears the signal that the thread gets when its parent dies.
+	// Changing the identity clears the thread's parent-death signal.
 	deathSignal := 0
 	_ = unix.Prctl(unix.PR_GET_PDEATHSIG, uintptr(unsafe.Pointer(&deathSignal)), 0, 0, 0)
 	defer func() {
 		if err := before.assume(); err != nil {
-			panic("return from the identity of another user: " + err.Error()) // ramd must not go on with it
+			panic("return from the identity of another user: " + err.Error()) // continuing would be unsafe
 		}
 		if deathSignal != 0 {
 			_ = unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(deathSignal), 0, 0, 0)
@@ -46,8 +49,8 @@ func (u User) Do(fn func() error) error {
 	return fn()
 }
 
-// WithoutRoot returns the user for paths that PostgreSQL has chosen, such as the places of tablespaces. All operations
-// on them are done with the user's rights, also in a directory of root's.
+// WithoutRoot returns a User for paths that PostgreSQL controls, such as tablespace locations. All its operations use
+// the user's privileges, even in a directory owned by root.
 func (u User) WithoutRoot() User {
 	u.neverRoot = true
 	return u
@@ -59,8 +62,8 @@ func (u User) WithRoot() User {
 	return u
 }
 
-// At runs fn, which works on path. It keeps the rights of root only if path is in a directory that the user cannot
-// change or replace. Everywhere else the user could have put a link, so there fn gets the user's rights.
+// At runs fn, which operates on path. It keeps root's privileges only if path is in a directory that the user cannot
+// modify or replace. Anywhere else the user could have planted a symbolic link, so fn runs with the user's privileges.
 func (u User) At(path string, fn func(path string) error) error {
 	if !u.Other {
 		return fn(path)
@@ -71,11 +74,11 @@ func (u User) At(path string, fn func(path string) error) error {
 	return u.Do(func() error { return fn(path) })
 }
 
-// maxLinks is how many symbolic links a path may have, as in the kernel.
+// maxLinks limits the number of symbolic links in a path, as in the kernel.
 const maxLinks = 40
 
-// outOfReach reports whether the user cannot change what a path means: no directory on the way belongs to the user, who may
-// not write there either, and each link is root's. It returns the directory without symbolic links.
+// outOfReach reports whether the user cannot change how a path resolves: the user neither owns nor can write any
+// directory in it, and root owns every link. It returns the directory with symbolic links resolved.
 func (u User) outOfReach(dir string) (real string, ok bool) {
 	if info, err := os.Lstat(dir); err == nil && !u.leavesAlone(info, true) {
 		return "", false // the usual case
@@ -83,15 +86,15 @@ func (u User) outOfReach(dir string) (real string, ok bool) {
 	return u.follow(dir, true)
 }
 
-// Decides reports whether the user could make a path lead to another place than it does. What is found by following
-// such a path must be used WithoutRoot.
+// Decides reports whether the user could make path resolve to a different location. The target of such a path must be
+// accessed WithoutRoot.
 func (u User) Decides(path string) bool {
 	_, ok := u.follow(path, false)
 	return u.Other && !ok
 }
 
-// follow follows a path from the top, with its symbolic links. It returns false as soon as the user could change the next
-// step. The directory at the end counts only if whole is set.
+// follow resolves a path from the root directory, including its symbolic links. It returns false as soon as the user
+// could change the next element. The final directory is checked only if whole is set.
 func (u User) follow(path string, whole bool) (real string, ok bool) {
 	path, err := filepath.Abs(path)
 	if err != nil {
@@ -105,7 +108,7 @@ func (u User) follow(path string, whole bool) (real string, ok bool) {
 		info, err := os.Lstat(next)
 		isLink := err == nil && info.Mode().Type() == fs.ModeSymlink
 		if !whole && (errors.Is(err, fs.ErrNotExist) || !isLink && len(rest) == 0) {
-			info, err = os.Lstat(at) // where somebody could put a link in its place
+			info, err = os.Lstat(at) // the directory in which a link could replace it
 			return next, err == nil && u.leavesAlone(info, true)
 		}
 		if err != nil {
@@ -130,9 +133,9 @@ func (u User) follow(path string, whole bool) (real string, ok bool) {
 	return at, true
 }
 
-// leavesAlone reports whether the user can change nothing in something on the way. Above the directory in question, it is
-// enough that the user cannot replace what belongs to others (the sticky bit, as in /tmp). Directories may belong to a
-// third user, such as /home/ann: ann can move ramd's own directory away anyway.
+// leavesAlone reports whether the user cannot modify an element of a path. For all but the last element, it is enough
+// that the user cannot replace the entries of others (the sticky bit, as in /tmp). Directories may belong to a third
+// user, such as /home/ann: ann could move ramd's own directory anyway.
 func (u User) leavesAlone(info fs.FileInfo, last bool) bool {
 	stat, ok := info.Sys().(*syscall.Stat_t)
 	if !ok || stat.Uid == u.UID {
@@ -148,7 +151,7 @@ func (u User) leavesAlone(info fs.FileInfo, last bool) bool {
 	return info.Mode()&0o002 == 0 && !byGroup
 }
 
-// identity is what the kernel checks when a thread uses files.
+// identity holds the credentials that the kernel checks for file access.
 type identity struct {
 	uid, gid int
 	groups   []uint32
@@ -160,15 +163,15 @@ func (i identity) assume() error {
 	if _, _, errno := unix.RawSyscall(unix.SYS_SETGROUPS, uintptr(len(i.groups)), uintptr(unsafe.Pointer(unsafe.SliceData(i.groups))), 0); errno != 0 {
 		return os.NewSyscallError("setgroups", errno)
 	}
-	// These calls return the former ID and no error. Who may change the groups may also change the group.
+	// These calls return the previous ID and no error. The privilege for setgroups also covers setfsgid.
 	_, _ = unix.SetfsgidRetGid(i.gid)
 	_, _ = unix.SetfsuidRetUid(i.uid)
 	if uid, _ := unix.SetfsuidRetUid(-1); uid != i.uid {
 		return fmt.Errorf("the kernel does not allow user %d", i.uid)
 	}
 	if dumpable {
-		// The kernel now hides the process in /proc from others, such as a root without CAP_SYS_PTRACE. But it is no
-		// less root's than before.
+		// The kernel has made the process non-dumpable, which hides it in /proc even from root without CAP_SYS_PTRACE.
+		// Undo that, because the process still belongs to root.
 		_ = unix.Prctl(unix.PR_SET_DUMPABLE, 1, 0, 0, 0)
 	}
 	return nil
@@ -184,7 +187,7 @@ var ownGroups = sync.OnceValue(func() []uint32 {
 	return groups
 })
 
-// isDumpable reports whether others may look into the process, as they may into most.
+// isDumpable reports whether the process was dumpable before its first change of identity, as most are.
 var isDumpable = sync.OnceValue(func() bool {
 	dumpable, err := unix.PrctlRetInt(unix.PR_GET_DUMPABLE, 0, 0, 0, 0)
 	return err == nil && dumpable == 1

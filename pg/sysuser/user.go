@@ -1,9 +1,9 @@
-// Package sysuser knows the system user that PostgreSQL runs as, and works on files with that user's rights.
+// Package sysuser looks up the system user that PostgreSQL runs as, and accesses files with that user's privileges.
 //
-// A superuser in SQL is this system user, and must not become root through ramd. ramd is often root and works in the
-// user's directories, where a symbolic link could lead it anywhere. So the methods of User that take a path choose with
-// whose rights each operation is done: root's only in directories that the user cannot change. Packages that work in
-// PostgreSQL's directories use these methods instead of package os; a test looks for exceptions.
+// An SQL superuser can act as this system user, and must not be able to become root through ramd. ramd often runs as
+// root and works in the user's directories, where a symbolic link could redirect it anywhere. The methods of User that
+// take a path therefore use root's privileges only in directories that the user cannot modify. Packages that work in
+// PostgreSQL's directories use these methods instead of package os; a test enforces this.
 package sysuser
 
 import (
@@ -23,7 +23,7 @@ type User struct {
 	UID    uint32
 	GID    uint32
 	Groups []uint32
-	// Other is set when this is not the user that ramd runs as. ramd is root then.
+	// Other is set if this is not the user that ramd runs as, which implies that ramd is root.
 	Other bool
 	// neverRoot is set by WithoutRoot.
 	neverRoot bool
@@ -32,13 +32,14 @@ type User struct {
 // defaultUser is the system user that distributions make for PostgreSQL.
 const defaultUser = "postgres"
 
-// LookUp finds the system user for PostgreSQL. If ramd is not root it cannot change its
-// user, so PostgreSQL runs as ramd's own user and name is ignored.
+// LookUp finds the system user for PostgreSQL; an empty name means "postgres". If ramd is not root it cannot change
+// users, so name is ignored and PostgreSQL runs as ramd's own user. It returns an error if the user does not exist or
+// is root.
 func LookUp(name string) (User, error) {
 	uid := os.Geteuid()
 	if uid != 0 {
 		own, err := user.LookupId(strconv.Itoa(uid))
-		if err != nil { // a container may run under a number without a name
+		if err != nil { // a container may run under a UID without a name
 			return User{Name: strconv.Itoa(uid), UID: uint32(uid), GID: uint32(os.Getegid())}, nil
 		}
 		return User{Name: own.Username, UID: uint32(uid), GID: uint32(os.Getegid())}, nil
@@ -92,8 +93,7 @@ func number(id string) (uint32, error) {
 	return uint32(n), err
 }
 
-// Credential returns what a child process needs to run as this user, or nil if ramd runs as
-// this user itself.
+// Credential returns the credential for running a child process as this user, or nil if ramd already runs as this user.
 func (u User) Credential() *syscall.Credential {
 	if !u.Other {
 		return nil
@@ -158,6 +158,6 @@ func (u User) LetThrough(path string) error {
 	if err := dir.Chown(-1, int(u.GID)); err != nil {
 		return err
 	}
-	// The directory's group changes, and its new members get no more than this right.
+	// The directory's group changes, and the new group gets only search permission.
 	return dir.Chmod(info.Mode().Perm()&^0o070 | 0o010)
 }
