@@ -154,7 +154,7 @@ func TestFirstNodeThatCannotBeSetUpSaysWhatToDo(t *testing.T) {
 	t.Parallel()
 	noWay := []string{"system user postgres cannot enter", "/data", "choose another location"}
 	if os.Geteuid() != 0 {
-		noWay = []string{"/data", "cannot be written", "change data_dir"}
+		noWay = []string{"/data", "is not writable", "change data_dir"}
 	}
 	for _, test := range []struct {
 		name string
@@ -174,7 +174,7 @@ func TestFirstNodeThatCannotBeSetUpSaysWhatToDo(t *testing.T) {
 				}
 				return func() { l.Close() }
 			},
-			want: []string{"5432", "taken by another process", "ports.postgres"},
+			want: []string{"5432", "in use by another process", "ports.postgres"},
 		},
 		{
 			name: "the parent of the data directory cannot be entered or written",

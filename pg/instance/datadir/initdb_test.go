@@ -151,7 +151,7 @@ func TestPlacesThatCannotHoldADataDirectory(t *testing.T) {
 			c.DataDir = filepath.Join(parent, "data")
 		})
 		mount(t, parent, syscall.MS_RDONLY)
-		pgtest.WantError(t, n.Init(t.Context(), datadir.InitOptions{}), datadir.ErrPlace, "cannot be written", "change data_dir")
+		pgtest.WantError(t, n.Init(t.Context(), datadir.InitOptions{}), datadir.ErrPlace, "is not writable", "change data_dir")
 	})
 	t.Run("behind a directory that PostgreSQL's user cannot enter", func(t *testing.T) {
 		n := pgtest.New(t, "a", func(c *instance.Config) { c.DataDir = filepath.Join(filepath.Dir(c.DataDir), "closed", "data") })
