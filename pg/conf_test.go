@@ -133,7 +133,7 @@ func FuzzParseConfNeverPanics(f *testing.F) {
 	})
 }
 
-// checkConf compares ParseConf with what the server reads in the same files.
+// checkConf compares ParseConf with the server's parsing of the same files.
 func (s *scratch) checkConf(t *testing.T) {
 	random := rand.New(rand.NewPCG(3, 4))
 	texts := []string{RenderConf("nasty", nastySettings)}
@@ -185,13 +185,13 @@ func confMutation(random *rand.Rand, text string) string {
 	return string(runes)
 }
 
-// fileSettings returns what the server reads in the file. Sound is false if it finds a syntax error.
+// fileSettings returns the settings that the server parses from the file. sound is false on a syntax error.
 func (s *scratch) fileSettings(t *testing.T, text string) (entries []ConfEntry, sound bool) {
 	file := filepath.Join(s.data(), "postgresql.conf")
 	if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	// Rows without a line tell of settings that the file no longer has.
+	// Rows without a line number are settings that were removed from the file.
 	rows, err := s.conn.Query(t.Context(), `
 		SELECT coalesce(name, ''), coalesce(setting, ''), sourceline
 		FROM pg_file_settings WHERE sourceline IS NOT NULL ORDER BY seqno`)

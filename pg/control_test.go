@@ -68,7 +68,7 @@ func (s *scratch) checkControlData(t *testing.T) {
 	s.checkControlDump(t, got)
 }
 
-// checkControlDump compares ParseControlDump of what pg_controldata prints with the data of the same file.
+// checkControlDump compares ParseControlDump of pg_controldata's output with the data of the same file.
 func (s *scratch) checkControlDump(t *testing.T, want ControlData) {
 	program := filepath.Join(installed.BinDir(t), "pg_controldata")
 	if _, err := os.Stat(program); err != nil {

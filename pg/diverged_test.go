@@ -57,7 +57,7 @@ rmgr: Transaction len (rec/tot):    210/   210, tx:        738, lsn: 0/03000230,
 rmgr: Transaction len (rec/tot):     46/    46, tx:          0, lsn: 0/03000310, prev 0/03000230, desc: COMMIT_PREPARED 738: 2026-12-23 19:02:44.000000 UTC
 `
 	d := WALDump{DivergedWAL: DivergedWAL{Timeline: 1, From: 0x3000028}}
-	for range 2 { // the second time it has read everything already
+	for range 2 { // the second pass adds nothing
 		for line := range strings.Lines(dump) {
 			d.Add(strings.TrimSuffix(line, "\n"))
 		}

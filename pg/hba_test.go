@@ -102,7 +102,7 @@ var hbaCases = []struct {
 	{line: "host all all 10.0.0.0/8 ldap ldapurl=http://h/", want: "option ldapurl is not an LDAP URL; write ldap://HOST/BASEDN or ldaps://HOST/BASEDN"},
 	{line: "host all all 10.0.0.0/8 ldap ldapurl=ldap://h/dc=x?uid?all", want: "option ldapurl is not an LDAP URL; write ldap://HOST/BASEDN or ldaps://HOST/BASEDN"},
 	{line: "host all all 10.0.0.0/8 radius radiusservers=127.0.0.1", want: "method radius needs the option radiussecrets; add it"},
-	{line: `host all all 10.0.0.0/8 radius radiusservers="127.0.0.1,127.0.0.2" radiussecrets="s,t,u"`, want: "option radiussecrets has 3 items for 2 servers; write one, or one for each server", stricter: true}, // 13 takes it
+	{line: `host all all 10.0.0.0/8 radius radiusservers="127.0.0.1,127.0.0.2" radiussecrets="s,t,u"`, want: "option radiussecrets has 3 items for 2 servers; write one, or one for each server", stricter: true}, // version 13 accepts it
 	{line: "include other.conf", want: "include is not supported; write the lines themselves"},
 	{line: "host @names all 10.0.0.0/8 trust", want: "lists in other files (@file) are not supported; write the names in the line, or quote a name that begins with @", stricter: true},
 	{line: `host "all all 10.0.0.0/8 trust`, want: "a quoted name has no closing quote; add the double quote"},
@@ -190,8 +190,8 @@ func (s *scratch) checkHBA(t *testing.T) {
 	for i, line := range lines {
 		err := CheckHBA(line, s.major)
 		refusal, refused := refusals[i+1]
-		// What a build leaves out or a setting turns off is not the line's
-		// fault, and it hides what else may be wrong.
+		// Errors about features that the build omits or a setting disables are not caused by the line, and mask its
+		// other errors.
 		masked := strings.Contains(refusal, "not supported by this build") || strings.Contains(refusal, "cannot match because")
 		switch {
 		case err == nil && refused && !masked:
@@ -202,7 +202,7 @@ func (s *scratch) checkHBA(t *testing.T) {
 	}
 }
 
-// hbaMutation exchanges the words of two places, or puts a character somewhere.
+// hbaMutation swaps two words, or inserts a character.
 func hbaMutation(random *rand.Rand, line string) string {
 	words := strings.Split(line, " ")
 	if random.IntN(2) == 0 {
@@ -253,7 +253,7 @@ func TestLinesThatTrustTheNetwork(t *testing.T) {
 	for line, want := range map[string]bool{
 		"host all all 0/0 trust":                       true,
 		"host all all 0.0.0.0/0 trust":                 true,
-		"host all all 127.0.0.1/0 trust":               true, // a slip for /32
+		"host all all 127.0.0.1/0 trust":               true, // a typo for /32
 		"host all all 127.0.0.1/7 trust":               true,
 		"host all all 127.0.0.1 0.0.0.0 trust":         true,
 		"host all all 127.0.0.1 0.255.255.255 trust":   true,

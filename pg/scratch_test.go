@@ -20,8 +20,7 @@ import (
 	"github.com/ramhq/ram/pg/internal/installed"
 )
 
-// TestAgainstPostgreSQL compares this package's knowledge with a real server:
-// the newest that is installed, or the one whose programs are in
+// TestAgainstPostgreSQL compares this package with a real server: the newest installed one, or the one in
 // RAM_TEST_BINDIR.
 func TestAgainstPostgreSQL(t *testing.T) {
 	srv := startScratch(t)
@@ -69,7 +68,7 @@ func startScratch(t *testing.T) *scratch {
 	server := exec.Command(filepath.Join(bin, "postgres"), "-D", srv.data(), "-k", dir, "-c", "listen_addresses=", "-F")
 	server.Dir = dir
 	server.Stdout, server.Stderr = log, log
-	// The server goes away with the test binary, even when that is killed.
+	// The server exits with the test binary, even if that is killed.
 	server.SysProcAttr = &syscall.SysProcAttr{Credential: owner, Pdeathsig: syscall.SIGQUIT}
 	runChild(t, server)
 	srv.pid = server.Process.Pid
@@ -114,7 +113,7 @@ func runChild(t *testing.T, cmd *exec.Cmd) {
 		err := cmd.Start()
 		started <- err
 		if err == nil {
-			_ = cmd.Wait() // the exit status after SIGQUIT says nothing
+			_ = cmd.Wait() // the exit status after SIGQUIT is meaningless
 		}
 	}()
 	if err := <-started; err != nil {

@@ -67,8 +67,7 @@ func asBuilt(shown, known Setting) Setting {
 	return shown
 }
 
-// checkValues sets good values and mutations of them, and checks that the server accepts and shows what Check
-// and Normalize say.
+// checkValues sets valid values and mutations of them, and checks that the server agrees with Check and Normalize.
 func (s *scratch) checkValues(t *testing.T) {
 	_, err := s.conn.Exec(t.Context(), `
 		CREATE FUNCTION pg_temp.shown(name text, value text) RETURNS text LANGUAGE plpgsql AS $$
@@ -193,7 +192,7 @@ func TestSettingsFollowTheMajorVersion(t *testing.T) {
 		{"hosts_file", 18, "unknown"},
 		{"hosts_file", 19, "hosts_file string postmaster"},
 		{"wal_receiver_timeout", 19, "wal_receiver_timeout integer user"},
-		{"hosts_file", 20, "hosts_file string postmaster"}, // a newer major is answered as the newest known
+		{"hosts_file", 20, "hosts_file string postmaster"}, // a newer major version is treated as the newest known one
 		{"pg_stat_statements.max", 15, "pg_stat_statements.max string user custom"},
 		{"max_conections", 15, "unknown"},
 		{"1.2", 15, "unknown"},

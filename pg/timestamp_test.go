@@ -37,21 +37,21 @@ func TestParseTimestamp(t *testing.T) {
 		// its programs
 		"Sun Nov 22 14:05:00 2026":        "2026-11-22T13:05:00Z",
 		"Sun 22 Nov 2026 02:05:00 PM UTC": "2026-11-22T14:05:00Z",
-		// what people write
+		// human input
 		"2026-11-22 14:05:00 Europe/Helsinki": "2026-11-22T12:05:00Z",
 		"2026-11-22 14:05:00":                 "2026-11-22T13:05:00Z",
 		"2026-07-22 14:05:00.5":               "2026-07-22T12:05:00.5Z",
 		"2026-07-22T14:05:00":                 "2026-07-22T12:05:00Z",
 		"2026-07-22 14:05":                    "2026-07-22T12:05:00Z",
 		"2026-07-22 14:05+02":                 "2026-07-22T12:05:00Z",
-		// times that the clocks in Berlin showed never, or twice
+		// nonexistent and ambiguous times in Berlin
 		"2026-03-29 02:30:00":       "clocks in Europe/Berlin were put forward and never showed this time",
 		"2026-10-25 02:30:00":       "clocks in Europe/Berlin were put back and showed this time twice",
 		"2026-10-25 02:30:00+01:00": "2026-10-25T01:30:00Z",
 		"2026-10-25 02:30:00 CEST":  "2026-10-25T00:30:00Z",
 		"2026-10-25 02:30:00 CET":   "2026-10-25T01:30:00Z",
 		"2026-10-25 03:30:00":       "2026-10-25T02:30:00Z",
-		// no times
+		// invalid input
 		"2026-11-31 00:00:00":       "is not a time",
 		"2026-11-22 14:05:00 XYZ":   "the time zone XYZ is not known",
 		"2026-11-22 14:05:00+99":    "not an offset",

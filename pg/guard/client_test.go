@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// An answer that was sent before the event may arrive after it.
+// A response that was sent before the event may arrive after it.
 func TestWordOfTheEndIsNotTakenBackByAnAnswerOfBefore(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "guard.sock")
 	listener, err := net.Listen("unix", socket)

@@ -104,7 +104,7 @@ func (d *controlServer) handle(v *clientConn) {
 	}
 }
 
-// ask passes a request to the guard's loop and returns the response, or false if the guard is exiting.
+// submit passes a request to the guard's loop and returns the response, or false if the guard is exiting.
 func (d *controlServer) ask(r request) (message, bool) {
 	c := call{request: r, reply: make(chan message, 1)}
 	select {

@@ -164,7 +164,7 @@ func (g *guard) feedWatchdog() {
 	}
 }
 
-// answer executes a request and returns the response.
+// execute runs a request and returns the response.
 func (g *guard) answer(r request) message {
 	var err *Error
 	switch r.Op {

@@ -184,7 +184,7 @@ func TestGuardClearsWhatAnEarlierServerLeftBehind(t *testing.T) {
 	c := w.spawn(t)
 	w.keepBusy(t)
 	memory := sharedMemory(t, w.cfg.DataDir, c.Last().PID)
-	kill(t, c.Last().GuardPID, syscall.SIGSTOP) // lest it clears up itself
+	kill(t, c.Last().GuardPID, syscall.SIGSTOP) // so that it cannot clean up
 	kill(t, c.Last().PID, syscall.SIGKILL)
 	kill(t, c.Last().GuardPID, syscall.SIGKILL)
 	waitFor(t, "the postmaster's end", func() bool { return Postmaster(w.cfg.DataDir) == 0 })
@@ -371,8 +371,7 @@ func beRamd() int {
 	return 0
 }
 
-// sharedMemory records the shared memory of a server. The returned function lists what is left
-// of it.
+// sharedMemory records the shared memory of a server. The returned function lists the segments that remain.
 func sharedMemory(t *testing.T, dataDir string, postmaster int) func() []string {
 	t.Helper()
 	block, there := blockOf(dataDir)

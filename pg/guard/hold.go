@@ -280,13 +280,13 @@ func ReleasePort(ctx context.Context, controlSocket string) error {
 	defer cancel()
 	conn, err := new(net.Dialer).DialContext(ctx, "unix", portSocket(controlSocket))
 	if err != nil {
-		return nil //nolint:nilerr // nobody listens: the port is free
+		return nil //nolint:nilerr // no listener: the port is free
 	}
 	defer conn.Close()
 	deadline, _ := ctx.Deadline()
 	_ = conn.SetDeadline(deadline)
 	if _, err := conn.Write([]byte{1}); err != nil {
-		return nil //nolint:nilerr // the guard has just ended
+		return nil //nolint:nilerr // the guard has just exited
 	}
 	if _, err := conn.Read(make([]byte, 1)); err == nil || errors.Is(err, io.EOF) {
 		return nil

@@ -231,7 +231,7 @@ func TestHandshakesUnderWayAtACrashAreDisconnected(t *testing.T) {
 	}
 	go h.disconnectQueued()
 	time.Sleep(shortly)
-	// The filter lets the last packet of a handshake pass. This one passes as a whole.
+	// The filter passes the last packet of a handshake. Here the whole handshake passes.
 	if err := admitNewClients(sockets[0]); err != nil {
 		t.Fatal(err)
 	}

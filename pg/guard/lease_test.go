@@ -18,7 +18,7 @@ import (
 	"github.com/ramhq/ram/pg/clock"
 )
 
-// wantFenced waits for the end of the server and checks that its lease was the reason.
+// wantFenced waits for the server to exit and checks that its lease had expired.
 func wantFenced(t *testing.T, w *testServer, c *Client) {
 	t.Helper()
 	waitDone(t, c)
@@ -285,7 +285,7 @@ func TestGuardThatWasStoppedFencesBeforeItListens(t *testing.T) {
 	}
 	answered := make(chan error, 1)
 	go func() { answered <- c.Renew(t.Context(), 1, time.Minute) }()
-	// An old ramd does not say when it sent the renewal.
+	// An old ramd does not include the time at which it sent the renewal.
 	fmt.Fprintln(conn, `{"v":1,"id":1,"op":"renew","term":2,"ttl_ms":60000}`)
 	time.Sleep(50 * time.Millisecond) // both are in the socket
 	kill(t, guardPID, syscall.SIGCONT)

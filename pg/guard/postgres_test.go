@@ -40,8 +40,8 @@ func TestMain(m *testing.M) {
 // failingKills is how many attempts to kill the server fail in the role of that name.
 const failingKills = 3
 
-// failFirstKills returns a function that sends signals, except that the first attempts to kill
-// are refused as the kernel refuses them to a process without the right.
+// failFirstKills returns a function that sends signals, except that the first kill attempts fail with a permission
+// error.
 func failFirstKills(attempts int) func(int, syscall.Signal) error {
 	return func(pid int, sig syscall.Signal) error {
 		if sig == syscall.SIGSTOP && attempts > 0 {
@@ -203,8 +203,8 @@ func (w *testServer) connect(t *testing.T) *pgx.Conn {
 	}
 }
 
-// keepCommitting runs a loop of commits inside the server, which notices neither the end of its
-// client nor that of the postmaster.
+// keepCommitting runs a loop of commits inside the server, which detects neither the exit of its client nor that of the
+// postmaster.
 func (w *testServer) keepCommitting(t *testing.T) {
 	t.Helper()
 	conn := w.connect(t)
@@ -231,8 +231,8 @@ func (w *testServer) keepCommitting(t *testing.T) {
 	})
 }
 
-// keepBusy keeps many sessions committing, so that some of them outlive the postmaster. A
-// session that waits for a buffer at that moment ends with it.
+// keepBusy keeps many sessions committing, so that some of them outlive the postmaster. A session that is waiting for a
+// buffer at that moment exits with it.
 func (w *testServer) keepBusy(t *testing.T) {
 	t.Helper()
 	for range 3 {

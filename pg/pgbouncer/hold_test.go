@@ -25,7 +25,7 @@ import (
 
 func TestMain(m *testing.M) { pgtest.Main(m) }
 
-// patience is the timeout for anything that has to happen, even on a loaded machine.
+// testTimeout is the timeout for any expected event, and allows for a loaded machine.
 const patience = time.Minute
 
 const loginPassword = "pooler-secret"
@@ -86,7 +86,7 @@ func newDir(t *testing.T) string {
 	return dir
 }
 
-// runInstead runs a program that does nothing in the place of PgBouncer.
+// runInstead runs an idle process in place of PgBouncer.
 func runInstead(t *testing.T, p *process) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -193,12 +193,12 @@ func TestSettingsThatPgBouncerCouldNotLoadAreLoadedAgain(t *testing.T) {
 	}
 }
 
-// fakeConsole is PgBouncer's console. The first login takes until there was a RESUME, or goOn is called.
+// fakeConsole simulates PgBouncer's console. The first login blocks until a RESUME arrives or goOn is called.
 type fakeConsole struct {
 	firstLogin, firstEnded chan struct{}
 	goOn                   func()
 
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards the following fields
 	commands []string
 }
 
@@ -257,7 +257,7 @@ func (c *fakeConsole) serve(conn net.Conn) {
 		c.mu.Unlock()
 		if query.String == "RESUME" {
 			c.goOn()
-			<-c.firstEnded // a PAUSE that is on its way arrives now
+			<-c.firstEnded // a PAUSE in flight arrives now
 		}
 		b.Send(&pgproto3.CommandComplete{CommandTag: []byte(query.String)})
 	}
@@ -269,7 +269,7 @@ func (c *fakeConsole) received() []string {
 	return slices.Clone(c.commands)
 }
 
-// An error would end the copying of PgBouncer's messages, and PgBouncer would lose all later ones.
+// An error would stop the copying of PgBouncer's output, and all later messages would be lost.
 func TestPgBouncersErrorsAreKnownWhileItsLogCannotBeWritten(t *testing.T) {
 	full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// hooked returns a process with a hook whose commands note in a file that they were called. They then do what the test wants.
+// hooked returns a process with a hook whose commands record their calls in a file and then run the test's script.
 func hooked(t *testing.T, h *host, hold, resume string) (p *process, called func() string) {
 	t.Helper()
 	dir := newDir(t)
@@ -115,7 +115,7 @@ func TestPeopleAreToldOnceOfACommandThatKeepsFailing(t *testing.T) {
 			t.Fatal("the command has not failed")
 		}
 		if failure, ok := errors.AsType[*commandError](p.hook.resumeProblem); ok && i == 0 {
-			failure.at = failure.at.Add(-time.Hour) // the problem names the second in which it began
+			failure.at = failure.at.Add(-time.Hour) // the problem includes its start time, to the second
 		}
 		problems = append(problems, p.status(t.Context()).Problem)
 	}

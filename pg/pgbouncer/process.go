@@ -119,7 +119,7 @@ func identify(c pooling.Config) (text string) {
 	return text
 }
 
-// answer executes a request from ramd.
+// execute runs a request from ramd.
 func (p *process) answer(ctx context.Context, r request) (a Response) {
 	var err error
 	switch {

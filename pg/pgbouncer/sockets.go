@@ -132,7 +132,7 @@ func (s *sockets) serve() {
 
 func (s *sockets) close() { _ = s.calls.Close() }
 
-// answer gives the caller of socket(2) a socket that ignores refusals. If that fails, the system call continues
+// respond gives the caller of socket(2) a socket that ignores refusals. If that fails, the system call continues
 // normally.
 func (c systemCall) answer(listener uintptr) error {
 	result := callResult{id: c.id}

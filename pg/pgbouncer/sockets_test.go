@@ -39,7 +39,7 @@ func TestAProgramWaitsForAPortWhereNobodyListens(t *testing.T) {
 	port := strconv.Itoa(pgtest.FreePort(t))
 	connected := make(chan error, 1)
 	go func() {
-		runtime.LockOSThread() // for good: nothing else may run in this thread
+		runtime.LockOSThread() // never unlocked: nothing else may run in this thread
 		made, err := makeSockets(zerolog.New(t.Output()))
 		if err != nil {
 			connected <- err
@@ -64,7 +64,7 @@ func TestAProgramWaitsForAPortWhereNobodyListens(t *testing.T) {
 	}
 }
 
-// PgBouncer would notice it by itself, after several seconds.
+// PgBouncer would detect it by itself, but only after several seconds.
 func TestPgBouncerHearsThatAServerIsBack(t *testing.T) {
 	h := newHost(t)
 	p := h.newTestProcess(t, nil)

@@ -83,14 +83,14 @@ func (w *watch) close() {
 	w.loops.Wait()
 }
 
-// sights returns the latest observations of the servers that have been polled.
+// observations returns the latest observations of the servers that have been polled.
 func (w *watch) sights() []pooling.Sight {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return slices.Collect(maps.Values(w.seen))
 }
 
-// sight returns the latest observation of a server, or the zero value before the first one.
+// observation returns the latest observation of a server, or the zero value before the first one.
 func (w *watch) sight(node string) pooling.Sight {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -77,7 +77,7 @@ func (u User) ReadDir(path string) (entries []fs.DirEntry, err error) {
 	return entries, err
 }
 
-// Beginning returns the paths that start with prefix, whose last element is a partial file name. A missing parent
+// PathsWithPrefix returns the paths that start with prefix, whose last element is a partial file name. A missing parent
 // directory is not an error.
 func (u User) Beginning(prefix string) ([]string, error) {
 	parent, begin := filepath.Split(prefix)

@@ -64,7 +64,7 @@ var direct = map[string]string{
 	"pg/instance/trystart.go hugePagesOfKernel":          "/proc",
 }
 
-// usesFiles matches the functions that take a path and look at it or change it.
+// usesFiles matches the functions that read or modify a path.
 var usesFiles = regexp.MustCompile(`^(os\.(Chmod|Chown|Chtimes|Create|CreateTemp|Lchown|Link|Lstat|Mkdir|MkdirAll|MkdirTemp|Open|OpenFile|OpenInRoot|OpenRoot|` +
 	`ReadDir|ReadFile|Readlink|Remove|RemoveAll|Rename|Stat|Symlink|Truncate|WriteFile)|filepath\.(EvalSymlinks|Glob|Walk|WalkDir)|` +
 	`(unix|syscall)\.(Access|Chmod|Chown|Lchown|Link|Mkdir|Mkfifo|Open|Rename|Rmdir|Symlink|Truncate|Unlink))$`)

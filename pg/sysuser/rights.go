@@ -86,7 +86,7 @@ func (u User) outOfReach(dir string) (real string, ok bool) {
 	return u.follow(dir, true)
 }
 
-// Decides reports whether the user could make path resolve to a different location. The target of such a path must be
+// CanRedirect reports whether the user could make path resolve to a different location. The target of such a path must be
 // accessed WithoutRoot.
 func (u User) Decides(path string) bool {
 	_, ok := u.follow(path, false)

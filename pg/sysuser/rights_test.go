@@ -18,7 +18,7 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// nobody is a user without rights of its own, as PostgreSQL's.
+// nobody is an unprivileged user, like PostgreSQL's.
 func nobody(t *testing.T) sysuser.User {
 	t.Helper()
 	if os.Geteuid() != 0 {
@@ -31,7 +31,7 @@ func nobody(t *testing.T) sysuser.User {
 	return u
 }
 
-// openTempDir returns a directory of root's that everybody may enter.
+// openTempDir returns a world-searchable directory owned by root.
 func openTempDir(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "ram-sysuser")
@@ -113,7 +113,7 @@ func TestRootFollowsNoLinkInADirectoryOfTheUser(t *testing.T) {
 	if _, exists, err := u.ReadFile(at("to-secret")); exists || err != nil {
 		t.Error("a link to a file was read", err)
 	}
-	// A path from the database may lead straight into a directory of root's.
+	// A path from the database may point directly into a directory owned by root.
 	if err := u.WithoutRoot().MakeDir(filepath.Join(dir, "tablespace")); !errors.Is(err, fs.ErrPermission) {
 		t.Error("root has made a directory at a place that PostgreSQL has chosen:", err)
 	}
@@ -142,7 +142,7 @@ func TestRootHelpsInItsOwnDirectories(t *testing.T) {
 		t.Error("wrong owner")
 	}
 	must(t, u.RemoveOwnDir(data), u.RemoveAll(build))
-	// A ramd of before has worked as root in the user's directory.
+	// A previous ramd has worked as root in the user's directory.
 	run := filepath.Join(dir, "run")
 	must(t, u.MakeDir(run), os.Mkdir(filepath.Join(run, "flags"), 0o755), os.WriteFile(filepath.Join(run, "flags", "1"), nil, 0o644))
 	must(t, u.RemoveAll(filepath.Join(run, "flags")), u.MakeDir(filepath.Join(run, "flags")))
@@ -164,7 +164,7 @@ func TestOtherThreadsStayRoot(t *testing.T) {
 		running.Go(func() {
 			for range 200 {
 				inside := u.Do(func() error {
-					// Within, the same user may be taken on again.
+					// A nested call for the same user is allowed.
 					return errors.Join(u.Do(func() error { return nil }), read())
 				})
 				if !errors.Is(inside, fs.ErrPermission) {
