@@ -131,7 +131,8 @@ func ParseControlData(content []byte) (ControlData, error) {
 	at := format.checksumAt
 	switch {
 	case !known:
-		return ControlData{}, fmt.Errorf("%w: version %d is not used by PostgreSQL %d to %d on this architecture", ErrControlFormat, version, OldestKnownMajor, NewestKnownMajor)
+		return ControlData{}, fmt.Errorf("%w: version %d is not used by PostgreSQL %d to %d on this architecture",
+			ErrControlFormat, version, OldestKnownMajor, NewestKnownMajor)
 	case len(content) < at+4 || crc32.Checksum(content[:at], crc32.MakeTable(crc32.Castagnoli)) != binary.NativeEndian.Uint32(content[at:]):
 		return ControlData{}, ErrControlDamaged
 	}

@@ -36,10 +36,12 @@ func ParseControlDump(text string) (ControlData, error) {
 		ControlVersion: int(d.number("pg_control version number")), CatalogVersion: int(d.number("Catalog version number")),
 		SystemID: SystemID(d.number("Database system identifier")), State: d.text("Database cluster state"),
 		Checkpoint: d.lsn("Latest checkpoint location"), CheckpointRedo: d.lsn("Latest checkpoint's REDO location"),
-		Timeline: Timeline(d.number("Latest checkpoint's TimeLineID")), PrevTimeline: Timeline(d.number("Latest checkpoint's PrevTimeLineID")),
-		MinRecoveryEnd: d.lsn("Minimum recovery ending location"), MinRecoveryEndTimeline: Timeline(d.number("Min recovery ending loc's timeline")),
-		BackupStart:     d.lsn("Backup start location"),
-		ChecksumVersion: int(d.number("Data page checksum version")), SegmentSize: Bytes(d.number("Bytes per WAL segment")),
+		Timeline:               Timeline(d.number("Latest checkpoint's TimeLineID")),
+		PrevTimeline:           Timeline(d.number("Latest checkpoint's PrevTimeLineID")),
+		MinRecoveryEnd:         d.lsn("Minimum recovery ending location"),
+		MinRecoveryEndTimeline: Timeline(d.number("Min recovery ending loc's timeline")),
+		BackupStart:            d.lsn("Backup start location"),
+		ChecksumVersion:        int(d.number("Data page checksum version")), SegmentSize: Bytes(d.number("Bytes per WAL segment")),
 		Settings: map[string]string{},
 	}
 	for name, label := range controlLabels {

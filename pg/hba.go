@@ -127,7 +127,8 @@ func hbaNextToken(line string) (token hbaToken, rest string, comma bool, err err
 	}
 	token.text = text.String()
 	if strings.HasPrefix(token.text, "@") && !token.quoted {
-		return token, "", false, errors.New("lists in other files (@file) are not supported; write the names in the line, or quote a name that begins with @")
+		return token, "", false, errors.New("lists in other files (@file) are not supported; " +
+			"write the names in the line, or quote a name that begins with @")
 	}
 	if i < len(line) && line[i] == ',' {
 		return token, line[i+1:], true, nil
@@ -292,7 +293,8 @@ func (r *hbaRule) checkMask(addr netip.Addr) error {
 	}
 	mask, err := parseHBAAddr(token.text)
 	if err != nil {
-		return fmt.Errorf("mask %q is not an IP address; write the address as %s/%d, or a mask such as 255.0.0.0", token.text, addr, addr.BitLen())
+		return fmt.Errorf("mask %q is not an IP address; write the address as %s/%d, or a mask such as 255.0.0.0",
+			token.text, addr, addr.BitLen())
 	}
 	if mask.Is4() != addr.Is4() {
 		return fmt.Errorf("one of address %s and mask %s is IPv4 and the other is IPv6; use the same for both", addr, mask)

@@ -150,7 +150,8 @@ func (r *hbaRule) checkLDAP() error {
 	search := r.has("ldapbasedn", "ldapbinddn", "ldapbindpasswd", "ldapsearchattribute", "ldapsearchfilter")
 	switch {
 	case direct && (search || r.has("ldapurl")):
-		return fmt.Errorf("method ldap either searches (ldapbasedn, ...) or binds directly (ldapprefix, ldapsuffix); remove the options of one of the two")
+		return fmt.Errorf("method ldap either searches (ldapbasedn, ...) or binds directly (ldapprefix, ldapsuffix); " +
+			"remove the options of one of the two")
 	case !direct && !r.has("ldapbasedn", "ldapurl"):
 		return fmt.Errorf("method ldap needs the option ldapbasedn, ldapprefix or ldapsuffix; add one")
 	case r.has("ldapsearchattribute") && r.has("ldapsearchfilter"):

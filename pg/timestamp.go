@@ -75,7 +75,8 @@ func parseWallTime(date, clock string) (time.Time, error) {
 		case first > "12":
 			first, second = second, first
 		case second <= "12" && first != second:
-			return time.Time{}, fmt.Errorf("either %s or %s may be the month: write the date as in %s-%s-%s", first, second, parts[3], first, second)
+			return time.Time{}, fmt.Errorf("either %s or %s may be the month: write the date as in %s-%s-%s", first,
+				second, parts[3], first, second)
 		}
 		date = parts[3] + "-" + first + "-" + second
 	}
@@ -96,9 +97,11 @@ func inLocation(text string, wall time.Time, local *time.Location) (time.Time, e
 	const layout = "2006-01-02 15:04:05"
 	switch shown := t.Format(layout); {
 	case shown != wall.Format(layout):
-		return t, fmt.Errorf("%q: clocks in %s were put forward and never showed this time; add the offset, as in %s", text, local, t.Format(time.RFC3339))
+		return t, fmt.Errorf("%q: clocks in %s were put forward and never showed this time; add the offset, as in %s",
+			text, local, t.Format(time.RFC3339))
 	case t.Add(time.Hour).Format(layout) == shown, t.Add(-time.Hour).Format(layout) == shown:
-		return t, fmt.Errorf("%q: clocks in %s were put back and showed this time twice; add the offset, as in %s", text, local, t.Format(time.RFC3339))
+		return t, fmt.Errorf("%q: clocks in %s were put back and showed this time twice; add the offset, as in %s",
+			text, local, t.Format(time.RFC3339))
 	}
 	return t.UTC(), nil
 }
@@ -123,7 +126,8 @@ func zoneOffset(zone string, wall time.Time, local *time.Location) (time.Duratio
 	case 1:
 		return time.Duration(offsets[0]) * time.Minute, nil
 	default:
-		return 0, fmt.Errorf("several time zones are called %s: write the offset instead, as in %s%s", zone, wall.Format("2006-01-02 15:04:05"), formatOffset(offsets[0]))
+		return 0, fmt.Errorf("several time zones are called %s: write the offset instead, as in %s%s", zone,
+			wall.Format("2006-01-02 15:04:05"), formatOffset(offsets[0]))
 	}
 	if location, err := time.LoadLocation(zone); err == nil && strings.Contains(zone, "/") {
 		t, err := inLocation(wall.Format("2006-01-02 15:04:05")+" "+zone, wall, location)

@@ -53,9 +53,9 @@ func TestProgramsSayWhatARestartWouldChange(t *testing.T) {
 	for want, p := range map[string]*Programs{
 		"":                               {Running: running, Installed: running},
 		"15.18 runs, 15.19 is installed": {running, "15.19 (Debian 15.19-0+deb12u1)", []string{"postgres"}},
-		running + " runs, " + rebuilt + " is installed":                                               {running, rebuilt, []string{"postgres"}},
-		"15.18 runs, and another build of it is installed":                                            {running, running, []string{"postgres"}},
-		"15.18 runs, and is no longer installed":                                                      {running, "", []string{"postgres"}},
+		running + " runs, " + rebuilt + " is installed":                                           {running, rebuilt, []string{"postgres"}},
+		"15.18 runs, and another build of it is installed":                                        {running, running, []string{"postgres"}},
+		"15.18 runs, and is no longer installed":                                                  {running, "", []string{"postgres"}},
 		"the installed and loaded files of libssl.so.3, pgaudit.so differ":                        {running, running, []string{"libssl.so.3", "pgaudit.so"}},
 		"15.18 runs, 15.19 is installed, and the installed and loaded files of pgaudit.so differ": {running, "15.19", []string{"pgaudit.so", "postgres"}},
 	} {

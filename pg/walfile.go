@@ -39,7 +39,8 @@ var walFileName = regexp.MustCompile(`^([0-9A-F]{8})(?:(\.history)|([0-9A-F]{8})
 func ParseWALFile(name string) (WALFile, error) {
 	m := walFileName.FindStringSubmatch(name)
 	if m == nil {
-		return WALFile{}, fmt.Errorf("%q is not the name of a WAL segment, a partial segment, a timeline history file or a backup history file", name)
+		return WALFile{}, fmt.Errorf("%q is not the name of a WAL segment, a partial segment, "+
+			"a timeline history file or a backup history file", name)
 	}
 	f := WALFile{Kind: WALSegment, Timeline: Timeline(parseHex32(m[1])), high: parseHex32(m[3]), low: parseHex32(m[4])}
 	switch {

@@ -70,7 +70,10 @@ func (cfg Config) user() sysuser.User {
 	if c == nil {
 		return sysuser.User{}
 	}
-	return sysuser.User{Name: strconv.FormatUint(uint64(c.UID), 10), UID: c.UID, GID: c.GID, Groups: c.Groups, Other: int(c.UID) != os.Geteuid()}
+	return sysuser.User{
+		Name: strconv.FormatUint(uint64(c.UID), 10), UID: c.UID, GID: c.GID, Groups: c.Groups,
+		Other: int(c.UID) != os.Geteuid(),
+	}
 }
 
 const defaultStopTimeout = time.Minute

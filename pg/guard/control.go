@@ -45,7 +45,8 @@ type clientConn struct {
 func listenControl(path string) (*controlServer, error) {
 	listener, err := socket.Listen(path, sysuser.User{})
 	if errors.Is(err, socket.ErrInUse) {
-		return nil, fmt.Errorf("open the guard's control socket: the guard of another data directory uses %s; give each ramd a directory of its own (--data-dir)", path)
+		return nil, fmt.Errorf("open the guard's control socket: the guard of another data directory uses %s; "+
+			"give each ramd a directory of its own (--data-dir)", path)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open the guard's control socket: %w", err)

@@ -180,7 +180,8 @@ func (g *guard) answer(r request) message {
 	case opCrash:
 		err = g.holdAfterCrash(r.Hold)
 	default:
-		err = &Error{CodeUnknownOp, fmt.Sprintf("operation %q is unknown to this guard (protocol %d, ramd %s)", r.Op, Protocol, g.cfg.Version)}
+		err = &Error{CodeUnknownOp, fmt.Sprintf("operation %q is unknown to this guard (protocol %d, ramd %s)", r.Op,
+			Protocol, g.cfg.Version)}
 	}
 	return message{Version: Protocol, ID: r.ID, Status: g.snapshot(), Error: err}
 }
@@ -250,7 +251,8 @@ func (g *guard) tryKill() error {
 	g.killAgain = time.After(killAgainEvery)
 	switch {
 	case err != nil && !g.killFailed:
-		g.logger.Error().Err(err).Int("postmaster", g.pid).Msg("could not kill PostgreSQL; retrying until it exits; kill it manually if this persists")
+		g.logger.Error().Err(err).Int("postmaster", g.pid).
+			Msg("could not kill PostgreSQL; retrying until it exits; kill it manually if this persists")
 	case err == nil && g.killFailed:
 		g.logger.Info().Int("postmaster", g.pid).Msg("sent the kill signals to PostgreSQL")
 	}

@@ -66,7 +66,8 @@ func (l *lease) left(now time.Duration) *Lease {
 // zero or in the future, the current time is used. The latest request wins, even if it shortens the lease.
 func (l *lease) renew(now time.Duration, term uint64, ttl, asked time.Duration) *Error {
 	if term < l.term {
-		return &Error{CodeStaleTerm, fmt.Sprintf("the lease belongs to term %d and cannot be renewed for the earlier term %d", l.term, term)}
+		return &Error{CodeStaleTerm, fmt.Sprintf("the lease belongs to term %d and cannot be renewed for the earlier "+
+			"term %d", l.term, term)}
 	}
 	if asked == 0 || asked > now {
 		asked = now

@@ -206,7 +206,8 @@ func KillLeftovers(ctx context.Context, dataDir string) error {
 		killTrees(dataDir, found)
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("%d PostgreSQL processes of %s could not be killed, for example %d: %w; they may hang in the kernel on a broken disk",
+			return fmt.Errorf("%d PostgreSQL processes of %s could not be killed, for example %d: %w; "+
+				"they may hang in the kernel on a broken disk",
 				len(found), dataDir, found[0].PID, ctx.Err())
 		case <-time.After(time.Millisecond):
 		}

@@ -71,7 +71,8 @@ func dropNewClients(socket int, except []netip.Addr) error {
 		return err
 	}
 	filter := newClientsFilter(family == unix.AF_INET6, except)
-	return unix.SetsockoptSockFprog(socket, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]})
+	return unix.SetsockoptSockFprog(socket, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER,
+		&unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]})
 }
 
 // admitNewClients undoes dropNewClients.

@@ -92,7 +92,8 @@ SELECT pg_is_in_recovery(), coalesce(s.pid, 0),
 FROM (SELECT 1) one LEFT JOIN pg_stat_activity s ON s.backend_type = 'startup'`
 
 func readWALReaders(ctx context.Context, conn *pgx.Conn) (r walReaders, err error) {
-	err = conn.QueryRow(ctx, walReadersQuery).Scan(&r.recovery, &r.startup, &r.receiver, &r.slotSync, &r.status, &r.event, &r.eventType, &r.paused)
+	err = conn.QueryRow(ctx, walReadersQuery).Scan(&r.recovery, &r.startup, &r.receiver, &r.slotSync, &r.status,
+		&r.event, &r.eventType, &r.paused)
 	return r, err
 }
 

@@ -70,7 +70,8 @@ func (c *Clients) SendReadersAway(ctx context.Context, watcher string) error {
 	limited, stop := context.WithTimeout(ctx, watchersLimit)
 	defer stop()
 	err := c.sessions.withSession(limited, func(conn *pgx.Conn) error {
-		return conn.QueryRow(limited, "SELECT array_agg(pid) FILTER (WHERE pg_terminate_backend(pid)) "+sessions+"pg_is_in_recovery()", watcher).Scan(&ended)
+		return conn.QueryRow(limited,
+			"SELECT array_agg(pid) FILTER (WHERE pg_terminate_backend(pid)) "+sessions+"pg_is_in_recovery()", watcher).Scan(&ended)
 	})
 	if err != nil || len(ended) == 0 {
 		return err

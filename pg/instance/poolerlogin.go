@@ -94,7 +94,8 @@ func (r *Roles) ensurePoolerFunction(ctx context.Context, login PoolerLogin, dat
 	}
 	defer session.Close(conn)
 	var exists, mayConnect bool
-	err = conn.QueryRow(ctx, "SELECT to_regproc($1) IS NOT NULL, has_database_privilege($2, current_database(), 'CONNECT')", login.Function, login.Role.Name).
+	err = conn.QueryRow(ctx, "SELECT to_regproc($1) IS NOT NULL, has_database_privilege($2, current_database(), 'CONNECT')",
+		login.Function, login.Role.Name).
 		Scan(&exists, &mayConnect)
 	if err != nil {
 		return err
@@ -132,7 +133,8 @@ func (r *Roles) HasPoolerLogin(ctx context.Context, login PoolerLogin) (exists b
 func (r *Roles) RemovePoolerLogin(ctx context.Context, login PoolerLogin, done []string) (now []string, err error) {
 	var others []string
 	err = r.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
-		return conn.QueryRow(ctx, "SELECT ARRAY(SELECT datname::text FROM pg_database WHERE datallowconn AND datconnlimit <> -2 AND datname <> current_database())").Scan(&others)
+		return conn.QueryRow(ctx, "SELECT ARRAY(SELECT datname::text FROM pg_database WHERE datallowconn AND "+
+			"datconnlimit <> -2 AND datname <> current_database())").Scan(&others)
 	})
 	if err != nil {
 		return done, fmt.Errorf("list the databases: %w", err)
@@ -144,7 +146,8 @@ func (r *Roles) RemovePoolerLogin(ctx context.Context, login PoolerLogin, done [
 		}
 		if failed := r.dropPoolerFunction(ctx, login, name); failed == nil {
 			now = append(now, name)
-		} else if err = errors.Join(err, fmt.Errorf("remove the pooler authentication function from database %s: %w", name, failed)); ctx.Err() != nil {
+		} else if err = errors.Join(err, fmt.Errorf("remove the pooler authentication function from database %s: %w",
+			name, failed)); ctx.Err() != nil {
 			break
 		}
 	}

@@ -205,15 +205,16 @@ func scanSlots(rows pgx.Rows) (physical, logical []pg.Slot, err error) {
 	var position string
 	var isLogical bool
 	physical = []pg.Slot{}
-	_, err = pgx.ForEachRow(rows, []any{&slot.Name, &slot.Active, &position, &slot.WALStatus, &isLogical, &slot.Synced}, func() (err error) {
-		slot.RestartLSN, err = pg.ParseLSN(position)
-		if isLogical {
-			logical = append(logical, slot)
-		} else {
-			physical = append(physical, slot)
-		}
-		return err
-	})
+	_, err = pgx.ForEachRow(rows, []any{&slot.Name, &slot.Active, &position, &slot.WALStatus, &isLogical, &slot.Synced},
+		func() (err error) {
+			slot.RestartLSN, err = pg.ParseLSN(position)
+			if isLogical {
+				logical = append(logical, slot)
+			} else {
+				physical = append(physical, slot)
+			}
+			return err
+		})
 	return physical, logical, err
 }
 

@@ -42,7 +42,8 @@ func (repl *Replication) AwaitRestartpoint(ctx context.Context, primary pg.Conni
 				return err
 			}
 		}
-		return fmt.Errorf("this standby has not replayed the latest checkpoint of the primary within %s: back up the primary, or retry when the standby has caught up", replayTimeout)
+		return fmt.Errorf("this standby has not replayed the latest checkpoint of the primary within %s: "+
+			"back up the primary, or retry when the standby has caught up", replayTimeout)
 	})
 }
 

@@ -95,7 +95,8 @@ func (r *Roles) EnsureDatabase(ctx context.Context) error {
 		statement := "ALTER DATABASE " + pg.Database + " ALLOW_CONNECTIONS true"
 		if state == DatabaseMissing {
 			// template0 never has sessions that would block the copy. The bootstrap superuser has OID 10.
-			err = conn.QueryRow(ctx, "SELECT format('CREATE DATABASE %I TEMPLATE template0 OWNER %I', $1::text, rolname) FROM pg_authid WHERE oid = 10",
+			err = conn.QueryRow(ctx,
+				"SELECT format('CREATE DATABASE %I TEMPLATE template0 OWNER %I', $1::text, rolname) FROM pg_authid WHERE oid = 10",
 				pg.Database).Scan(&statement)
 		}
 		if err == nil {
@@ -105,7 +106,8 @@ func (r *Roles) EnsureDatabase(ctx context.Context) error {
 			return fmt.Errorf("make database %s usable again: %w", pg.Database, err)
 		}
 		r.sessions.entrance.Forget()
-		r.logger.Warn().Str("database", pg.Database).Str("was", string(state)).Msg("made the database usable again, because ramd and other clients connect to it")
+		r.logger.Warn().Str("database", pg.Database).Str("was", string(state)).
+			Msg("made the database usable again, because ramd and other clients connect to it")
 		return nil
 	})
 }
@@ -114,7 +116,8 @@ func (r *Roles) EnsureDatabase(ctx context.Context) error {
 func (r *Roles) CheckSuperuser(ctx context.Context, role string) error {
 	return r.sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		var is bool
-		if err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_roles WHERE rolname = $1 AND rolsuper AND rolcanlogin)", role).Scan(&is); err != nil {
+		if err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_roles WHERE rolname = $1 AND rolsuper AND rolcanlogin)",
+			role).Scan(&is); err != nil {
 			return err
 		}
 		if !is {

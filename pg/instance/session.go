@@ -55,7 +55,10 @@ func (ss *Sessions) login() session.Config {
 
 // RunningSettings returns the current settings of the server started by ramd.
 func (ss *Sessions) RunningSettings(ctx context.Context) ([]pg.RunningSetting, error) {
-	login := session.Config{SocketDir: ss.SocketDir(), Port: ss.cfg.Port, Major: ss.cfg.Major, Role: pg.OwnSuperuser, As: ss.dir.User, Plain: true}
+	login := session.Config{
+		SocketDir: ss.SocketDir(), Port: ss.cfg.Port, Major: ss.cfg.Major, Role: pg.OwnSuperuser,
+		As: ss.dir.User, Plain: true,
+	}
 	conn, err := login.Connect(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("connect to the local PostgreSQL: %w", err)

@@ -85,7 +85,8 @@ func (sl *Slots) CreateLogicalSlot(ctx context.Context, s LogicalSlot) error {
 // findSlot returns nil if there is no such slot.
 func findSlot(ctx context.Context, conn *pgx.Conn, name string) (*slotState, error) {
 	var s slotState
-	err := conn.QueryRow(ctx, "SELECT slot_type, active_pid FROM pg_replication_slots WHERE slot_name = $1", name).Scan(&s.kind, &s.activePID)
+	err := conn.QueryRow(ctx, "SELECT slot_type, active_pid FROM pg_replication_slots WHERE slot_name = $1", name).
+		Scan(&s.kind, &s.activePID)
 	switch {
 	case errors.Is(err, pgx.ErrNoRows):
 		return nil, nil

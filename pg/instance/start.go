@@ -105,7 +105,8 @@ func (p *Process) checkStartable(ctx context.Context) error {
 		return err
 	}
 	if _, is, err := p.dir.Rewinding(mark); is || err != nil {
-		return errors.Join(fmt.Errorf("PostgreSQL must not be started on %s: %w; the node must be re-cloned", p.cfg.DataDir, datadir.ErrRewinding), err)
+		return errors.Join(fmt.Errorf("PostgreSQL must not be started on %s: %w; the node must be re-cloned",
+			p.cfg.DataDir, datadir.ErrRewinding), err)
 	}
 	if err := p.dir.PrepareState(); err != nil {
 		return err

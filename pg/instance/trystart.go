@@ -73,7 +73,10 @@ const (
 )
 
 func (p *Process) trialArgs(dir string) []string {
-	args := []string{"-D", dir, "-c", "log_destination=stderr", "-c", "logging_collector=off", "-c", "lc_messages=C", "-c", "log_line_prefix=", "-c", "listen_addresses="}
+	args := []string{
+		"-D", dir, "-c", "log_destination=stderr", "-c", "logging_collector=off", "-c", "lc_messages=C",
+		"-c", "log_line_prefix=", "-c", "listen_addresses=",
+	}
 	if p.cfg.Major >= earlyMemorySize {
 		return append(args, "-C", "shared_memory_size_in_huge_pages")
 	}
@@ -156,7 +159,8 @@ func (p *Process) checkHugePages(files pg.ConfigFiles, needed string) error {
 	if !known || there > 0 && count <= there {
 		return nil
 	}
-	return fmt.Errorf("%w: with huge_pages = on it needs %d huge pages, and the kernel has %d: raise vm.nr_hugepages, or set huge_pages = try", ErrWouldNotStart, max(count, 1), there)
+	return fmt.Errorf("%w: with huge_pages = on it needs %d huge pages, and the kernel has %d: "+
+		"raise vm.nr_hugepages, or set huge_pages = try", ErrWouldNotStart, max(count, 1), there)
 }
 
 // hugePagesOfKernel returns the maximum number of huge pages of the default size. It returns false if the kernel does

@@ -131,7 +131,10 @@ func (p *process) openTransactions(ctx context.Context) (open []pooling.OpenTran
 			continue
 		}
 		pid, _ := strconv.Atoi(server["remote_pid"])
-		open = append(open, pooling.OpenTransaction{Client: addresses[server["link"]], User: server["user"], Database: server["database"], PID: pid})
+		open = append(open, pooling.OpenTransaction{
+			Client: addresses[server["link"]], User: server["user"],
+			Database: server["database"], PID: pid,
+		})
 	}
 	return open
 }

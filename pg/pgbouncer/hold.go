@@ -134,7 +134,8 @@ func (p *process) keepHold(ctx context.Context, h *hold, limit time.Duration) {
 		stopPausing()
 		paused.Wait() // a PAUSE after the hold would block clients forever
 	} else {
-		p.log.Warn().Str("server", had.Node).Msg("clients are not held, because their server is not the primary, or does not respond to the pooler")
+		p.log.Warn().Str("server", had.Node).Msg("clients are not held, because their server is not the primary, " +
+			"or does not respond to the pooler")
 	}
 	p.endHold(ctx, h, to)
 }

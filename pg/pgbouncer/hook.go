@@ -136,7 +136,8 @@ func (h *hook) run(ctx context.Context, what string, command program.Line, limit
 	began := time.Now()
 	output, err := command.Run(ctx, sysuser.User{}, limit, nil,
 		"RAM_NODE="+h.node, "RAM_PRIMARY="+primary.Node, "RAM_PRIMARY_HOST="+primary.Host, "RAM_PRIMARY_PORT="+strconv.Itoa(primary.Port))
-	h.log.Info().Err(err).Str("primary", primary.Node).Dur("took", time.Since(began)).Str("output", output).Msg("the hook's " + what + " command exited")
+	h.log.Info().Err(err).Str("primary", primary.Node).Dur("took", time.Since(began)).Str("output", output).
+		Msg("the hook's " + what + " command exited")
 	if err != nil {
 		return &commandError{command: what, at: began, err: err}
 	}

@@ -198,7 +198,8 @@ func ignoreRefusals(socket int) error {
 		{Code: keep, K: 0},
 		{Code: keep, K: 1<<32 - 1},
 	}
-	return unix.SetsockoptSockFprog(socket, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(program)), Filter: &program[0]})
+	return unix.SetsockoptSockFprog(socket, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER,
+		&unix.SockFprog{Len: uint16(len(program)), Filter: &program[0]})
 }
 
 // FilterCapability returns the capability that Linux requires for attaching a filter to a TCP socket, or nil if this

@@ -42,7 +42,8 @@ func Install(ctx context.Context, postgres program.Runner) error {
 			continue
 		}
 		if postgres.User.Decides(path) {
-			return fmt.Errorf("%s is unsafe for root to write, because system user %s can modify a directory in its path", path, postgres.User.Name)
+			return fmt.Errorf("%s is unsafe for root to write, because system user %s can modify a directory in its path",
+				path, postgres.User.Name)
 		}
 		if err := renameio.WriteFile(path, text, 0o644, renameio.IgnoreUmask()); err != nil {
 			return err
@@ -55,12 +56,15 @@ func Install(ctx context.Context, postgres program.Runner) error {
 // every distribution.
 func directory(ctx context.Context, postgres program.Runner) (string, error) {
 	share := ""
-	err := postgres.Run(ctx, program.Command{Program: "initdb", Args: []string{"--show", "--pgdata", "/nonexistent"}, Line: func(line string) bool {
-		if path, ok := strings.CutPrefix(line, "share_path="); ok {
-			share = path
-		}
-		return false
-	}})
+	err := postgres.Run(ctx, program.Command{
+		Program: "initdb", Args: []string{"--show", "--pgdata", "/nonexistent"},
+		Line: func(line string) bool {
+			if path, ok := strings.CutPrefix(line, "share_path="); ok {
+				share = path
+			}
+			return false
+		},
+	})
 	if err != nil {
 		return "", err
 	}

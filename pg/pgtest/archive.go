@@ -52,7 +52,10 @@ func (w *ArchivedPrimary) BackUp(t *testing.T, args ...string) {
 	conninfo := pg.Conninfo{"host": "127.0.0.1", "port": strconv.Itoa(w.Config.Port), "user": Replicator}
 	err := w.Programs.Run(t.Context(), program.Command{
 		Program: "pg_basebackup", Env: []string{"PGPASSWORD=" + ReplicatorPassword},
-		Args: append([]string{"-D", w.Backup, "-d", conninfo.String(), "--no-password", "--wal-method=fetch", "--checkpoint=fast", "--no-sync"}, args...),
+		Args: append([]string{
+			"-D", w.Backup, "-d", conninfo.String(), "--no-password", "--wal-method=fetch",
+			"--checkpoint=fast", "--no-sync",
+		}, args...),
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -90,7 +90,10 @@ func (i *Impostor) serve(conn net.Conn) {
 			if _, err := conn.Write([]byte("S")); err != nil {
 				return
 			}
-			encrypted := tls.Server(conn, &tls.Config{Certificates: []tls.Certificate{i.cert}, MinVersion: tls.VersionTLS12, MaxVersion: tls.VersionTLS12})
+			encrypted := tls.Server(conn, &tls.Config{
+				Certificates: []tls.Certificate{i.cert},
+				MinVersion:   tls.VersionTLS12, MaxVersion: tls.VersionTLS12,
+			})
 			if err := encrypted.Handshake(); err != nil {
 				i.count(i.clients, Distrusted)
 				return

@@ -160,7 +160,8 @@ type identity struct {
 // assume gives the identity to the calling thread. The other threads of the process keep theirs.
 func (i identity) assume() error {
 	dumpable := isDumpable()
-	if _, _, errno := unix.RawSyscall(unix.SYS_SETGROUPS, uintptr(len(i.groups)), uintptr(unsafe.Pointer(unsafe.SliceData(i.groups))), 0); errno != 0 {
+	if _, _, errno := unix.RawSyscall(unix.SYS_SETGROUPS, uintptr(len(i.groups)),
+		uintptr(unsafe.Pointer(unsafe.SliceData(i.groups))), 0); errno != 0 {
 		return os.NewSyscallError("setgroups", errno)
 	}
 	// These calls return the previous ID and no error. The privilege for setgroups also covers setfsgid.

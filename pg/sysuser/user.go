@@ -49,7 +49,8 @@ func LookUp(name string) (User, error) {
 	}
 	found, err := user.Lookup(name)
 	if err != nil {
-		return User{}, fmt.Errorf("system user %q for PostgreSQL does not exist; create it (useradd --system %s) or name another in postgres.user", name, name)
+		return User{}, fmt.Errorf("system user %q for PostgreSQL does not exist; "+
+			"create it (useradd --system %s) or name another in postgres.user", name, name)
 	}
 	u := User{Name: name, Other: true}
 	if u.UID, err = number(found.Uid); err != nil {
@@ -59,7 +60,8 @@ func LookUp(name string) (User, error) {
 		return User{}, err
 	}
 	if u.UID == 0 {
-		return User{}, fmt.Errorf("PostgreSQL refuses to run as root; name an ordinary system user in postgres.user, such as %q", defaultUser)
+		return User{}, fmt.Errorf("PostgreSQL refuses to run as root; name an ordinary system user in postgres.user, "+
+			"such as %q", defaultUser)
 	}
 	ids, err := found.GroupIds()
 	if err != nil {
@@ -120,7 +122,8 @@ func (u User) CheckReach(path string) error {
 			return err
 		}
 		if !u.mayEnter(info) {
-			return fmt.Errorf("system user %s cannot enter %s (%s), which is a parent of %s; allow it (chmod o+x %s) or choose another location",
+			return fmt.Errorf("system user %s cannot enter %s (%s), which is a parent of %s; "+
+				"allow it (chmod o+x %s) or choose another location",
 				u.Name, dir, info.Mode(), path, dir)
 		}
 		if dir == filepath.Dir(dir) {

@@ -127,7 +127,8 @@ func (d *Dir) RemoveFormer(path string) error {
 		return err
 	}
 	if !d.made(m) {
-		d.Logger.Warn().Str("path", path).Msg("kept the previous data directory, which is marked as another node's; remove it manually if it is not needed")
+		d.Logger.Warn().Str("path", path).Msg("kept the previous data directory, which is marked as another node's; " +
+			"remove it manually if it is not needed")
 		return nil
 	}
 	former := Dir{Config: d.Config}

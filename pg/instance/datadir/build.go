@@ -164,7 +164,8 @@ func (d *Dir) checkOwnBuild() error {
 	}
 	for _, entry := range entries {
 		if entry.Name() != MarkerFile+sysuser.TempSuffix {
-			return fmt.Errorf("%s already exists and was not created for node %s of cluster %s; move it away", d.buildDir(), d.Node, d.Cluster)
+			return fmt.Errorf("%s already exists and was not created for node %s of cluster %s; move it away",
+				d.buildDir(), d.Node, d.Cluster)
 		}
 	}
 	return nil

@@ -112,7 +112,8 @@ func (d *Dir) checkWAL(wal string) error {
 		return err
 	}
 	for _, server := range servers {
-		if other, err := d.User.Readlink(filepath.Join(server, "pg_wal")); filepath.Join(server, "pg_wal") == wal || err == nil && other == wal {
+		if other, err := d.User.Readlink(filepath.Join(server, "pg_wal")); filepath.Join(server, "pg_wal") == wal ||
+			err == nil && other == wal {
 			return fmt.Errorf("%w: its pg_wal points to %s, which the server in %s uses", errIncomplete, wal, server)
 		}
 	}

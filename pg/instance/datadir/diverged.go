@@ -108,15 +108,20 @@ func (d *Dir) KeepWAL(ctx context.Context, dir string, wal pg.DivergedWAL, why s
 	}
 	defer d.User.RemoveAll(unfinished)
 	if err := d.copyWAL(dir, unfinished, wal, int64(control.SegmentSize)); err != nil {
-		return fmt.Errorf("keep %s that only this node has: %w; free some space (ramctrl nodes clean %s deletes what was kept earlier)", wal, err, d.Node)
+		return fmt.Errorf("keep %s that only this node has: %w; free some space (ramctrl nodes clean %s deletes "+
+			"previously kept files)", wal, err, d.Node)
 	}
-	if err := d.WriteMarker(unfinished, Marker{Cluster: d.Cluster, Node: d.Node, Removed: removedText(at, why), Diverged: &wal}); err != nil {
+	if err := d.WriteMarker(unfinished, Marker{
+		Cluster: d.Cluster, Node: d.Node, Removed: removedText(at, why),
+		Diverged: &wal,
+	}); err != nil {
 		return err
 	}
 	if err := d.User.Rename(unfinished, path); err != nil {
 		return err
 	}
-	d.Logger.Warn().Str("path", path).Stringer("wal", wal).Uint32("timeline", uint32(wal.Timeline)).Stringer("from", wal.From).Stringer("to", wal.To).Str("reason", why).Msg("kept WAL that only this node has")
+	d.Logger.Warn().Str("path", path).Stringer("wal", wal).Uint32("timeline", uint32(wal.Timeline)).
+		Stringer("from", wal.From).Stringer("to", wal.To).Str("reason", why).Msg("kept WAL that only this node has")
 	return d.User.SyncDir(filepath.Dir(path))
 }
 

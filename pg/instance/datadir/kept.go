@@ -72,7 +72,8 @@ func (d *Dir) Kept() ([]pg.KeptFiles, error) {
 // It returns an error if the node has no current data directory, and never removes files that a running server uses.
 func (d *Dir) RemoveKept(paths []string) error {
 	if state, err := StateOf(d.User, d.Path); err != nil || state != pg.DirCluster {
-		return fmt.Errorf("there is no data directory at %s, so the kept files may be the only copy: delete them manually if they are not needed", d.Path)
+		return fmt.Errorf("there is no data directory at %s, so the kept files may be the only copy: "+
+			"delete them manually if they are not needed", d.Path)
 	}
 	kept, err := d.Kept()
 	if err != nil {

@@ -87,7 +87,9 @@ func (d *Dir) removeTablespace(place string) error {
 			_ = r.GiveUp() // a failure only wastes space
 		}
 	}
-	if err := d.clearTablespace(place, func(name string) bool { return strings.HasPrefix(name, version) || wal && isWAL(name) }); err != nil {
+	if err := d.clearTablespace(place, func(name string) bool {
+		return strings.HasPrefix(name, version) || wal && isWAL(name)
+	}); err != nil {
 		return err
 	}
 	err := d.User.RemoveOwnDir(place)

@@ -81,7 +81,8 @@ func (d *Dir) MakeTablespace(place string) error {
 		as = d.User
 	}
 	if err := errors.Join(as.MakeParents(place), as.MakeDir(place)); err != nil {
-		return fmt.Errorf("create the directory of a tablespace: %w; create it manually (install -d -m 700 -o %s '%s')", err, d.User.Name, place)
+		return fmt.Errorf("create the directory of a tablespace: %w; create it manually (install -d -m 700 -o %s '%s')",
+			err, d.User.Name, place)
 	}
 	return nil
 }

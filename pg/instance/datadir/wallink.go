@@ -55,7 +55,9 @@ func (d *Dir) linkWAL(generation uint64) error {
 	}
 	inside, place := filepath.Join(d.buildData(), walDir), d.PlaceTablespaces(generation)(former)
 	if err := d.copyWALTo(inside, place); err != nil {
-		d.Logger.Warn().Err(errors.Join(err, d.clearUnfinishedWAL(former))).Str("path", place).Msg("pg_wal of the new data directory is not a symbolic link: could not move its WAL next to the previous WAL directory")
+		d.Logger.Warn().Err(errors.Join(err, d.clearUnfinishedWAL(former))).Str("path", place).
+			Msg("pg_wal of the new data directory is not a symbolic link: could not move its WAL next to the " +
+				"previous WAL directory")
 		return nil
 	}
 	if err := errors.Join(d.User.SyncDir(filepath.Dir(place)), d.User.RemoveAll(inside)); err != nil {

@@ -88,7 +88,8 @@ func comesBack(name, unit string) string {
 	if unit == "" {
 		return ""
 	}
-	return fmt.Sprintf("%s would start %s again at the next boot, which would act on this server: run systemctl disable %[1]s, then systemctl mask %[1]s, and plan again", unit, name)
+	return fmt.Sprintf("%s would start %s again at the next boot, which would act on this server: "+
+		"run systemctl disable %[1]s, then systemctl mask %[1]s, and plan again", unit, name)
 }
 
 // enabledUnit returns a service that systemd starts at boot and whose name matches a pattern, or an empty string.
@@ -175,7 +176,8 @@ func (m Manager) disableUnit(ctx context.Context) error {
 	for _, command := range []string{"disable", "mask"} {
 		out, err := systemctl(ctx, command, m.Unit)
 		if err != nil && !strings.Contains(out, "already exists") && !strings.Contains(out, "does not exist") {
-			return fmt.Errorf("%s would start %s again at the next boot: run systemctl %s %[1]s (%[4]w: %[5]s)", m.Unit, m.Name, command, err, strings.TrimSpace(out))
+			return fmt.Errorf("%s would start %s again at the next boot: run systemctl %s %[1]s (%[4]w: %[5]s)", m.Unit,
+				m.Name, command, err, strings.TrimSpace(out))
 		}
 	}
 	return nil

@@ -30,7 +30,8 @@ func Owners(ctx context.Context, as sysuser.User, s Server, dataDir string, sett
 	case manager.PID != 0:
 		add(manager.obstacle())
 	case unknown.PID != 0 && (unknown.Name != repmgrd || letsRepmgrdRun(settings)):
-		add(fmt.Sprintf("%s may manage this server, and ramd cannot read its configuration: pause it, stop it on every host, disable it at boot, and plan again", unknown))
+		add(fmt.Sprintf("%s may manage this server, and ramd cannot read its configuration: pause it, "+
+			"stop it on every host, disable it at boot, and plan again", unknown))
 	default:
 		add(formerPatroni(ctx, as, dataDir))
 		add(formerRepmgrd(ctx, as, dataDir, settings))
@@ -90,7 +91,8 @@ func (p process) owns(isParent bool) string {
 	switch p.name {
 	case "pg_autoctl", "supervisord", "runsv", "s6-supervise":
 		if isParent {
-			return fmt.Sprintf("%s (process %d) would start the server again: configure it not to manage PostgreSQL, start PostgreSQL with pg_ctl, and plan again", p.name, p.pid)
+			return fmt.Sprintf("%s (process %d) would start the server again: configure it not to manage PostgreSQL, "+
+				"start PostgreSQL with pg_ctl, and plan again", p.name, p.pid)
 		}
 	}
 	return ""
@@ -158,7 +160,8 @@ func unitObstacle(unit string, properties map[string]string) string {
 	restarts := properties["Restart"] != "" && properties["Restart"] != "no"
 	switch {
 	case properties["UnitFileState"] == "enabled":
-		return fmt.Sprintf("the service %s would start the server again at the next boot, outside of ram: run systemctl disable %[1]s, and plan again", unit)
+		return fmt.Sprintf("the service %s would start the server again at the next boot, outside of ram: "+
+			"run systemctl disable %[1]s, and plan again", unit)
 	case properties["ExecStop"] != "" || restarts:
 		file := dropIn(unit)
 		return fmt.Sprintf(`the service %s would stop or start the server while ram restarts it: run mkdir -p %s && printf '[Service]\nExecStop=\nRestart=no\n' > %s && systemctl daemon-reload, and plan again`, unit, filepath.Dir(file), file)

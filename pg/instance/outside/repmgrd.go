@@ -26,7 +26,8 @@ func findRepmgrd(as sysuser.User, dataDir string) (found, unknown Manager) {
 	all := processes()
 	for _, p := range all {
 		// A child of another repmgrd is a fork that is about to execute a command.
-		if p.name != repmgrd || slices.ContainsFunc(all, func(other process) bool { return other.pid == p.parent && other.name == repmgrd }) {
+		if p.name != repmgrd || slices.ContainsFunc(all,
+			func(other process) bool { return other.pid == p.parent && other.name == repmgrd }) {
 			continue
 		}
 		m := Manager{Name: repmgrd, PID: p.pid}
@@ -145,7 +146,8 @@ func (m Manager) AwaitPaused(ctx context.Context, connect func(ctx context.Conte
 			return err
 		}
 		if !clock.Sleep(ctx, noticeInterval) {
-			return fmt.Errorf("%s has not yet detected that PostgreSQL was restarted, and might promote this standby: see its log, or stop it", m)
+			return fmt.Errorf("%s has not yet detected that PostgreSQL was restarted, "+
+				"and might promote this standby: see its log, or stop it", m)
 		}
 	}
 }
@@ -200,7 +202,8 @@ func formerRepmgrd(ctx context.Context, as sysuser.User, dataDir string, found p
 		return ""
 	}
 	if file := startedByDebian(readRepmgrdDefaults()); file != "" && isSameDir(as, readRepmgrConf(as, file)["data_directory"], dataDir) {
-		return fmt.Sprintf("%s would start repmgrd again at the next boot, which would promote another server: run %s, and plan again", repmgrdDefaults, disableRepmgrd)
+		return fmt.Sprintf("%s would start repmgrd again at the next boot, which would promote another server: "+
+			"run %s, and plan again", repmgrdDefaults, disableRepmgrd)
 	}
 	return comesBack(repmgrd, enabledUnit(ctx, "repmgr*.service"))
 }

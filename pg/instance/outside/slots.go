@@ -28,7 +28,8 @@ func PassOnSlot(ctx context.Context, conn *pgx.Conn, from, to string) error {
 
 // DropIdleSlots drops the named physical replication slots that are inactive.
 func DropIdleSlots(ctx context.Context, conn *pgx.Conn, names []string) error {
-	const drop = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT active AND slot_name::text = ANY ($1::text[])"
+	const drop = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_type = 'physical' " +
+		"AND NOT active AND slot_name::text = ANY ($1::text[])"
 	if _, err := conn.Exec(ctx, drop, names); err != nil {
 		return fmt.Errorf("drop the copies of the primary's replication slots: %w", err)
 	}
@@ -38,7 +39,8 @@ func DropIdleSlots(ctx context.Context, conn *pgx.Conn, names []string) error {
 // DropSlots drops the replication slots whose names begin with prefix, except those in keep. It terminates the
 // connections that are using them.
 func DropSlots(ctx context.Context, conn *pgx.Conn, prefix string, keep ...string) error {
-	const ofPrefix = " FROM pg_replication_slots WHERE starts_with(slot_name::text, $1) AND coalesce(slot_name::text <> ALL ($2::text[]), true)"
+	const ofPrefix = " FROM pg_replication_slots WHERE starts_with(slot_name::text, $1) " +
+		"AND coalesce(slot_name::text <> ALL ($2::text[]), true)"
 	if _, err := conn.Exec(ctx, "SELECT pg_terminate_backend(active_pid)"+ofPrefix+" AND active", prefix, keep); err != nil {
 		return fmt.Errorf("disconnect the users of replication slots: %w", err)
 	}

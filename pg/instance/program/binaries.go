@@ -72,7 +72,8 @@ func find(dirs []string, major int, as User) (Binaries, error) {
 		}
 		looked = append(looked, fmt.Sprintf("%s (%v)", dir, err))
 	}
-	return Binaries{}, fmt.Errorf("%w, version %d; searched %s; install them (apt-get install postgresql-%d, or dnf install postgresql%d-server) or set bin_dir",
+	return Binaries{}, fmt.Errorf("%w, version %d; searched %s; install them (apt-get install postgresql-%d, "+
+		"or dnf install postgresql%d-server) or set bin_dir",
 		ErrNoBinaries, major, strings.Join(looked, ", "), major, major)
 }
 

@@ -144,7 +144,8 @@ func amcheckFunction(ctx context.Context, conn *pgx.Conn) (string, error) {
 		return "", err
 	}
 	// pg_catalog is the only schema that every database has.
-	if _, err := conn.Exec(ctx, "SET client_min_messages = error; CREATE EXTENSION IF NOT EXISTS amcheck WITH SCHEMA pg_catalog"); err != nil {
+	if _, err := conn.Exec(ctx,
+		"SET client_min_messages = error; CREATE EXTENSION IF NOT EXISTS amcheck WITH SCHEMA pg_catalog"); err != nil {
 		return "", fmt.Errorf("create extension amcheck: %w", err)
 	}
 	var function string

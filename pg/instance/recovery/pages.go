@@ -58,11 +58,13 @@ func (r *Recoverer) checkPages(ctx context.Context, dir string, progress func(Re
 		return err
 	}
 	if checked.Checksums = control.ChecksumVersion != 0; !checked.Checksums {
-		r.dir.Logger.Warn().Msg("data checksums are off: the pages of the backup cannot be checked; turn them on with pg_checksums --enable")
+		r.dir.Logger.Warn().Msg("data checksums are off: the pages of the backup cannot be checked; " +
+			"turn them on with pg_checksums --enable")
 		return nil
 	}
 	if _, err := os.Stat(r.dir.Binaries.Path("pg_checksums")); err != nil {
-		return fmt.Errorf("%s has no pg_checksums, which belongs to PostgreSQL's server package; install it", filepath.Clean(r.dir.Binaries.Dir))
+		return fmt.Errorf("%s has no pg_checksums, which belongs to PostgreSQL's server package; install it",
+			filepath.Clean(r.dir.Binaries.Dir))
 	}
 	reportPhase(progress, PhasePages)
 	var out bytes.Buffer

@@ -119,7 +119,8 @@ func (r *Recoverer) recoverTo(ctx context.Context, s *tempServer, o RecoveryOpti
 	}
 	done := datadir.Recovered{LSN: end, Timeline: control.Timeline, Time: commit}
 	if done.LSN < o.AtLeast {
-		return done, fmt.Errorf("%w: WAL ends at LSN %s, before %s; check that the archive has the missing WAL", ErrTarget, done.LSN, o.AtLeast)
+		return done, fmt.Errorf("%w: WAL ends at LSN %s, before %s; check that the archive has the missing WAL",
+			ErrTarget, done.LSN, o.AtLeast)
 	}
 	if first := done.Timeline; first < o.MinTimeline {
 		if control, err = r.beginLaterTimeline(ctx, s, o.MinTimeline); err != nil {
@@ -160,7 +161,8 @@ func (r *Recoverer) promoteAtTarget(ctx context.Context, s *tempServer, settings
 	}
 	control, err := r.dir.ReadControlIn(ctx, s.dir)
 	if err == nil && control.State != "shut down" {
-		err = fmt.Errorf("recover to %s: the data directory is %q and not \"shut down\" afterwards; see %s", t, control.State, run.logFile())
+		err = fmt.Errorf("recover to %s: the data directory is %q and not \"shut down\" afterwards; see %s", t,
+			control.State, run.logFile())
 	}
 	return run.log.commit(), err
 }

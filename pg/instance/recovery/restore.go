@@ -159,7 +159,10 @@ func (r *Recoverer) restore(ctx context.Context, data string, o RestoreOptions, 
 		}
 	}
 	reportPhase(o.Progress, PhaseRecover)
-	server := &tempServer{r: r, dir: data, aux: filepath.Dir(data), name: "restore", port: r.tempPort(restorePort), progress: o.Progress, setPassword: true}
+	server := &tempServer{
+		r: r, dir: data, aux: filepath.Dir(data), name: "restore", port: r.tempPort(restorePort),
+		progress: o.Progress, setPassword: true,
+	}
 	if *done, err = r.recoverTo(ctx, server, o.RecoveryOptions); err != nil {
 		if len(used) > 0 {
 			err = r.explainTablespaces(err, data)
@@ -207,7 +210,8 @@ func (r *Recoverer) checkFetched(ctx context.Context, dir string, wanted ...pg.S
 		return err
 	}
 	if copied.Version != r.dir.Major {
-		return fmt.Errorf("the backup is of PostgreSQL %d and this node has %d; restore it on a node with version %d", copied.Version, r.dir.Major, copied.Version)
+		return fmt.Errorf("the backup is of PostgreSQL %d and this node has %d; restore it on a node with version %d",
+			copied.Version, r.dir.Major, copied.Version)
 	}
 	for _, want := range wanted {
 		if want != 0 && copied.SystemID != want {

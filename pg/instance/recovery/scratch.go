@@ -41,7 +41,8 @@ func (r *Recoverer) scratchPath(path string) (string, error) {
 	}
 	real, err := datadir.Resolve(path)
 	if err == nil && real != filepath.Clean(path) && r.dir.User.Decides(path) {
-		err = fmt.Errorf("%s is reached through a symbolic link that system user %s can modify; specify the directory itself: %s", path, r.dir.User.Name, real)
+		err = fmt.Errorf("%s is reached through a symbolic link that system user %s can modify; "+
+			"specify the directory itself: %s", path, r.dir.User.Name, real)
 	}
 	return real, err
 }
@@ -120,7 +121,8 @@ func (s *scratchDir) checkOwn() error {
 	if err = errors.Join(err, listErr); err == nil {
 		for _, name := range entries {
 			if name != datadir.MarkerFile+sysuser.TempSuffix {
-				err = fmt.Errorf("%s already exists and was not created for node %s of cluster %s; move it away", s.path, s.r.dir.Node, s.r.dir.Cluster)
+				err = fmt.Errorf("%s already exists and was not created for node %s of cluster %s; move it away",
+					s.path, s.r.dir.Node, s.r.dir.Cluster)
 				break
 			}
 		}

@@ -137,7 +137,8 @@ type TargetError struct {
 // Error describes how far the recovery progressed and suggests the next action.
 func (e *TargetError) Error() string {
 	if e.Early {
-		return fmt.Sprintf("%v: %s is before the end of the backup; restore an earlier backup or choose a later target", ErrTarget, e.Target)
+		return fmt.Sprintf("%v: %s is before the end of the backup; restore an earlier backup or choose a later target",
+			ErrTarget, e.Target)
 	}
 	far := "before any record was replayed"
 	if e.Reached.LSN != 0 {

@@ -105,7 +105,8 @@ func (d dir) checkRecovers(ctx context.Context) error {
 	size := pg.LSN(control.SegmentSize)
 	for at := begin - begin%size; at < control.MinRecoveryEnd; at += size {
 		if name := fmt.Sprintf("%08X%08X", uint64(at)>>32, uint64(at)&(1<<32-1)/uint64(size)); !have[name] {
-			return fmt.Errorf("%w: the primary no longer has the WAL from %s on, which the rewound server would need to recover", ErrRewindImpossible, at)
+			return fmt.Errorf("%w: the primary no longer has the WAL from %s on, "+
+				"which the rewound server would need to recover", ErrRewindImpossible, at)
 		}
 	}
 	return nil

@@ -188,7 +188,8 @@ func (d dir) makeRewindable(ctx context.Context, o RewindOptions, source rewindS
 	}
 	h, err := pg.ParseTimelineHistory(source.timeline, source.history)
 	if left, ok := h.Switchpoint(timeline); ok && after.Checkpoint < left {
-		err = fmt.Errorf("%w: its WAL ends at %s, before %s where the primary left timeline %d", ErrRewindImpossible, after.Checkpoint, left, timeline)
+		err = fmt.Errorf("%w: its WAL ends at %s, before %s where the primary left timeline %d", ErrRewindImpossible,
+			after.Checkpoint, left, timeline)
 	}
 	return err
 }

@@ -78,7 +78,10 @@ func AcceptsPassword(ctx context.Context, source pg.Conninfo, password string) (
 const invalidPassword = "28P01"
 
 func connectToReplicate(ctx context.Context, to pg.Conninfo, password string) (*pgconn.PgConn, error) {
-	source := pg.Conninfo{"replication": "yes", "dbname": "replication", "sslmode": "prefer", "password": password, pg.RequireAuth: pg.SCRAM}
+	source := pg.Conninfo{
+		"replication": "yes", "dbname": "replication", "sslmode": "prefer", "password": password,
+		pg.RequireAuth: pg.SCRAM,
+	}
 	for keyword, value := range to {
 		source[keyword] = value
 	}

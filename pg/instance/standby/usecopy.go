@@ -76,7 +76,8 @@ func (d dir) checkFollows(ctx context.Context, o RewindOptions, control pg.Contr
 		return err
 	}
 	if !history.Contains(control.Timeline, end) {
-		return fmt.Errorf("%w: it has WAL up to %s on timeline %d, which the primary left at an earlier position", ErrCopyUnusable, end, control.Timeline)
+		return fmt.Errorf("%w: it has WAL up to %s on timeline %d, which the primary left at an earlier position",
+			ErrCopyUnusable, end, control.Timeline)
 	}
 	conn, err := o.connect(ctx, d.Major)
 	if err != nil {
@@ -93,7 +94,8 @@ func (d dir) endOfWAL(ctx context.Context, control pg.ControlData) (pg.LSN, erro
 		return 0, err
 	}
 	if dump.To < control.Checkpoint {
-		return 0, fmt.Errorf("%w: it lacks the WAL of its latest checkpoint at %s, from which it would have to recover", ErrCopyUnusable, control.Checkpoint)
+		return 0, fmt.Errorf("%w: it lacks the WAL of its latest checkpoint at %s, from which it would have to recover",
+			ErrCopyUnusable, control.Checkpoint)
 	}
 	var length [4]byte // xl_tot_len, which never crosses a page
 	if err := d.readWAL(control, dump.To, length[:]); err != nil {
@@ -130,7 +132,8 @@ func (d dir) compareWAL(ctx context.Context, conn *pgx.Conn, control pg.ControlD
 		number := uint64(at / size)
 		name := pg.SegmentName(history.SegmentTimeline(number, int64(size)), number, int64(size))
 		var sum []byte
-		err := conn.QueryRow(ctx, "SELECT sha256(pg_read_binary_file($1, $2, $3))", "pg_wal/"+name, int64(at%size), int64(next-at)).Scan(&sum)
+		err := conn.QueryRow(ctx, "SELECT sha256(pg_read_binary_file($1, $2, $3))", "pg_wal/"+name, int64(at%size),
+			int64(next-at)).Scan(&sum)
 		if refusal := (*pgconn.PgError)(nil); errors.As(err, &refusal) && refusal.Code == undefinedFile {
 			return fmt.Errorf("%w: the primary does not have its WAL from %s on, so it may have writes of its own", ErrCopyUnusable, at)
 		}
