@@ -53,7 +53,7 @@ func TestParseTimestamp(t *testing.T) {
 		"2026-10-25 03:30:00":       "2026-10-25T02:30:00Z",
 		// invalid input
 		"2026-11-31 00:00:00":       "is not a time",
-		"2026-11-22 14:05:00 XYZ":   "the time zone XYZ is not known",
+		"2026-11-22 14:05:00 XYZ":   "unknown time zone XYZ",
 		"2026-11-22 14:05:00+99":    "not an offset",
 		"2026-11-22 14:05:00 noon!": "is not a time",
 		"infinity":                  "is not a time",
