@@ -97,21 +97,21 @@ func (c *Cluster) validateAPI(p *problems) {
 	validateNetworks(p, "api.block", c.API.Block)
 	for i, text := range c.API.Allow {
 		if by := blockedBy(text, c.API.Block); by != "" {
-			p.errorf(indexPath("api.allow", i), "remove one of the two; with allow, all other addresses are refused anyway",
-				"allow has %s, and block has all of it with %s", text, by)
+			p.errorf(indexPath("api.allow", i), "remove one of the two; if allow is set, all other addresses are already rejected",
+				"allow entry %s is entirely covered by block entry %s", text, by)
 		}
 	}
 	for _, file := range []struct{ name, path, other string }{{"tls_cert_file", c.API.TLSCertFile, c.API.TLSKeyFile}, {"tls_key_file", c.API.TLSKeyFile, c.API.TLSCertFile}} {
 		switch {
 		case file.path != "" && !path.IsAbs(file.path):
-			p.errorf("api."+file.name, `write the whole path, such as "/etc/ssl/orders.pem"`, "%s %q is not an absolute path", file.name, file.path)
+			p.errorf("api."+file.name, `write an absolute path, such as "/etc/ssl/orders.pem"`, "%s %q is not an absolute path", file.name, file.path)
 		case file.path != "" && file.other == "":
-			p.errorf("api."+file.name, "write both tls_cert_file and tls_key_file, or neither", "%s is there alone", file.name)
+			p.errorf("api."+file.name, "write both tls_cert_file and tls_key_file, or neither", "%s requires both a certificate and a key", file.name)
 		}
 	}
 	if c.API.RateLimit < MinRateLimit {
 		p.errorf("api.rate_limit", "write 10 or more; the default is 200",
-			"rate_limit is %d, and ramctrl alone can need more requests in a second", c.API.RateLimit)
+			"rate_limit is %d, but ramctrl alone may need more requests per second", c.API.RateLimit)
 	}
 	if c.API.MaxConnections < MinMaxConnections {
 		p.errorf("api.max_connections", "write 20 or more; the default is 500",
@@ -124,11 +124,11 @@ func validateNetworks(p *problems, path string, list []string) {
 		network, err := ParseNetwork(text)
 		switch {
 		case err != nil:
-			p.errorf(indexPath(path, i), `write a network such as "10.0.0.0/8", or an address such as "10.0.0.5"; host names are not possible`,
+			p.errorf(indexPath(path, i), `write a network such as "10.0.0.0/8", or an address such as "10.0.0.5"; host names are not supported`,
 				"%q is neither a network nor an address", text)
 		case network != network.Masked():
-			p.errorf(indexPath(path, i), `write "`+network.Masked().String()+`" for the network, or "`+network.Addr().String()+`" for the one address`,
-				"%q is an address inside of a network", text)
+			p.errorf(indexPath(path, i), `write "`+network.Masked().String()+`" for the network, or "`+network.Addr().String()+`" for a single address`,
+				"%q has bits set to the right of the mask", text)
 		}
 	}
 }

@@ -93,7 +93,7 @@ func (n Notify) validateToken(p *problems, at string) {
 	case n.TokenFile != "" && !path.IsAbs(n.TokenFile):
 		p.errorf(at+".token_file", example, "token_file %q is not an absolute path", n.TokenFile)
 	case n.TokenFile != "" && len(n.Command) > 0:
-		p.errorf(at+".token_file", "remove it", "a command gets no token")
+		p.errorf(at+".token_file", "remove it", "token_file cannot be used with command")
 	}
 	if n.SetsCommitStatus() && !slices.Equal(n.Events, NewNotify(n.Name).Events) {
 		p.errorf(at+".events", "remove it", "the format %q reports commit statuses, not events", n.Format)
@@ -109,7 +109,7 @@ func (c *Cluster) validateNotify(p *problems) {
 			p.errorf(at, nameHint(n.Name), "the name %q of a notify block cannot be used: %s", n.Name, why)
 		}
 		if names[n.Name] {
-			p.errorf(at, "give every notify block a name of its own", "there are two notify blocks named %q", n.Name)
+			p.errorf(at, "give each notify block a unique name", "there are two notify blocks named %q", n.Name)
 		}
 		names[n.Name] = true
 		n.validateReceiver(p, at)
@@ -126,50 +126,50 @@ func (n Notify) validateReceiver(p *problems, at string) {
 		}
 	}
 	if receivers != 1 {
-		p.errorf(at, `write one of url, url_file and command, such as url_file = "/etc/ram/slack.url"`, "notify %q needs one receiver, and has %d", n.Name, receivers)
+		p.errorf(at, `write one of url, url_file and command, such as url_file = "/etc/ram/slack.url"`, "notify %q must have exactly one receiver, but has %d", n.Name, receivers)
 	}
 	if n.URL != "" {
 		validateNotifyURL(p, at+".url", n.URL)
 	}
 	if n.URLFile != "" && !path.IsAbs(n.URLFile) {
-		p.errorf(at+".url_file", `write the whole path, such as "/etc/ram/slack.url"`, "url_file %q is not an absolute path", n.URLFile)
+		p.errorf(at+".url_file", `write an absolute path, such as "/etc/ram/slack.url"`, "url_file %q is not an absolute path", n.URLFile)
 	}
 	validateCommand(p, at+".command", n.Command)
 	switch known := []string{NotifyJSON, NotifySlack, NotifyAlertmanager, NotifyGitHub, NotifyGitLab, NotifyGitea}; {
 	case !slices.Contains(known, n.Format):
 		p.errorf(at+".format", "write one of "+quotedList(known), "unknown format %q", n.Format)
 	case len(n.Command) > 0 && n.Format != NotifyJSON:
-		p.errorf(at+".format", "remove it", "a command always gets JSON")
+		p.errorf(at+".format", "remove it", "a command always receives JSON")
 	}
 }
 
 // validateCommand checks a program with its arguments.
 func validateCommand(p *problems, at string, command []string) {
 	if len(command) > 0 && !path.IsAbs(command[0]) {
-		p.errorf(at, fmt.Sprintf(`write the whole path of the program, such as %s = ["/usr/local/bin/page"]`, at[strings.LastIndex(at, ".")+1:]), "%q is not an absolute path", command[0])
+		p.errorf(at, fmt.Sprintf(`write the absolute path of the executable, such as %s = ["/usr/local/bin/page"]`, at[strings.LastIndex(at, ".")+1:]), "%q is not an absolute path", command[0])
 	}
 	for i, argument := range command {
 		if u, err := ParseWebAddress(argument); err == nil && (urlHoldsSecret(u) || pathHoldsSecret(u.Path)) {
-			p.secretf(indexPath(at, i), "have the program read it from a file", "this address looks like a secret, and viewers can read the spec")
+			p.secretf(indexPath(at, i), "make the command read it from a file", "this URL appears to contain a secret, and viewers can read the spec")
 		}
 	}
 }
 
 func (n Notify) validateEvents(p *problems, at string) {
 	if len(n.Events) == 0 {
-		p.errorf(at, "remove it for those for which people want to be woken", "events is empty, so this receiver would be told nothing")
+		p.errorf(at, "remove it to use the default events", "events is empty, so this receiver would never be notified")
 	}
 	known := []string{NotifyFailover, NotifySwitchover, NotifyQuorum, NotifySync, NotifyNode, NotifyBackup, NotifyArchive, NotifyDisk, NotifyHealth, NotifySource, NotifyAll}
 	for i, event := range n.Events {
 		if !slices.Contains(known, event) {
-			p.errorf(indexPath(at, i), "write some of "+quotedList(known), "there are no events %q", event)
+			p.errorf(indexPath(at, i), "write one or more of "+quotedList(known), "unknown event type %q", event)
 		} else if slices.Contains(n.Events[:i], event) {
-			p.errorf(indexPath(at, i), "name it once", "events lists %q twice", event)
+			p.errorf(indexPath(at, i), "remove the duplicate", "events lists %q twice", event)
 		}
 	}
 }
 
-var errWebAddress = errors.New("not the address of a web service")
+var errWebAddress = errors.New("not an HTTP or HTTPS URL")
 
 // ParseWebAddress parses an address that begins with https:// or http://. The error does not repeat it, because it may be a secret.
 func ParseWebAddress(text string) (*url.URL, error) {
@@ -185,10 +185,10 @@ func validateNotifyURL(p *problems, at, text string) {
 	u, err := ParseWebAddress(text)
 	switch {
 	case err != nil:
-		p.secretf(at, `write an address such as "https://alertmanager.example.org/api/v2/alerts"`, "this is not the address of a web service")
+		p.secretf(at, `write a URL such as "https://alertmanager.example.org/api/v2/alerts"`, "this is not an HTTP or HTTPS URL")
 	case urlHoldsSecret(u) || pathHoldsSecret(u.Path):
-		p.secretf(at, `write the address into a file on every voter, such as /etc/ram/slack.url with mode 0600, and url_file = "/etc/ram/slack.url" here`,
-			"this address looks like a secret, and viewers can read the spec")
+		p.secretf(at, `store the URL in a file with mode 0600 on every voter, and set url_file = "/etc/ram/slack.url"`,
+			"this URL appears to contain a secret, and viewers can read the spec")
 	}
 }
 

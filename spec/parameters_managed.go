@@ -38,11 +38,11 @@ var managedParameters = map[string]Managed{
 	"recovery_end_command":    {"a promotion must not wait for a command", "remove it"},
 	"recovery_target*":        {"standbys replay all WAL", "to restore a backup, write bootstrap { restore { target_time = ... } }"},
 
-	"ram.*": {"ramd uses the names that begin with ram. itself", "choose another name"},
+	"ram.*": {"names that begin with ram. are reserved for ramd", "choose another name"},
 
-	"include":           {"ramd owns all configuration files, so that nothing hides from the plan", "write the parameters in the spec; file() and several spec files can share them"},
-	"include_dir":       {"ramd owns all configuration files, so that nothing hides from the plan", "write the parameters in the spec; file() and several spec files can share them"},
-	"include_if_exists": {"ramd owns all configuration files, so that nothing hides from the plan", "write the parameters in the spec; file() and several spec files can share them"},
+	"include":           {"ramd owns all configuration files, so that the plan shows every setting", "write the parameters in the spec; file() and several spec files can share them"},
+	"include_dir":       {"ramd owns all configuration files, so that the plan shows every setting", "write the parameters in the spec; file() and several spec files can share them"},
+	"include_if_exists": {"ramd owns all configuration files, so that the plan shows every setting", "write the parameters in the spec; file() and several spec files can share them"},
 }
 
 // archiveParameters are those with which another program archives WAL. ramd sets them itself if the spec has an archive block.
@@ -53,7 +53,7 @@ var archiveParameters = []string{"archive_mode", "archive_command", "archive_lib
 func (c *Cluster) ManagedParameter(name string) (Managed, bool) {
 	lower := strings.ToLower(name)
 	if c.Archive != nil && slices.Contains(archiveParameters, lower) {
-		return Managed{"ramd sets it according to the archive block", "remove it, or the archive block if another program archives the WAL"}, true
+		return Managed{"ramd sets it according to the archive block", "remove it, or the archive block if another tool archives the WAL"}, true
 	}
 	if m, ok := managedParameters[lower]; ok {
 		return m, true

@@ -18,7 +18,7 @@ type unsafeValue struct {
 }
 
 var unsafeValues = []unsafeValue{
-	{"fsync", []string{"off"}, nil, "a crash of the host could lose acknowledged writes and leave a damaged copy to be promoted", "remove it"},
+	{"fsync", []string{"off"}, nil, "a crash of the host could lose acknowledged writes and leave a corrupt standby to be promoted", "remove it"},
 	{"full_page_writes", []string{"off"}, nil, "a crash of the host could leave torn pages, and pg_rewind needs it", "remove it"},
 	{"data_sync_retry", []string{"on"}, nil, "after a failed flush PostgreSQL would continue although data is lost", "remove it"},
 	{"zero_damaged_pages", []string{"on"}, nil, "damaged pages would be replaced by empty ones instead of reported", "remove it; set it in one session if you must salvage data"},
@@ -45,8 +45,8 @@ type minimum struct {
 
 var minimums = []minimum{
 	// pg_basebackup uses a second connection for WAL, and one is left for the operator.
-	{"max_wal_senders", func(slots int) int { return slots + 3 }, "one for every standby and slot block, two for a node that is being copied and one in reserve"},
-	{"max_replication_slots", func(slots int) int { return slots + 1 }, "one for every standby and slot block, and one for a node that is being copied"},
+	{"max_wal_senders", func(slots int) int { return slots + 3 }, "one for every standby and slot block, two for a node that is being cloned and one in reserve"},
+	{"max_replication_slots", func(slots int) int { return slots + 1 }, "one for every standby and slot block, and one for a node that is being cloned"},
 }
 
 // sameEverywhere are the parameters of which a standby needs at least the primary's value. Since every node may become the

@@ -41,10 +41,10 @@ func WithoutPgraft(libraries string) string {
 // markPgraft warns of parameters that were written for the other extension, and do nothing here.
 func (c *Cluster) markPgraft(p *problems, at, name, value string) {
 	if name == LibrariesParameter && WithoutPgraft(value) != value {
-		p.warnf(at, "remove the name, or leave it: PostgreSQL does not get it", "the extension pgraft needs no preloading")
+		p.warnf(at, "you can remove the name; ramd does not pass it to PostgreSQL", "the extension pgraft needs no preloading")
 	}
 	if _, shown := c.PgraftParameters(Node{})[name]; shown {
-		p.warnf(at, "remove it", "%s has no effect: ramd sets it to what the spec says elsewhere", name)
+		p.warnf(at, "remove it", "%s has no effect: ramd derives it from other attributes of the spec", name)
 	}
 }
 

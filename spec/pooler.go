@@ -117,14 +117,14 @@ func (c *Cluster) validatePooler(p *problems) {
 	if pooler.ReadPort != 0 {
 		c.validatePoolerPort(p, "read_port", pooler.ReadPort, "write a port from 1 to 65535, such as 6433")
 		if pooler.ReadPort == pooler.Port {
-			p.errorf("pooler.read_port", "choose another port", "port %d leads to the primary already", pooler.Port)
+			p.errorf("pooler.read_port", "choose another port", "port %d is already used for connections to the primary", pooler.Port)
 		}
 	}
 	if pooler.Hook != nil {
 		pooler.Hook.validate(p)
 	}
 	if pooler.Mode != PoolTransactions && pooler.Mode != PoolSessions {
-		p.errorf("pooler.mode", `write "transaction" or "session"`, "%q is not a mode of the pooler", string(pooler.Mode))
+		p.errorf("pooler.mode", `write "transaction" or "session"`, "invalid pooler mode %q", string(pooler.Mode))
 	}
 	if pooler.MaxClientConn < 1 || pooler.MaxClientConn > maxClientConn {
 		p.errorf("pooler.max_client_conn", "write 1 to 100000; the default is 1000", "max_client_conn is %d", pooler.MaxClientConn)
@@ -137,9 +137,9 @@ func (c *Cluster) validatePooler(p *problems) {
 	}
 	switch action := pooler.HoldTimeoutAction; {
 	case action != "" && action != HoldTerminate && action != HoldGiveUp:
-		p.errorf("pooler.hold_timeout_action", `write "terminate" or "fail"`, "%q is not what a planned change can do about transactions", string(action))
+		p.errorf("pooler.hold_timeout_action", `write "terminate" or "fail"`, "invalid hold_timeout_action %q", string(action))
 	case action == HoldGiveUp && pooler.Mode == PoolSessions:
-		p.errorf("pooler.hold_timeout_action", `remove it, or write mode = "transaction"`, "in session mode, planned changes end the connections of clients and wait for no transaction")
+		p.errorf("pooler.hold_timeout_action", `remove it, or write mode = "transaction"`, "in session mode, planned changes close client connections without waiting for transactions")
 	}
 }
 
@@ -150,7 +150,7 @@ func (h PoolerHook) validate(p *problems) {
 	}{{"hold", h.Hold}, {"resume", h.Resume}} {
 		at := "pooler.hook." + c.name
 		if len(c.command) == 0 {
-			p.errorf(at, fmt.Sprintf(`write a program with its arguments, such as %s = ["/usr/local/bin/%[1]s-pgbouncer"]`, c.name), "%s is empty", c.name)
+			p.errorf(at, fmt.Sprintf(`write an executable and its arguments, such as %s = ["/usr/local/bin/%[1]s-pgbouncer"]`, c.name), "%s is empty", c.name)
 		}
 		validateCommand(p, at, c.command)
 	}
@@ -170,7 +170,7 @@ func (c *Cluster) validatePoolerPort(p *problems, name string, number int, hint 
 	}
 	for _, n := range c.Nodes {
 		if owner := taken[canonicalHost(n.Host)+":"+strconv.Itoa(number)]; owner != "" && !n.Witness {
-			p.errorf("pooler."+name, "choose another port", "port %d is %s already", number, owner)
+			p.errorf("pooler."+name, "choose another port", "port %d is already %s", number, owner)
 			return
 		}
 	}

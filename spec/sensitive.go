@@ -140,7 +140,7 @@ func (c *Cluster) validateSensitive(p *problems) {
 		if marked[path] && problem.Severity == SeverityError { // the message may quote any part of the value
 			invalid[path] = true
 			problem.Summary = problem.Path + " cannot have this value, which is sensitive and not shown"
-			problem.Detail = "look at the variable that it comes from"
+			problem.Detail = "check the variable that supplies it"
 		}
 	}
 	for _, v := range values {

@@ -49,11 +49,11 @@ func (c *Cluster) validateSlots(p *problems) {
 		at := paths[i]
 		switch {
 		case !slotPattern.MatchString(s.Name):
-			p.errorf(at, `use lower-case letters, digits and underscores, such as "barman"`, "slot name %q cannot be used: PostgreSQL refuses it", s.Name)
+			p.errorf(at, `use lower-case letters, digits and underscores, such as "barman"`, "slot name %q cannot be used: PostgreSQL does not accept it", s.Name)
 		case strings.HasPrefix(s.Name, pg.SlotPrefix):
-			p.errorf(at, "choose another name", "slot name %q cannot be used: the slots of the nodes begin with %s", s.Name, pg.SlotPrefix)
+			p.errorf(at, "choose another name", "slot name %q cannot be used: the prefix %s is reserved for the slots of nodes", s.Name, pg.SlotPrefix)
 		case names[s.Name]:
-			p.errorf(at, "give every slot a name of its own", "there are two slots named %q", s.Name)
+			p.errorf(at, "give each slot a unique name", "there are two slots named %q", s.Name)
 		}
 		names[s.Name] = true
 		switch {
@@ -63,7 +63,7 @@ func (c *Cluster) validateSlots(p *problems) {
 			p.errorf(at+".plugin", `add database = "...", or remove plugin for a physical slot`, "slot %q has a plugin and no database", s.Name)
 		case s.Logical() && c.versionUsable() && !c.SyncsSlots():
 			p.warnf(at, fmt.Sprintf("have its consumer take a new snapshot after each switchover and failover, or use PostgreSQL %d or later", SlotSyncVersion),
-				"PostgreSQL %d cannot keep a logical slot through a failover: %q is made anew on the new primary, and its consumer misses the changes that it had not received by then", c.Postgres.Version, s.Name)
+				"PostgreSQL %d cannot preserve a logical slot across a failover: %q is recreated on the new primary, and its consumer misses any changes not yet received", c.Postgres.Version, s.Name)
 		}
 	}
 	if c.HasLogicalSlots() && c.versionUsable() {

@@ -167,7 +167,7 @@ func (s Source) validateRemote(p *problems) {
 		switch {
 		case f.file == "":
 		case !path.IsAbs(f.file):
-			p.errorf(sourcePath+f.attribute, "write the whole path of a file on the hosts, usually in /etc/ram", "%s %q is not an absolute path", f.attribute, f.file)
+			p.errorf(sourcePath+f.attribute, "write the absolute path of a file on the hosts, usually in /etc/ram", "%s %q is not an absolute path", f.attribute, f.file)
 		case err == nil && f.scheme != scheme:
 			p.errorf(sourcePath+f.attribute, "remove it, or change the url", "%s applies only to an %s URL", f.attribute, f.scheme)
 		}

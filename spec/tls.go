@@ -61,11 +61,11 @@ func (c *Cluster) validateTLS(p *problems) {
 	for _, at := range c.tlsParameters() {
 		name := at[strings.LastIndex(at, ".")+1:]
 		if c.Postgres.TLS != "" {
-			p.errorf(at, "remove "+name+", or name the authority of your own certificates in tls_ca_file", "ramd sets %s, because the postgres block has tls", name)
+			p.errorf(at, "remove "+name+", or set tls_ca_file to the CA of your own certificates", "ramd sets %s, because the postgres block has tls", name)
 			continue
 		}
-		p.warnf(at, "remove it, and ramd gives every server a certificate that the standbys check; or name the authority of your own certificates in tls_ca_file",
-			"with %s, ramd leaves TLS to you, and standbys do not check who their primary is", name)
+		p.warnf(at, "remove it so that ramd issues server certificates that the standbys verify, or set tls_ca_file to the CA of your own certificates",
+			"with %s, ramd does not manage TLS, and standbys do not verify the identity of the primary", name)
 	}
 }
 
@@ -75,7 +75,7 @@ func (c *Cluster) validateOwnCertificates(p *problems) {
 		p.errorf(at, "remove one of them", "tls_ca_file has no effect with tls = %q", TLSOff)
 	}
 	if !path.IsAbs(c.Postgres.TLSCAFile) {
-		p.errorf(at, `write the whole path, such as "/etc/ssl/orders-ca.crt"`, "tls_ca_file %q is not an absolute path", c.Postgres.TLSCAFile)
+		p.errorf(at, `write an absolute path, such as "/etc/ssl/orders-ca.crt"`, "tls_ca_file %q is not an absolute path", c.Postgres.TLSCAFile)
 	}
 	for _, there := range c.tlsParameters() {
 		if strings.EqualFold(there[strings.LastIndex(there, ".")+1:], "ssl") {
@@ -85,8 +85,8 @@ func (c *Cluster) validateOwnCertificates(p *problems) {
 	for _, n := range c.Nodes {
 		for _, name := range []string{certificateParameter, keyParameter} {
 			if !n.Witness && spelledIn(n.Parameters, name) == "" && spelledIn(c.Postgres.Parameters, name) == "" {
-				p.errorf(at, "write "+name+" in the parameters of the postgres block, or of the node, or remove tls_ca_file and ramd makes the certificates",
-					"node %s has no %s, and tls_ca_file is the authority of your own certificates", n.Name, name)
+				p.errorf(at, "write "+name+" in the parameters of the postgres block, or of the node, or remove tls_ca_file so that ramd issues the certificates",
+					"node %s has no %s, which is required with tls_ca_file", n.Name, name)
 			}
 		}
 	}

@@ -60,16 +60,16 @@ func (c *Cluster) validatePostgres(p *problems) {
 		p.errorf("postgres.version", fmt.Sprintf("write the major version only, from %d to %d, such as version = 15", MinVersion, MaxVersion),
 			"PostgreSQL version %d is not supported", postgres.Version)
 	case c.versionNew():
-		p.warnf("postgres.version", "use it for trials only, or upgrade ram: parameters are checked as those of the newest version that ram knows",
+		p.warnf("postgres.version", "use it for testing only, or upgrade ram; parameters are validated against the newest supported version",
 			"PostgreSQL %d is newer than the versions with which this ram was tested, %d to %d", postgres.Version, MinVersion, MaxVersion)
 	}
 	if postgres.BinDir != "" && !path.IsAbs(postgres.BinDir) {
-		p.errorf("postgres.bin_dir", `write the whole path, such as "/usr/lib/postgresql/15/bin", or leave it out if PostgreSQL is in its usual place`,
+		p.errorf("postgres.bin_dir", `write an absolute path, such as "/usr/lib/postgresql/15/bin", or omit it if PostgreSQL is in its default location`,
 			"bin_dir %q is not an absolute path", postgres.BinDir)
 	}
 	switch {
 	case postgres.User == "root":
-		p.errorf("postgres.user", `name an ordinary system user, such as "postgres"`, "PostgreSQL refuses to run as root")
+		p.errorf("postgres.user", `name an ordinary system user, such as "postgres"`, "PostgreSQL cannot run as root")
 	case !userPattern.MatchString(postgres.User):
 		p.errorf("postgres.user", `name a system user, such as "postgres"`, "%q is not the name of a system user", postgres.User)
 	}
@@ -121,7 +121,7 @@ func (c *Cluster) validateProtect(p *problems) {
 		if !slices.Contains(known, what) {
 			p.errorf(at, `write "data", "backups", both or none`, "%q cannot be protected", what)
 		} else if slices.Contains(c.Protect[:i], what) {
-			p.errorf(at, "name it once", "protect lists %q twice", what)
+			p.errorf(at, "remove the duplicate", "protect lists %q twice", what)
 		}
 	}
 }

@@ -19,7 +19,7 @@ func (c *Cluster) validateRepositories(p *problems) {
 			p.errorf(at, nameHint(r.Name), "repository name %q cannot be used: %s", r.Name, why)
 		}
 		if names[r.Name] {
-			p.errorf(at, "give every repository a name of its own", "there are two repositories named %q", r.Name)
+			p.errorf(at, "give each repository a unique name", "there are two repositories named %q", r.Name)
 		}
 		names[r.Name] = true
 		if owner, taken := urls[r.URL]; taken && r.URL != "" {
@@ -31,10 +31,10 @@ func (c *Cluster) validateRepositories(p *problems) {
 		validateCompression(p, at+".compression", r.Compression)
 		if r.Encryption != nil && r.Encryption.AllowUnauthenticated {
 			p.warnf(at+".encryption.allow_unauthenticated", "remove it when the restore is done",
-				"whoever can write to repository %q can have their own files restored", r.Name)
+				"anyone with write access to repository %q can forge a backup that ram would restore", r.Name)
 		}
 		if r.Encryption != nil && !path.IsAbs(r.Encryption.KeyFile) {
-			p.errorf(at+".encryption.key_file", `write the whole path, such as "/etc/ram/backup.key"`,
+			p.errorf(at+".encryption.key_file", `write an absolute path, such as "/etc/ram/backup.key"`,
 				"key_file %q is not an absolute path", r.Encryption.KeyFile)
 		}
 	}
@@ -63,14 +63,14 @@ func validateRepositoryURL(p *problems, at, text string) {
 	switch u.Scheme {
 	case "file":
 		if u.Host != "" || !path.IsAbs(u.Path) || path.Clean(u.Path) == "/" {
-			p.errorf(at, `write three slashes and the whole path: "file:///srv/backups"`, "a file URL must name the absolute path of a directory on the node")
+			p.errorf(at, `write three slashes and an absolute path: "file:///srv/backups"`, "a file URL must name the absolute path of a directory on the node")
 		}
 	case "s3", "gs", "azblob":
 		if u.Host == "" {
 			p.errorf(at, urlForms, "this URL has no bucket")
 		}
 	default:
-		p.errorf(at, urlForms, "repositories cannot have URLs of type %q", u.Scheme)
+		p.errorf(at, urlForms, "unsupported repository URL scheme %q", u.Scheme)
 	}
 }
 
@@ -131,7 +131,7 @@ func (c *Cluster) validateOtherArchive(p *problems) {
 			continue
 		}
 		checked[at] = true
-		p.errorf(at, "write the archive_command of the program that archives the WAL, or remove archive_mode; with an archive block, ramd archives it",
+		p.errorf(at, "set archive_command, or remove archive_mode; to let ramd archive the WAL, add an archive block",
 			"archive_mode = %s needs an archive_command: without one, PostgreSQL keeps all WAL until the disk is full", mode)
 	}
 }
@@ -171,7 +171,7 @@ func (c *Cluster) validateBackups(p *problems) {
 			p.errorf(at, "shorten it", "backup name %q has %d characters, more than %d: the identifier of a backup consists of the time and this name", b.Name, len(b.Name), maxBackupName)
 		}
 		if names[b.Name] {
-			p.errorf(at, "give every backup a name of its own", "there are two backups named %q", b.Name)
+			p.errorf(at, "give each backup a unique name", "there are two backups named %q", b.Name)
 		}
 		names[b.Name] = true
 		c.validateReference(p, at+".repository", b.Repository)
@@ -216,10 +216,10 @@ func validateSchedule(p *problems, at, line string, location *time.Location) {
 
 func validateKeep(p *problems, at string, keep Keep) {
 	if keep.Last < 1 {
-		p.errorf(at+".last", "write 1 or more", "keep.last is %d: at least one backup has to be kept", keep.Last)
+		p.errorf(at+".last", "write 1 or more", "keep.last is %d: at least one backup must be kept", keep.Last)
 	}
 	if keep.Days < 0 {
-		p.errorf(at+".days", "write 0 to keep backups only by their number", "keep.days is negative")
+		p.errorf(at+".days", "write 0 to retain backups by count only", "keep.days is negative")
 	}
 }
 
@@ -230,7 +230,7 @@ func (c *Cluster) validateBootstrap(p *problems) {
 	r, existing := c.Bootstrap.Restore, c.Bootstrap.Existing
 	switch {
 	case r != nil && existing != nil:
-		p.errorf("bootstrap", "remove restore or existing", "a cluster begins with a backup or with existing data, not with both")
+		p.errorf("bootstrap", "remove restore or existing", "a cluster is bootstrapped from a backup or from existing data, not both")
 		return
 	case existing != nil:
 		c.validateExisting(p, existing)
@@ -275,6 +275,6 @@ func (c *Cluster) validateSwitchoverTo(p *problems, name string) {
 	case !to.Promotable():
 		p.errorf(at, detail, "node %q has priority 0, so it never becomes the primary", name)
 	case !slices.ContainsFunc(c.Nodes, isPrimary):
-		p.errorf(at, detail, "node %q is the only one with data, so it is no standby", name)
+		p.errorf(at, detail, "node %q is the only data node, so it cannot be a standby", name)
 	}
 }

@@ -52,7 +52,7 @@ func (c *Cluster) validateNode(p *problems, at string, n Node) {
 		return
 	}
 	if n.DataDir != "" && (!path.IsAbs(n.DataDir) || path.Clean(n.DataDir) == "/") {
-		p.errorf(at+".data_dir", `write the whole path of a directory, such as "/var/lib/postgresql/15/orders"`,
+		p.errorf(at+".data_dir", `write the absolute path of a directory, such as "/var/lib/postgresql/15/orders"`,
 			"data_dir %q is not the absolute path of a directory", n.DataDir)
 	}
 	c.validateParameters(p, at+".parameters", n.Parameters, &n)
@@ -64,7 +64,7 @@ func validateWitness(p *problems, at string, n Node) {
 		p.errorf(at+".data_dir", detail, "witness %q holds no data, so it has no data_dir", n.Name)
 	}
 	if n.MinFreeSpace != 0 {
-		p.errorf(at+".min_free_space", detail, "the disks of witness %q are not watched, so it has no min_free_space", n.Name)
+		p.errorf(at+".min_free_space", detail, "the disks of witness %q are not monitored, so it has no min_free_space", n.Name)
 	}
 	if len(n.Parameters) > 0 {
 		p.errorf(at+".parameters", detail, "witness %q runs no PostgreSQL, so it has no parameters", n.Name)
@@ -90,7 +90,7 @@ func (c *Cluster) validateVoters(p *problems, paths []string) {
 	switch n := len(voters); {
 	case n == 2:
 		p.warnf("node", c.AdviceForTwoVoters(),
-			"with two voters, the loss of either host stops writes, as two cannot tell a lost host from a lost connection")
+			"with two voters, the loss of either host stops writes, because a host failure is indistinguishable from a network partition")
 	case n%2 == 0:
 		p.warnf("node", fmt.Sprintf("add a node, or one with witness = true, which votes and holds no data; %d voters survive the loss of %d", n+1, n/2),
 			"an even number of voters: a cluster with %d voters survives the loss of %d, just like one with %d", n, (n-1)/2, n-1)
@@ -104,9 +104,9 @@ func (c *Cluster) AdviceForTwoVoters() string {
 	case slices.ContainsFunc(c.Nodes, func(n Node) bool { return n.Witness }):
 		return "add a node that holds data, on a third host"
 	case r.Mode == ModeAsync || r.WhenShort == WhenShortDegrade:
-		return witness + ". Then writes go on when one host is lost"
+		return witness + ". Then writes continue when one host is lost"
 	}
-	return witness + `. Then writes go on when one host is lost, if the replication block has on_standby_loss = "degrade"`
+	return witness + `. Then writes continue when one host is lost, if the replication block has on_standby_loss = "degrade"`
 }
 
 type namedPort struct {
@@ -158,14 +158,14 @@ func newClaims() claims {
 
 func (c claims) claimName(p *problems, at string, n Node) {
 	if c.names[n.Name] {
-		p.errorf(at, "give every node a name of its own", "there are two nodes named %q", n.Name)
+		p.errorf(at, "give each node a unique name", "there are two nodes named %q", n.Name)
 	}
 	c.names[n.Name] = true
 }
 
 func (c claims) claimID(p *problems, at string, n Node) {
 	if owner, taken := c.ids[n.ID]; taken {
-		p.errorf(at+".id", "choose another number; the id of a node without one is its position among the nodes", "node %[2]q has the id %[1]d too", n.ID, owner)
+		p.errorf(at+".id", "choose another number; the id of a node without one is its position among the nodes", "node %[2]q already has the id %[1]d", n.ID, owner)
 		return
 	}
 	c.ids[n.ID] = n.Name
@@ -198,7 +198,7 @@ func (c claims) claimDataDir(p *problems, at string, n Node) {
 	}
 	place := canonicalHost(n.Host) + ":" + path.Clean(n.DataDir)
 	if owner, taken := c.dataDirs[place]; taken {
-		p.errorf(at+".data_dir", "give every node its own directory", "node %[3]q uses data_dir %[1]q on %[2]s too", n.DataDir, n.Host, owner)
+		p.errorf(at+".data_dir", "give every node its own directory", "node %[3]q already uses data_dir %[1]q on %[2]s", n.DataDir, n.Host, owner)
 		return
 	}
 	c.dataDirs[place] = n.Name
@@ -213,7 +213,7 @@ func hostProblem(host string) string {
 	}
 	if address, err := netip.ParseAddr(host); err == nil {
 		if address.IsUnspecified() || address.IsMulticast() {
-			return "nobody can connect to that address"
+			return "it is a wildcard or multicast address"
 		}
 		return ""
 	}

@@ -42,7 +42,7 @@ func (c *Cluster) validateParameter(p *problems, at, name, value string, node *N
 			"%s cannot differ between nodes: a standby stops if its value is smaller than the primary's", name)
 	}
 	if strings.ContainsAny(value, "\n\r\x00") {
-		p.errorf(at, "write it in one line", "the value of %s has more than one line", name)
+		p.errorf(at, "write it on one line", "the value of %s has more than one line", name)
 		return
 	}
 	if !c.versionUsable() {
@@ -73,9 +73,9 @@ func validateAddresses(p *problems, at, name, value string) {
 	for _, item := range pg.SplitList(value) {
 		switch {
 		case name == "listen_addresses" && item != "*" && !hostPattern.MatchString(item) && !isIP(item):
-			p.errorf(at, `write addresses with commas between them, such as "localhost, 10.0.0.11", or "*" for all`, "%q is neither an address nor a host name", item)
+			p.errorf(at, `write comma-separated addresses, such as "localhost, 10.0.0.11", or "*" for all`, "%q is neither an address nor a host name", item)
 		case name == "unix_socket_directories" && !path.IsAbs(item) && !strings.HasPrefix(item, "@"):
-			p.errorf(at, `write the whole path, such as "/var/run/postgresql"`, "the directory %q is not an absolute path", item)
+			p.errorf(at, `write an absolute path, such as "/var/run/postgresql"`, "the directory %q is not an absolute path", item)
 		}
 	}
 }

@@ -117,7 +117,7 @@ func envFunction(lookup func(string) (string, bool)) function.Function {
 			}
 			name := args[0].AsString()
 			if isCredential(name) {
-				return cty.NilVal, function.NewArgErrorf(0, "%s is a credential of ram's programs, which a spec may not read; give the value another name", name)
+				return cty.NilVal, function.NewArgErrorf(0, "%s is a credential of ramd or ramctrl, which a spec may not read; use a variable with another name", name)
 			}
 			if lookup != nil {
 				if text, found := lookup(name); found {

@@ -166,7 +166,7 @@ func readAPI(b *block, a *spec.API) {
 	attr := b.attrs["allow"]
 	b.strings("allow", &a.Allow, `allow = ["10.0.0.0/8"]`, nil)
 	if a.Allow != nil && len(a.Allow) == 0 {
-		b.wrong("allow", attr, "remove it to allow all addresses", "allow is empty, which could mean everybody or nobody")
+		b.wrong("allow", attr, "remove it to allow all addresses", "allow is empty, which could mean all addresses or none")
 	}
 	b.strings("block", &a.Block, `block = ["10.0.0.0/8"]`, nil)
 	if len(a.Block) == 0 {
@@ -195,7 +195,7 @@ func readPooler(b *block, p *spec.Pooler) {
 		b.command("hold", &p.Hook.Hold, `hold = ["/usr/local/bin/hold-pgbouncer"]`)
 		b.command("resume", &p.Hook.Resume, `resume = ["/usr/local/bin/resume-pgbouncer"]`)
 		for _, name := range []string{"hold", "resume"} {
-			b.require(name, fmt.Sprintf("the program that does it, such as %s = [\"/usr/local/bin/%[1]s-pgbouncer\"]", name))
+			b.require(name, fmt.Sprintf("a command, such as %s = [\"/usr/local/bin/%[1]s-pgbouncer\"]", name))
 		}
 	})
 }

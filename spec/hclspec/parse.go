@@ -123,7 +123,7 @@ func (r *reader) mergeAndRead(blocks []*hclsyntax.Block, sources []Source) *spec
 	c := r.readCluster(first.Labels[0], whole)
 	if !slices.Contains(r.written, "postgres") && !r.places.misnamed["postgres"] {
 		r.places.failed["postgres.version"] = true
-		r.errorAt(whole.header, "write postgres { version = 15 }", "the cluster does not say which PostgreSQL to run")
+		r.errorAt(whole.header, "write postgres { version = 15 }", "the cluster does not specify a PostgreSQL version")
 	}
 	return c
 }

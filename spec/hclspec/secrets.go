@@ -78,7 +78,7 @@ func (b *block) refusePublicSecret(path string, at hcl.Range, name string, v cty
 	}
 	b.r.secret.hide(v)
 	b.r.places.failed[path] = true
-	b.r.secretAt(at, "write the value itself, since /health shows tags to everybody who asks", "%s may be a secret: it comes from a file, or from a variable that is sensitive or has the name of a secret", name)
+	b.r.secretAt(at, "write the value itself, since /health shows tags to unauthenticated clients", "%s may be a secret: it comes from a file, or from a variable that is sensitive or has the name of a secret", name)
 }
 
 // refuseReadableSecret refuses what may be a secret in a notify block. Unlike a parameter, it need not be in the spec, which viewers can read.

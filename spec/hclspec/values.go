@@ -151,7 +151,7 @@ func (b *block) duration(name string, into *spec.Duration) {
 	}
 	d, err := spec.ParseDuration(v.AsString())
 	if err != nil {
-		b.wrong(name, attr, `write a time such as "300ms", "1s" or "5m"`, "%s: %v", name, err)
+		b.wrong(name, attr, `write a duration such as "300ms", "1s" or "5m"`, "%s: %v", name, err)
 		return
 	}
 	*into = d

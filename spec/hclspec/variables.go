@@ -153,7 +153,7 @@ func (r *reader) judgeSpelledDefault(v *variable, attr *hclsyntax.Attribute, val
 		return
 	}
 	if v.sensitive {
-		r.secretAt(attr.Expr.Range(), "remove the default and give the value with --var-file or env()", "the sensitive variable %q has a default, which everybody who reads the spec can see", v.name)
+		r.secretAt(attr.Expr.Range(), "remove the default and give the value with --var-file or env()", "the sensitive variable %q has a default, which is visible to every reader of the spec", v.name)
 		r.diags[len(r.diags)-1].Severity = spec.SeverityWarning
 	}
 }

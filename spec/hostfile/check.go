@@ -16,7 +16,7 @@ func (h Host) CheckUser(name string, inUse bool) error {
 	if h.Unrestricted || inUse || name == "" || name == usualUser {
 		return nil
 	}
-	return h.refuse(name, "users", "is not the system user for PostgreSQL here", func(a additions) []string { return a.Users })
+	return h.refuse(name, "users", "is not an allowed system user for PostgreSQL on this host", func(a additions) []string { return a.Users })
 }
 
 // CheckPrograms returns an error if somebody else than root and PostgreSQL's user can change the programs in a directory.
@@ -29,7 +29,7 @@ func (h Host) CheckPrograms(dir string, user uint32, inUse bool) error {
 	if why == "" {
 		return nil // also if there is nothing to run, which program.Find explains
 	}
-	return h.refuse(dir, "bin_dirs", "is no place for programs, because "+why, func(a additions) []string { return a.BinDirs })
+	return h.refuse(dir, "bin_dirs", "is not an allowed location for binaries, because "+why, func(a additions) []string { return a.BinDirs })
 }
 
 // WhoElseChanges says how others than root and a user can replace a program. It is empty if they cannot, and if the
@@ -76,7 +76,7 @@ func (h Host) CheckDataDir(dir string, inUse bool) error {
 	if h.Unrestricted || inUse || isBelow(dir, append([]string{h.StateDir}, usualDataDirs...)) {
 		return nil
 	}
-	return h.refuse(dir, "data_dirs", "is no place where ramd may make a data directory", func(a additions) []string { return a.DataDirs })
+	return h.refuse(dir, "data_dirs", "is not an allowed location for a data directory", func(a additions) []string { return a.DataDirs })
 }
 
 // CheckRepository returns an error if ramd may not begin a backup repository: where it is, and with that key file.
@@ -97,13 +97,13 @@ func (h Host) CheckRepository(r spec.Repository) error {
 	if h.Unrestricted || isBelow(real, append([]string{h.StateDir}, usualBackupDirs...)) {
 		return nil
 	}
-	return h.refuse(real, "backup_dirs", "is no place where ramd may begin a backup repository", func(a additions) []string { return a.BackupDirs })
+	return h.refuse(real, "backup_dirs", "is not an allowed location for a backup repository", func(a additions) []string { return a.BackupDirs })
 }
 
 // CheckRegular returns an error if a key file is a device, a pipe or far too large, so that it must not be read.
 func CheckRegular(name string) error {
 	if info, err := os.Stat(name); err == nil && (!info.Mode().IsRegular() || info.Size() > maxFileBytes) {
-		return fmt.Errorf("%s is not a key file: name one that ramctrl backup keygen has made", name)
+		return fmt.Errorf("%s is not a key file: specify one created by ramctrl backup keygen", name)
 	}
 	return nil
 }
@@ -117,7 +117,7 @@ func (h Host) CheckKeyFile(name string) error {
 	if h.Unrestricted || isBelow(real, append([]string{h.StateDir}, usualKeyFiles...)) {
 		return nil
 	}
-	return h.refuse(real, "key_files", "is no place for keys that ramd may read", func(a additions) []string { return a.KeyFiles })
+	return h.refuse(real, "key_files", "is not an allowed location for key files", func(a additions) []string { return a.KeyFiles })
 }
 
 // ReadKeyFile returns the content of a file with a secret that a spec names. Only its owner may be able to read it.
@@ -166,7 +166,7 @@ func (h Host) CheckCommand(program string, witness bool) error {
 	if h.Unrestricted && !witness {
 		return nil
 	}
-	return h.refuse(program, "commands", "is not a program that a spec may have run here", func(a additions) []string { return a.Commands })
+	return h.refuse(program, "commands", "is not an allowed command on this host", func(a additions) []string { return a.Commands })
 }
 
 // resolve returns a path without symbolic links, as far as it exists.

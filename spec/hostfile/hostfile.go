@@ -85,7 +85,7 @@ func (h Host) read() (a additions, err error) {
 		return a, err
 	}
 	if !info.Mode().IsRegular() || !ownedBy(info, 0) || info.Mode()&0o022 != 0 {
-		return a, fmt.Errorf("%s must be a file of root's that nobody else can write (chown root, chmod 0644)", h.Path)
+		return a, fmt.Errorf("%s must be a regular file owned by root and writable only by root (chown root, chmod 0644)", h.Path)
 	}
 	text, err := io.ReadAll(io.LimitReader(f, maxFileBytes))
 	if err != nil {
@@ -116,7 +116,7 @@ func (h Host) refuse(value, attribute, why string, listed func(additions) []stri
 		return nil
 	}
 	line := slices.Concat(listed(a), []string{value})
-	return fmt.Errorf("%s %s. If this host's administrator agrees, write %s = %s into %s on it", value, why, attribute, quoted(line), h.Path)
+	return fmt.Errorf("%s %s. To allow it, the host's administrator must set %s = %s in %s", value, why, attribute, quoted(line), h.Path)
 }
 
 func quoted(list []string) string {

@@ -24,10 +24,10 @@ var (
 	clusterName = meaning{func(o *older, v string) string {
 		o.name = strings.Trim(notInNames.ReplaceAllString(strings.ToLower(v), "-"), "-")
 		return ""
-	}, "the name of the cluster block, with hyphens for what names do not have"}
+	}, "the name of the cluster block, with invalid characters replaced by hyphens"}
 	logLevel = meaning{func(o *older, v string) string { o.logLevel = v; return "" }, "--log-level or RAMD_LOG_LEVEL of ramd start"}
 	logFile  = meaning{func(o *older, v string) string { o.logFile = v; return "" }, "--log-file or RAMD_LOG_FILE of ramd start"}
-	dataDir  = meaning{absolute(func(o *older, v string) { o.dataDir = v }), "data_dir of the nodes, unless several are on one host. ram makes a new cluster there, and touches no data of another"}
+	dataDir  = meaning{absolute(func(o *older, v string) { o.dataDir = v }), "data_dir of the nodes, unless several are on one host. ram initializes a new cluster there, and does not modify existing data"}
 	binDir   = meaning{absolute(func(o *older, v string) {
 		o.binDir = v
 		if found := versionInPath.FindStringSubmatch(v); found != nil && o.version == 0 {
@@ -42,14 +42,14 @@ var (
 	keyFile     = meaning{absolute(func(o *older, v string) { o.api.TLSKeyFile = v }), "api.tls_key_file, if there is a certificate too"}
 
 	apiHost      = meaning{nil, "not needed: ramd listens on the host of its node"}
-	alwaysTLS    = meaning{nil, "not needed: ramd always encrypts for clients that want it"}
-	token        = meaning{nil, "left out, because a spec has no secrets: ramd makes tokens, see ramctrl token create"}
-	password     = meaning{nil, "left out, because a spec has no secrets: ramd makes its passwords itself"}
-	ownRole      = meaning{nil, "not needed: ramd has roles of its own"}
+	alwaysTLS    = meaning{nil, "not needed: ramd always offers TLS"}
+	token        = meaning{nil, "left out, because a spec has no secrets: ramd issues tokens, see ramctrl token create"}
+	password     = meaning{nil, "left out, because a spec has no secrets: ramd generates its passwords"}
+	ownRole      = meaning{nil, "not needed: ramd uses its own roles"}
 	replication  = meaning{nil, "not needed: ramd chooses it, unless postgres.parameters has it"}
-	metrics      = meaning{nil, "not needed: ramd always has metrics"}
-	scrapes      = meaning{nil, "not needed: Prometheus decides how often it asks"}
-	raftTimes    = meaning{nil, "left out: failover.detect decides how soon a node counts as lost, 1 s by default"}
+	metrics      = meaning{nil, "not needed: ramd always serves metrics"}
+	scrapes      = meaning{nil, "not needed: Prometheus sets the scrape interval"}
+	raftTimes    = meaning{nil, "left out: failover.detect sets the failure detection time, 1 s by default"}
 	counted      = meaning{nil, "not needed: the node blocks are counted"}
 	service      = meaning{nil, "not needed: systemd or ramd start --daemonize does it"}
 	raftPort     = meaning{nil, "left out: ports.raft is another protocol's port, 7400 by default"}
@@ -85,7 +85,7 @@ var meanings = map[string]meaning{
 
 	"replication.wal_level": replication, "replication.max_wal_senders": replication, "replication.max_replication_slots": replication,
 
-	"security.rate_limit":      {number(spec.MinRateLimit, 1<<30, func(o *older, n int) { o.api.RateLimit = n }), "api.rate_limit, in requests a second"},
+	"security.rate_limit":      {number(spec.MinRateLimit, 1<<30, func(o *older, n int) { o.api.RateLimit = n }), "api.rate_limit, in requests per second"},
 	"security.max_connections": {number(spec.MinMaxConnections, 1<<30, func(o *older, n int) { o.api.MaxConnections = n }), "api.max_connections"},
 	"security.blocked_ips":     {blocked, "api.block"},
 	"security.ssl_cert":        certFile, "security.ssl_key": keyFile, "security.enable_ssl": alwaysTLS, "security.auth_token": token,
@@ -103,7 +103,7 @@ var meanings = map[string]meaning{
 	".log_level":               logLevel, ".log_file": logFile, ".log_to_console": syslog, ".log_to_syslog": syslog,
 	".log_rotation_size_mb": logrotate, ".log_rotation_count": logrotate,
 	".rale_port": raftPort, ".dstore_port": raftPort, ".ssl_enabled": alwaysTLS, ".ssl_cert_file": certFile, ".ssl_key_file": keyFile,
-	".rate_limit_requests_per_minute": {number(1, 1<<30, func(o *older, n int) { o.api.RateLimit = max(spec.MinRateLimit, (n+59)/60) }), "api.rate_limit, in requests a second"},
+	".rate_limit_requests_per_minute": {number(1, 1<<30, func(o *older, n int) { o.api.RateLimit = max(spec.MinRateLimit, (n+59)/60) }), "api.rate_limit, in requests per second"},
 	".backup_tool":                    ownBackups, ".backup_repository": ownBackups, ".backup_retention_days": ownBackups, ".backup_compression": ownBackups,
 	".maintenance_mode_enabled": maintenance, ".maintenance_drain_timeout_ms": maintenance, ".maintenance_backup_before": maintenance,
 	".daemonize": service, ".pid_file": service, ".daemon_user": service, ".daemon_group": service, ".working_directory": service,
@@ -204,7 +204,7 @@ func number(least, most int, set func(*older, int)) func(*older, string) string 
 	return func(o *older, v string) string {
 		n, err := strconv.Atoi(v)
 		if err != nil || n < least || n > most {
-			return fmt.Sprintf("it has to be a number from %d to %d", least, most)
+			return fmt.Sprintf("it must be a number from %d to %d", least, most)
 		}
 		set(o, n)
 		return ""
@@ -214,7 +214,7 @@ func number(least, most int, set func(*older, int)) func(*older, string) string 
 func absolute(set func(*older, string)) func(*older, string) string {
 	return func(o *older, v string) string {
 		if !filepath.IsAbs(v) {
-			return "it has to be an absolute path"
+			return "it must be an absolute path"
 		}
 		set(o, filepath.Clean(v))
 		return ""
@@ -229,7 +229,7 @@ func yesOrNo(set func(*older, bool)) func(*older, string) string {
 		case "false", "0", "no", "off":
 			set(o, false)
 		default:
-			return "it has to be true or false"
+			return "it must be true or false"
 		}
 		return ""
 	}

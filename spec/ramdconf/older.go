@@ -80,7 +80,7 @@ func (o *older) servers() ([]server, error) {
 // spec returns the spec of the cluster.
 func (o *older) spec() (*spec.Cluster, error) {
 	if o.version == 0 {
-		return nil, errors.New("the file does not say which version of PostgreSQL is meant, and none was found on this host: name it with --postgres-version")
+		return nil, errors.New("the file does not specify a PostgreSQL version, and none was found on this host: specify it with --postgres-version")
 	}
 	servers, err := o.servers()
 	if err != nil {
@@ -161,7 +161,7 @@ func readServer(text string) (server, string) {
 func readPort(text string) (int, string) {
 	port, err := strconv.Atoi(text)
 	if err != nil || port < 1 || port > 65535 {
-		return 0, fmt.Sprintf("%q is no port", text)
+		return 0, fmt.Sprintf("%q is not a valid port", text)
 	}
 	return port, ""
 }

@@ -65,7 +65,7 @@ func (i Import) LeftOut() []string {
 
 const (
 	leftOut = "left out"
-	unknown = "not known, and left out"
+	unknown = "unknown, left out"
 )
 
 // maxBytes is how long a file may be. The longest known one has 10 kB.
@@ -75,7 +75,7 @@ const maxBytes = 1 << 20
 // file's path of the programs, or the one that installed returns for the data directory, which may be empty.
 func Read(text []byte, version int, installed func(dataDir string) int) (Import, error) {
 	if len(text) > maxBytes {
-		return Import{}, fmt.Errorf("the file has more than %d bytes, so it is none of ramd", maxBytes)
+		return Import{}, fmt.Errorf("the file has more than %d bytes, so it is not a ramd configuration file", maxBytes)
 	}
 	file, err := ini.LoadSources(ini.LoadOptions{
 		InsensitiveSections: true, InsensitiveKeys: true, KeyValueDelimiters: "=",
@@ -135,7 +135,7 @@ func (r *reading) take(section, name, value string) {
 	case !ok:
 		k.Became = unknown
 	case value == "":
-		k.Became = "empty, and left out"
+		k.Became = "empty, left out"
 	case meaning.use == nil:
 		k.Became = meaning.became
 	default:

@@ -22,7 +22,7 @@ func confine() error {
 	}
 	for resource, limit := range limits {
 		if err := unix.Setrlimit(resource, &unix.Rlimit{Cur: limit, Max: limit}); err != nil {
-			return fmt.Errorf("limit what the computation of a spec may take: %w", err)
+			return fmt.Errorf("set resource limits for spec evaluation: %w", err)
 		}
 	}
 	if os.Geteuid() != 0 {

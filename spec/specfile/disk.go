@@ -193,7 +193,7 @@ func isSpecFile(name string) bool {
 	return filepath.Ext(name) == ".hcl" && !strings.HasPrefix(name, ".")
 }
 
-var errTooManyBytes = fmt.Errorf("the files of the spec have more than %d MB together; leave out what is no spec", maxTotalBytes>>20)
+var errTooManyBytes = fmt.Errorf("the files of the spec exceed %d MB in total; remove files that are not part of the spec", maxTotalBytes>>20)
 
 // reach checks that the spec may read path. It returns the directory that symbolic links must not leave, and the path
 // relative to that directory.
@@ -325,7 +325,7 @@ func (d *disk) source(path string) (hclspec.Source, error) {
 // expand replaces directories by their files, and removes duplicates.
 func (d *disk) expand(paths []string) ([]string, error) {
 	if len(paths) == 0 {
-		return nil, errors.New("no spec is named; name a file, a directory or - for standard input")
+		return nil, errors.New("no spec was specified; specify a file, a directory or - for standard input")
 	}
 	var files []string
 	seen := map[string]bool{}

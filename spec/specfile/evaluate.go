@@ -19,7 +19,7 @@ const (
 )
 
 // ErrTooExpensive is returned for a spec whose expressions need too much memory or time.
-var ErrTooExpensive = errors.New("the spec's expressions cannot be computed")
+var ErrTooExpensive = errors.New("the spec's expressions cannot be evaluated")
 
 var (
 	errTooSlow = fmt.Errorf("%w: they take more than %s; simplify its functions, for expressions and local values", ErrTooExpensive, maxDuration)

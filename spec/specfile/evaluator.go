@@ -158,7 +158,7 @@ func (e *evaluation) run(ctx context.Context, command []string, request []byte, 
 		return err
 	}
 	if err := cmd.Start(); err != nil {
-		return fmt.Errorf("compute the spec in a process of its own: %w", err)
+		return fmt.Errorf("start the spec evaluator subprocess: %w", err)
 	}
 	err = e.talk(request, questions, answers, opts)
 	late := ctx.Err()
@@ -177,7 +177,7 @@ func (e *evaluation) run(ctx context.Context, command []string, request []byte, 
 		return late
 	}
 	said, _, _ := strings.Cut(complaints.String(), "\n")
-	return fmt.Errorf("%w: the process that did it has ended (%s)", ErrTooExpensive, cmp.Or(said, fmt.Sprintf("%v, %s", err, cmd.ProcessState)))
+	return fmt.Errorf("%w: the evaluator subprocess exited (%s)", ErrTooExpensive, cmp.Or(said, fmt.Sprintf("%v, %s", err, cmd.ProcessState)))
 }
 
 func (e *evaluation) talk(request []byte, questions io.Reader, answers io.Writer, opts hclspec.Options) error {

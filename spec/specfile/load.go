@@ -134,7 +134,7 @@ func Load(ctx context.Context, paths []string, opts Options) (Loaded, hclspec.Di
 	case <-read:
 		return loaded, diagnostics, err
 	case <-ctx.Done(): // a named pipe or a terminal can keep its reader for ever
-		return Loaded{}, nil, fmt.Errorf("the spec was not read: %w", ctx.Err())
+		return Loaded{}, nil, fmt.Errorf("could not read the spec: %w", ctx.Err())
 	}
 }
 
