@@ -7,44 +7,44 @@ import (
 	"slices"
 )
 
-// API decides which clients the ports `api` and `metrics` of all nodes answer, and how much they may ask. It holds neither
-// for the other ramds of the cluster nor for programs on the node's own host, so that no spec locks them out.
+// API restricts client access to the `api` and `metrics` ports of all nodes. The restrictions do not apply to other
+// nodes of the cluster or to processes on the node's own host, so a spec cannot lock them out.
 type API struct {
-	// Allow are the networks and addresses that ramd answers. It refuses all others.
+	// Allow are the networks and addresses from which ramd accepts requests. All others are rejected.
 	//
 	// Allowed: networks such as "10.0.0.0/8", single addresses
 	//
 	// Default: all addresses
 	Allow []string `json:"allow,omitempty"`
-	// Block are networks and addresses that ramd refuses, also if Allow has them.
+	// Block are the networks and addresses from which ramd rejects requests. It takes precedence over Allow.
 	//
 	// Allowed: networks such as "10.0.0.0/8", single addresses
 	//
 	// Default: none
 	Block []string `json:"block,omitempty"`
-	// RateLimit is how many requests a client may make in a second. A client is an address, or a network of 64 bits
-	// in IPv6. Health checks do not count, because a load balancer would take a refused one for a lost node.
+	// RateLimit is the maximum number of requests per second from one client, that is, one IPv4 address or IPv6 /64
+	// network. Health checks are exempt, because a load balancer would treat a rejected check as a node failure.
 	//
 	// Allowed: 10 or more
 	RateLimit int `json:"rate_limit,omitempty"`
-	// MaxConnections is how many connections clients have to each of the two ports. One more takes the place of
-	// another, if possible of one that has asked for nothing yet.
+	// MaxConnections is the maximum number of client connections to each of the two ports. At the limit, a new
+	// connection evicts an existing one, preferably one that has not yet sent a request.
 	//
 	// Allowed: 20 or more
 	MaxConnections int `json:"max_connections,omitempty"`
-	// TLSCertFile is a file on every host with a certificate of your own, for clients such as browsers and curl. ramd loads it again
-	// when it changes. ramctrl and the other ramds do not need it.
+	// TLSCertFile is the absolute path, on every host, of a certificate that you provide for clients such as browsers
+	// and curl. ramd reloads it when it changes. ramctrl and other nodes do not need it.
 	//
-	// Default: a certificate that clients verify with the ca.crt in ramd's data directory
+	// Default: a certificate that clients verify with ca.crt in ramd's data directory
 	TLSCertFile string `json:"tls_cert_file,omitempty"`
-	// TLSKeyFile is the file with the key of TLSCertFile.
+	// TLSKeyFile is the absolute path of the private key for TLSCertFile.
 	TLSKeyFile string `json:"tls_key_file,omitempty"`
 }
 
-// NewAPI returns the values of a spec without an api block.
+// NewAPI returns the defaults of the api block.
 func NewAPI() API { return API{RateLimit: 200, MaxConnections: 500} }
 
-// The least that the api block accepts.
+// Lower bounds of API.RateLimit and API.MaxConnections.
 const (
 	MinRateLimit      = 10
 	MinMaxConnections = 20
@@ -58,7 +58,7 @@ func (c *Cluster) ClientRules() API {
 	return *c.API
 }
 
-// Permits reports whether Allow and Block let a client with this address in.
+// Permits reports whether Allow and Block admit a client with the given address.
 func (a API) Permits(addr netip.Addr) bool {
 	addr = addr.Unmap().WithZone("")
 	has := func(list []string) bool {
@@ -72,8 +72,9 @@ func (a API) Permits(addr netip.Addr) bool {
 
 var errNetwork = errors.New("neither a network nor an address")
 
-// ParseNetwork returns the network that a text stands for: 10.0.0.0/8, or a single address. Addresses of IPv4 that are
-// written as those of IPv6 (::ffff:10.0.0.1) become what they are. So 0.0.0.0/0 is all of IPv4, and ::/0 all of IPv6.
+// ParseNetwork parses a network in CIDR notation, such as 10.0.0.0/8, or a single address, and returns an error for
+// anything else. IPv4-mapped IPv6 addresses (::ffff:10.0.0.1) are converted to IPv4. 0.0.0.0/0 therefore matches all of
+// IPv4, and ::/0 only IPv6.
 func ParseNetwork(text string) (netip.Prefix, error) {
 	if addr, err := netip.ParseAddr(text); err == nil && addr.Zone() == "" {
 		addr = addr.Unmap()
@@ -133,7 +134,7 @@ func validateNetworks(p *problems, path string, list []string) {
 	}
 }
 
-// blockedBy returns the entry of block that contains all of an entry of allow; empty if there is none.
+// blockedBy returns the entry of block that contains the whole network allowed, or "" if there is none.
 func blockedBy(allowed string, block []string) string {
 	inner, err := ParseNetwork(allowed)
 	if err != nil {

@@ -1,22 +1,22 @@
 package spec
 
-// Bootstrap says where the data of a new cluster comes from. Without this block the cluster begins empty.
+// Bootstrap selects the source of a new cluster's data. Without this block the cluster is initialized empty.
 type Bootstrap struct {
 	Restore  *Restore  `json:"restore,omitempty"`
 	Existing *Existing `json:"existing,omitempty"`
 }
 
-// Restore is the backup that the new cluster starts from.
+// Restore is the backup from which the new cluster is initialized.
 type Restore struct {
 	// Repository is the name of the repository that holds the backup.
 	Repository string `json:"repository"`
-	// Backup is the identifier of the backup.
+	// Backup is the ID of the backup.
 	//
-	// Allowed: "latest", an identifier that ramctrl backup list shows
+	// Allowed: "latest", an ID shown by ramctrl backup list
 	Backup string `json:"backup"`
-	// TargetTime is the point in time to recover to, with its zone.
+	// TargetTime is the target of point-in-time recovery, including a time zone.
 	//
-	// Allowed: RFC 3339, such as "2026-11-20T12:00:00Z", and any form in which PostgreSQL prints a time with its zone
+	// Allowed: RFC 3339, such as "2026-11-20T12:00:00Z", or any PostgreSQL output format for a timestamp with time zone
 	//
 	// Default: the end of the archived WAL
 	TargetTime string `json:"target_time,omitempty"`
@@ -25,19 +25,21 @@ type Restore struct {
 	IfExists bool `json:"if_exists,omitempty"`
 }
 
-// Existing says that the data directories of the nodes hold a running PostgreSQL cluster already. ram takes it over
-// without copying it: each server is restarted once, in place.
+// Existing adopts a PostgreSQL cluster that is already running in the nodes' data directories. No data is copied; each
+// server is restarted once, in place.
 type Existing struct {
-	// SystemIdentifier is the system identifier of that cluster, which pg_controldata shows. Data with another one
-	// are not touched.
+	// SystemIdentifier is the system identifier of the cluster, as shown by pg_controldata. A data directory with a
+	// different identifier is not modified.
 	SystemIdentifier string `json:"system_identifier"`
-	// Superuser is the role as which PostgreSQL's system user can log in on the Unix socket without a password.
+	// Superuser is the superuser role that PostgreSQL's system user can connect as on the Unix socket without a
+	// password.
 	Superuser string `json:"superuser"`
-	// SwitchoverTo is a standby that becomes the primary when the present one is taken over. By default the primary is restarted
-	// in place, which clients with one address and load balancers notice least. The plan says what either costs.
+	// SwitchoverTo is the standby to promote when the current primary is adopted. By default the primary is restarted
+	// in place, which is least disruptive for load balancers and for clients configured with a single address. The plan
+	// shows the impact of either choice.
 	//
-	// Allowed: a node that is a standby of that cluster and can become primary
+	// Allowed: a promotable standby of the existing cluster
 	//
-	// Default: no node; the primary stays where it is
+	// Default: none; the primary does not change
 	SwitchoverTo string `json:"switchover_to,omitempty"`
 }

@@ -12,20 +12,20 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// Cluster is one PostgreSQL cluster as the operator wants it, with all defaults filled in.
+// Cluster is one PostgreSQL cluster as declared by the operator, with all defaults filled in.
 //
 // # Changing the types of this file
 //
-// Every cluster keeps its spec as JSON, in the Raft log and in snapshots, and identifies it by
-// Digest. Members of different versions of ram have to agree on both, therefore:
+// Every cluster stores its spec as JSON, in the Raft log and in snapshots, and identifies it by
+// Digest. Nodes that run different versions of ram must agree on both, so:
 //
 //   - A new field has the JSON option omitempty, and its zero value means the default, which is
-//     what ram did before the field existed. Otherwise the digest of every existing spec changes.
+//     ram's behavior before the field existed. Otherwise the digest of every existing spec changes.
 //   - A JSON name never changes. It is also the name in the spec language, where a list of blocks
 //     has the name of its element type: nodes are node blocks.
 //
 // The tests of this package and of spec/hclspec fail when a rule is broken or when a new field
-// lacks its reader, its writer, an example or a comment, and say which file to edit.
+// lacks its reader, its writer, an example or a comment, and name the file to edit.
 //
 // The comment of a field is also its entry in examples/guides/reference.md, written for operators.
 // The reference takes the first paragraph and the lines that begin with "Allowed:" and "Default:".
@@ -50,18 +50,19 @@ type Cluster struct {
 	MaintenanceWindows []MaintenanceWindow `json:"maintenance_windows,omitempty"`
 	Drift              *Drift              `json:"drift,omitempty"`
 
-	// Protect is what a plan must not destroy unless it is applied with --allow-destroy: data
-	// directories and replication slots ("data"), backups, or both.
+	// Protect is the list of resources that a plan may destroy only with --allow-destroy: data directories and
+	// replication slots ("data"), backups, or both.
 	//
 	// Allowed: "data", "backups"
 	//
-	// Nil protects both, an empty list protects nothing.
+	// Nil protects both; an empty list protects nothing.
 	Protect []string `json:"protect"`
-	// ReleaseTo says who runs the PostgreSQL servers from now on, instead of ram. The command ramctrl release sets it.
+	// ReleaseTo is the service manager or tool to which ram hands over the PostgreSQL servers. It is set by ramctrl
+	// release.
 	//
 	// Allowed: "service", "patroni"
 	//
-	// Default: ram runs them
+	// Default: none; ram manages the servers
 	ReleaseTo string `json:"release_to,omitempty"`
 
 	// Sensitive lists the values that no output may show, by Value.Path, sorted: "postgres.hba[0]",
@@ -70,85 +71,88 @@ type Cluster struct {
 	Sensitive []string `json:"sensitive,omitempty" spec:"derived"`
 }
 
-// Postgres is the PostgreSQL version and the configuration that all nodes share.
+// Postgres is the PostgreSQL version and the configuration shared by all nodes.
 type Postgres struct {
-	// Version is the major version of PostgreSQL. One that is newer than ram can be tried, with a warning.
+	// Version is the major version of PostgreSQL. A version newer than ram supports is accepted with a warning.
 	//
 	// Allowed: 13 to 19
 	Version int `json:"version"`
-	// BinDir is the directory of PostgreSQL's programs, such as postgres and initdb.
+	// BinDir is the directory that contains the PostgreSQL binaries, such as postgres and initdb.
 	//
-	// Default: where distributions install this version, then PATH
+	// Default: the distribution's directory for this version, then PATH
 	BinDir string `json:"bin_dir,omitempty"`
 	// User is the system user that runs PostgreSQL when ramd runs as root.
 	User string `json:"user"`
-	// TLS says whether PostgreSQL encrypts its connections. With "on", every server gets a certificate of the cluster, and
-	// standbys connect only to a server that proves who it is. Clients may use TLS, and need not.
+	// TLS controls whether PostgreSQL encrypts connections. With "on", every server has a certificate issued by the
+	// cluster CA, and standbys verify the certificate of the server that they connect to. TLS is optional for clients.
 	//
 	// Allowed: "on", "off"
 	//
-	// Default: "on", unless parameters has ssl, ssl_cert_file or ssl_key_file
+	// Default: "on", unless parameters sets ssl, ssl_cert_file or ssl_key_file
 	TLS string `json:"tls,omitempty"`
-	// TLSCAFile is a file on every host with the authorities of certificates of your own. Name the certificate and the key of
-	// the servers as ssl_cert_file and ssl_key_file in parameters. ramd loads them again when they change.
+	// TLSCAFile is the absolute path, on every host, of the CA certificates for server certificates that you provide.
+	// Set the servers' certificate and key with ssl_cert_file and ssl_key_file in parameters. ramd reloads them when
+	// they change.
 	//
-	// Default: ramd makes the certificates
+	// Default: none; ramd issues the certificates
 	TLSCAFile string `json:"tls_ca_file,omitempty"`
-	// Parameters are settings of postgresql.conf. Those that ramd manages itself, such as port,
-	// are refused with a hint, unless they have the value that ramd sets.
+	// Parameters are settings for postgresql.conf. Parameters that ramd manages, such as port, are rejected unless they
+	// have the value that ramd would set.
 	//
-	// The values are in PostgreSQL's own notation: decimal numbers, on and off, no quotes.
+	// The values are in PostgreSQL's notation: decimal numbers, on and off, no quotes.
 	Parameters map[string]string `json:"parameters,omitempty"`
-	// HBA are lines of pg_hba.conf, in order. They come after the lines that ramd needs for itself.
+	// HBA are lines for pg_hba.conf, in order. They follow the lines that ramd requires.
 	HBA []string `json:"hba,omitempty"`
-	// HBAFirst puts the lines of HBA before ramd's general ones, which ask for a password on the Unix socket and from the superuser
-	// on other nodes. Only the lines for ramd's own roles come earlier. Clients of a server that ram took over need it.
+	// HBAFirst places the HBA lines before ramd's general rules, which require a password on the Unix socket and for
+	// superuser connections from other nodes. Only the rules for ramd's own roles precede them. Existing clients of an
+	// adopted server need this.
 	HBAFirst bool `json:"hba_first,omitempty"`
-	// Ident are lines of pg_ident.conf, which lines of HBA refer to with map=. Each has the name of a map, a system user or the
-	// name in a certificate, and the role as which that user may log in.
+	// Ident are lines for pg_ident.conf, which HBA lines refer to with map=. Each consists of a map name, a system user
+	// or certificate name, and the role that this user may connect as.
 	Ident []string `json:"ident,omitempty"`
 }
 
 // Node is one host of the cluster. The label is its name.
 type Node struct {
 	Name string `json:"name"`
-	// ID is a number for clients that address nodes by number. The first five nodes by ID vote in Raft.
+	// ID is the node number, for clients that address nodes by number. The five nodes with the lowest IDs are Raft
+	// voters.
 	//
 	// Allowed: 1 or more, unique in the cluster
 	//
-	// Default: the position among the node blocks, from 1, which changes when a node before it is removed
+	// Default: the position among the node blocks, starting at 1; it changes if an earlier node is removed
 	ID int `json:"id"`
-	// Host is the address or host name at which the other nodes and the clients reach this node.
+	// Host is the IP address or host name at which other nodes and clients reach this node.
 	Host string `json:"host"`
-	// Zone is the failure domain of the host, such as a data centre. If several standbys could
-	// replace a failed primary equally well, one in the same zone is preferred.
+	// Zone is the failure domain of the host, such as a data center. Among otherwise equal failover candidates, a
+	// standby in the zone of the failed primary is preferred.
 	Zone string `json:"zone,omitempty"`
-	// Priority decides between standbys that have the same WAL: the one with the highest is promoted.
-	// A node with priority 0 is never promoted, and commits do not wait for it.
+	// Priority breaks ties between standbys at the same WAL position: the one with the highest priority is promoted. A
+	// node with priority 0 is never promoted and is never a synchronous standby.
 	//
 	// Allowed: 0 or more
 	Priority int `json:"priority"`
-	// DataDir is PostgreSQL's data directory, as an absolute path.
+	// DataDir is the absolute path of the PostgreSQL data directory.
 	//
-	// Default: postgres, inside the --data-dir of ramd
+	// Default: the subdirectory postgres of ramd's --data-dir
 	DataDir string `json:"data_dir,omitempty"`
-	// MinFreeSpace is the free space on each disk of the node below which status, health and an event warn.
+	// MinFreeSpace is the low disk space threshold. If any disk of the node has less free space, status and health
+	// checks show a warning and an event is recorded.
 	//
-	// Default: 15 % of the disk, but at most "20GB"
+	// Default: 15% of the disk, but at most "20GB"
 	MinFreeSpace pg.Bytes `json:"min_free_space,omitempty"`
-	// Witness makes the node a voter without PostgreSQL and without data.
+	// Witness makes the node a Raft voter that runs no PostgreSQL server and stores no data.
 	Witness bool  `json:"witness,omitempty"`
 	Ports   Ports `json:"ports"`
-	// Parameters are settings of postgresql.conf for this node only. They override those of the
-	// postgres block.
+	// Parameters are settings for postgresql.conf on this node only. They override those in the postgres block.
 	Parameters map[string]string `json:"parameters,omitempty"`
-	// Tags are labels of your choice. Status shows them, and health checks can select nodes by them.
+	// Tags are arbitrary key-value labels. They appear in status, and health checks can select nodes by tag.
 	Tags map[string]string `json:"tags,omitempty"`
 }
 
 // Ports are the TCP ports that the node listens on.
 type Ports struct {
-	// Postgres is the port of PostgreSQL.
+	// Postgres is the PostgreSQL port.
 	//
 	// Allowed: 1 to 65535
 	Postgres int `json:"postgres"`
@@ -156,23 +160,23 @@ type Ports struct {
 	//
 	// Allowed: 1 to 65535
 	API int `json:"api"`
-	// Raft is the port for Raft between the ramds.
+	// Raft is the port for Raft traffic between nodes.
 	//
 	// Allowed: 1 to 65535
 	Raft int `json:"raft"`
-	// Metrics is the port at which ramd serves metrics to Prometheus.
+	// Metrics is the port on which ramd serves Prometheus metrics.
 	//
 	// Allowed: 1 to 65535
 	Metrics int `json:"metrics"`
-	// SQL is a port at which ramd answers SQL clients, such as psql, that log in with a token as the password. Without it, ramd
-	// answers them only on a Unix socket.
+	// SQL is the port on which ramd accepts SQL clients such as psql, which authenticate with a token as the password.
+	// If it is not set, ramd accepts them only on a Unix socket.
 	//
 	// Allowed: 1 to 65535
 	//
 	// Default: none
 	SQL int `json:"sql,omitempty"`
-	// Health is a second port at which ramd answers HTTP requests. It is for load balancers that ask the port of a Patroni from
-	// which ram has taken the cluster over, mostly 8008. ramd listens there as soon as Patroni has ended.
+	// Health is an additional HTTP port, for load balancers that still probe Patroni's port (usually 8008) after ram
+	// has adopted the cluster. ramd listens on it as soon as Patroni exits.
 	//
 	// Allowed: 1 to 65535
 	//
@@ -180,73 +184,69 @@ type Ports struct {
 	Health int `json:"health,omitempty"`
 }
 
-// Mode says when a commit is acknowledged to the client.
+// Mode determines when a commit is acknowledged to the client.
 type Mode string
 
 const (
-	// ModeQuorum acknowledges a commit when SyncStandbys standbys have it, so
-	// that no automatic action loses it.
+	// ModeQuorum acknowledges a commit once SyncStandbys standbys have flushed it, so that no automatic action can lose
+	// it.
 	ModeQuorum Mode = "quorum"
-	// ModeAsync acknowledges a commit when the primary has it.
+	// ModeAsync acknowledges a commit without waiting for standbys.
 	ModeAsync Mode = "async"
 )
 
-// WhenShort says what happens to commits in quorum mode while fewer than SyncStandbys standbys
-// are available.
+// WhenShort determines the behavior of commits in quorum mode while fewer than SyncStandbys standbys are available.
 type WhenShort string
 
 const (
-	// WhenShortWait blocks commits until enough standbys are back.
+	// WhenShortWait blocks commits until enough standbys are available.
 	WhenShortWait WhenShort = "wait"
-	// WhenShortDegrade lets commits wait only for the standbys that are left.
+	// WhenShortDegrade makes commits wait only for the remaining standbys.
 	WhenShortDegrade WhenShort = "degrade"
 )
 
-// Replication decides when a commit is acknowledged and how much data a failover may lose.
+// Replication controls when a commit is acknowledged and how much data a failover may lose.
 type Replication struct {
-	// Mode decides when a commit is acknowledged: with "quorum" when SyncStandbys standbys have it
-	// too, so that a failover loses no acknowledged write, with "async" when the primary has it.
+	// Mode selects synchronous or asynchronous replication. With "quorum", a commit waits for SyncStandbys standbys, so
+	// a failover loses no acknowledged write. With "async", it does not wait for standbys.
 	//
 	// Allowed: "quorum", "async"
 	Mode Mode `json:"mode"`
 	// SyncStandbys is the number of standbys that every commit waits for in quorum mode.
 	//
-	// Allowed: 1 or more, at most the number of other nodes that can become primary
+	// Allowed: 1 or more, at most the number of promotable standbys
 	//
-	// Default: 1, or 0 in async mode and without such a node
+	// Default: 1; 0 in async mode or if no standby is promotable
 	SyncStandbys int `json:"sync_standbys"`
-	// WhenShort is what happens in quorum mode while fewer than SyncStandbys standbys are
-	// available: "wait" blocks commits, "degrade" continues with fewer standbys, and then a
-	// failover may lose acknowledged writes.
+	// WhenShort is the behavior in quorum mode while fewer than SyncStandbys standbys are available: "wait" blocks
+	// commits; "degrade" continues with fewer standbys, in which case a failover may lose acknowledged writes.
 	//
 	// Allowed: "wait", "degrade"
 	WhenShort WhenShort `json:"on_standby_loss"`
-	// MaxLag is how much WAL a standby may lack and still be promoted automatically in async mode.
-	// This is the most that a failover loses; "0" permits no loss.
+	// MaxLag is the maximum replication lag at which a standby is promoted automatically in async mode. It bounds the
+	// data loss of a failover; "0" permits no loss.
 	MaxLag pg.Bytes `json:"max_lag"`
-	// DropUndeclaredSlots drops replication slots that no slot block declares from standbys, as soon as no
-	// program uses them. A former primary often has such slots, and they hold WAL there until the disk is
-	// full. If it is false, ramctrl status warns of them.
+	// DropUndeclaredSlots drops inactive replication slots on standbys if no slot block declares them. A previous
+	// primary often has such slots, which retain WAL until the disk is full. If false, ramctrl status warns about them.
 	DropUndeclaredSlots bool `json:"drop_undeclared_slots,omitempty"`
 }
 
-// Failover decides how soon a primary counts as failed, and whether a standby replaces it automatically.
+// Failover controls failure detection and the automatic promotion of a standby.
 type Failover struct {
-	// Automatic promotes a standby when the primary fails. If it is false, only the command
-	// ramctrl failover does.
+	// Automatic promotes a standby when the primary fails. If false, a standby is promoted only by ramctrl failover.
 	Automatic bool `json:"automatic"`
-	// Detect is how long the primary may be silent before it counts as failed. A value that is
-	// too short takes a busy host for a failed one.
+	// Detect is how long the primary may be unresponsive before it is considered failed. If it is too short, a busy
+	// host can be mistaken for a failed one.
 	//
 	// Allowed: "100ms" or more
 	Detect Duration `json:"detect"`
-	// Lease is the time within which a primary that is cut off from the other nodes stops itself.
-	// Three to five times Detect is usual.
+	// Lease is the time within which a primary stops itself if it is partitioned from the other nodes. A typical value
+	// is three to five times Detect.
 	//
 	// Allowed: "500ms" or more, and longer than Detect
 	Lease Duration `json:"lease"`
-	// RestartTimeout is how long the shutdown, and then the startup, may take in a planned restart of the primary before
-	// it counts as failed. The loss of its host is still detected after Detect.
+	// RestartTimeout is the time limit for the shutdown, and again for the startup, in a planned restart of the
+	// primary. When it expires, the primary is considered failed. A host failure is still detected after Detect.
 	//
 	// Allowed: Lease or more
 	//
@@ -262,56 +262,56 @@ func (f Failover) RestartLimit() time.Duration {
 	return f.RestartTimeout.Std()
 }
 
-// Repository is a place for backups and archived WAL. The label is its name.
+// Repository is a storage location for backups and archived WAL. The label is its name.
 type Repository struct {
 	Name string `json:"name"`
-	// URL is a directory or a bucket. It holds no credentials: they come from the environment of
-	// ramd or from the platform.
+	// URL is the directory or bucket. It must not contain credentials; ramd obtains them from its environment or from
+	// the platform.
 	//
-	// Allowed: "file:///DIRECTORY", "s3://BUCKET/PREFIX?region=REGION", "gs://BUCKET/PREFIX", "azblob://CONTAINER/PREFIX"
+	// Allowed: "file:///DIRECTORY", "s3://BUCKET/PREFIX?region=REGION", "gs://BUCKET/PREFIX",
+	// "azblob://CONTAINER/PREFIX"
 	URL string `json:"url"`
-	// Compression is the method for new backups and WAL.
+	// Compression is the compression method for new backups and WAL.
 	//
 	// Allowed: "zstd", "lz4", "gzip", "none"
 	Compression string      `json:"compression"`
 	Encryption  *Encryption `json:"encryption,omitempty"`
 }
 
-// Encryption is the key for backups and WAL, which are encrypted before they leave the node. Without
-// this block they are stored as they are.
+// Encryption enables client-side encryption of backups and WAL. Without this block they are stored unencrypted.
 type Encryption struct {
-	// KeyFile is the absolute path of the key file, which every node needs. The command
-	// ramctrl backup keygen makes one. Keep a copy elsewhere: without the key no backup can be restored.
+	// KeyFile is the absolute path of the key file, which must exist on every node. Create it with ramctrl backup
+	// keygen. Keep a copy elsewhere: backups cannot be restored without the key.
 	KeyFile string `json:"key_file"`
-	// AllowUnauthenticated permits restores from backups that are not authentic, if they are named: those from
-	// before the repository had a key, or before ram authenticated backups. Remove it after the restore, because
-	// whoever can write to the repository can forge such backups.
+	// AllowUnauthenticated permits restoring an unauthenticated backup that is selected explicitly: one taken before
+	// the repository had a key, or before ram authenticated backups. Remove it after the restore, because anyone with
+	// write access to the repository can forge such a backup.
 	AllowUnauthenticated bool `json:"allow_unauthenticated,omitempty"`
 }
 
-// Archive is the continuous archiving of WAL, which restores to any point in time need.
+// Archive enables continuous WAL archiving, which point-in-time recovery requires.
 type Archive struct {
 	// Repository is the name of the repository that receives the WAL.
 	Repository string `json:"repository"`
 }
 
-// Backup is a base backup that is taken on a schedule. The label is its name.
+// Backup is a scheduled base backup. The label is its name.
 type Backup struct {
 	Name string `json:"name"`
 	// Repository is the name of the repository that receives the backup.
 	Repository string `json:"repository"`
-	// Schedule is when the backup is taken, as a cron line: minute, hour, day of month, month, day of week.
+	// Schedule is a cron expression: minute, hour, day of month, month, day of week.
 	Schedule string `json:"schedule"`
-	// Timezone is the time zone in which schedules are read.
+	// Timezone is the time zone of the schedules.
 	//
-	// Allowed: a name of the IANA database, such as "Europe/Stockholm"
+	// Allowed: an IANA time zone name, such as "Europe/Stockholm"
 	Timezone string `json:"timezone"`
-	// From is the node that the backup is copied from. "standby" means the standby with the least
-	// replay lag, or the primary while no standby is available.
+	// From is the node from which the backup is taken. "standby" selects the standby with the least replay lag, or the
+	// primary if no standby is available.
 	//
-	// Allowed: "standby", "primary", the name of a node
+	// Allowed: "standby", "primary", a node name
 	From string `json:"from"`
-	// MaxRate is the most data that is read from the server in a second.
+	// MaxRate is the maximum amount of data read from the server per second.
 	//
 	// Allowed: "32kB" to "1GB"
 	//
@@ -321,22 +321,22 @@ type Backup struct {
 	Verify  *Verify  `json:"verify,omitempty"`
 }
 
-// Keep is the retention rule. A backup is deleted when neither of the two attributes keeps it.
+// Keep is the retention policy. A backup is deleted when neither attribute retains it.
 type Keep struct {
-	// Last is how many of the newest backups are kept.
+	// Last is the number of most recent backups to retain.
 	//
 	// Allowed: 1 or more
 	Last int `json:"last"`
-	// Days is for how many days every backup is kept. With 0 only Last counts.
+	// Days is the minimum number of days for which each backup is retained. With 0, only Last applies.
 	//
 	// Allowed: 0 or more
 	Days int `json:"days"`
 }
 
-// Verify is the regular test that the newest backup can be restored. Without this block only the
-// command ramctrl backup verify tests backups.
+// Verify schedules a test restore of the latest backup. Without this block, backups are verified only by ramctrl backup
+// verify.
 type Verify struct {
-	// Schedule is when the test runs, as a cron line.
+	// Schedule is the cron expression for the test restore.
 	Schedule string `json:"schedule"`
 }
 
@@ -349,8 +349,8 @@ func (c *Cluster) Node(name string) (Node, bool) {
 	return c.Nodes[i], true
 }
 
-// Parameter returns a setting of postgresql.conf as the spec has it for a node; empty if it says nothing. PostgreSQL ignores the case of
-// names.
+// Parameter returns the value that the spec sets for a PostgreSQL parameter on node n, or "" if it sets none. The name
+// is case-insensitive, as in PostgreSQL.
 func (c *Cluster) Parameter(n Node, name string) string {
 	for _, parameters := range []map[string]string{n.Parameters, c.Postgres.Parameters} {
 		for key, value := range parameters {
@@ -362,7 +362,7 @@ func (c *Cluster) Parameter(n Node, name string) string {
 	return ""
 }
 
-// Protects reports whether destroying what, which is ProtectData or ProtectBackups, needs --allow-destroy.
+// Protects reports whether destroying a kind of resource, ProtectData or ProtectBackups, requires --allow-destroy.
 func (c *Cluster) Protects(what string) bool {
 	return c.Protect == nil || slices.Contains(c.Protect, what)
 }
@@ -370,7 +370,7 @@ func (c *Cluster) Protects(what string) bool {
 // Promotable reports whether the node can become the primary.
 func (n Node) Promotable() bool { return !n.Witness && n.Priority > 0 }
 
-// MaxVoters is the greatest number of nodes that vote in Raft. Further nodes are members without a vote.
+// MaxVoters is the maximum number of Raft voters. Additional nodes are non-voting members.
 const MaxVoters = 5
 
 // Voters returns the names of the nodes that vote in Raft: the first MaxVoters by ID, witnesses included.
@@ -387,8 +387,8 @@ func (c *Cluster) nodesByID() []Node {
 	return slices.SortedStableFunc(slices.Values(c.Nodes), func(a, b Node) int { return cmp.Compare(a.ID, b.ID) })
 }
 
-// Digest returns a hash of the spec's content. Comments, formatting, the number of files and the order of nodes
-// do not change it.
+// Digest returns a hash of the spec's content, as "sha256:" and 64 hexadecimal digits. It does not depend on comments,
+// formatting, the number of files or the order of Nodes.
 func (c *Cluster) Digest() string {
 	canonical := *c
 	canonical.Nodes = c.nodesByID()

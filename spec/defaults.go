@@ -6,13 +6,13 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// A reader of specs starts from the defaults of this file and overwrites those that the spec sets. So it can tell a
-// zero in the spec from an attribute that is missing.
+// A parser starts from the defaults in this file and overwrites those that the spec sets. This distinguishes an
+// explicit zero from a missing attribute.
 
 // DefaultUser is the system user that runs PostgreSQL when ramd runs as root.
 const DefaultUser = "postgres"
 
-// DefaultPriority is the priority of a node whose spec has none.
+// DefaultPriority is the default of Node.Priority.
 const DefaultPriority = 100
 
 // NewCluster returns a cluster with all defaults except that of SyncStandbys, which depends on the nodes.
@@ -30,7 +30,7 @@ func NewCluster(name string) *Cluster {
 	}
 }
 
-// DefaultFailover returns the values of a spec without a failover block.
+// DefaultFailover returns the defaults of the failover block.
 func DefaultFailover() Failover {
 	return Failover{
 		Automatic: true,
@@ -39,8 +39,7 @@ func DefaultFailover() Failover {
 	}
 }
 
-// NewNode returns a node with all defaults. Position is the node's place among the nodes of the spec, from 1, and
-// becomes its ID.
+// NewNode returns a node with all defaults. Its ID is position, the one-based index of the node in the spec.
 func NewNode(name string, position int) Node {
 	return Node{
 		Name:     name,
@@ -50,7 +49,7 @@ func NewNode(name string, position int) Node {
 	}
 }
 
-// SpreadPorts gives ramd ports of its own on a host that has other nodes already.
+// SpreadPorts offsets ramd's ports by the number of other nodes on the same host, so that they do not collide.
 func (n *Node) SpreadPorts(others int) {
 	n.Ports.API, n.Ports.Metrics, n.Ports.Raft = n.Ports.API+others, n.Ports.Metrics+others, n.Ports.Raft+others
 }
@@ -73,11 +72,11 @@ func NewBackup(name string) Backup {
 // NewRestore returns a restore with all defaults: the latest backup and all WAL that follows it.
 func NewRestore() Restore { return Restore{Backup: "latest"} }
 
-// NewExisting returns an existing cluster with all defaults.
+// NewExisting returns the defaults of the existing block.
 func NewExisting() Existing { return Existing{Superuser: pg.Superuser} }
 
-// SetDefaultSyncStandbys sets SyncStandbys to its default, which depends on the rest of the spec: 1 in quorum mode if there is a standby
-// that can become the primary, otherwise 0. A reader calls it if the spec does not set sync_standbys.
+// SetDefaultSyncStandbys sets SyncStandbys to its default: 1 in quorum mode if there is a promotable standby, otherwise
+// 0. A parser calls it if the spec does not set sync_standbys.
 func (c *Cluster) SetDefaultSyncStandbys() {
 	c.Replication.SyncStandbys = 0
 	if c.Replication.Mode == ModeQuorum {
@@ -96,8 +95,8 @@ func (c *Cluster) Standbys() int {
 	return max(0, data-1)
 }
 
-// MaxSyncStandbys returns the greatest possible SyncStandbys: the number of standbys that can become the primary. Commits
-// do not wait for the others, because a write that only they have would be lost in a failover.
+// MaxSyncStandbys returns the upper bound of SyncStandbys: the number of promotable standbys. Commits do not wait for
+// other standbys, because a write that only they had received would be lost in a failover.
 func (c *Cluster) MaxSyncStandbys() int {
 	electable := 0
 	for _, n := range c.Nodes {
@@ -108,7 +107,7 @@ func (c *Cluster) MaxSyncStandbys() int {
 	return max(0, electable-1)
 }
 
-// The values of Cluster.ReleaseTo: for servers that go on under a service of their hosts, and for those that Patroni takes over.
+// The values of Cluster.ReleaseTo. Released servers are managed by a system service on their hosts, or by Patroni.
 const (
 	ReleaseToService = "service"
 	ReleaseToPatroni = "patroni"

@@ -8,7 +8,8 @@ import (
 // Duration is a time.Duration that is written like "1s" in specs and in JSON.
 type Duration time.Duration
 
-// ParseDuration reads Go's notation, such as "300ms", "1s" or "1m30s".
+// ParseDuration parses the notation of [time.ParseDuration], such as "300ms", "1s" or "1m30s", and returns an error for
+// anything else.
 func ParseDuration(s string) (Duration, error) {
 	d, err := time.ParseDuration(s)
 	if err != nil {
@@ -20,7 +21,7 @@ func ParseDuration(s string) (Duration, error) {
 // Std returns d as a time.Duration.
 func (d Duration) Std() time.Duration { return time.Duration(d) }
 
-// String returns Go's notation.
+// String formats d like [time.Duration.String].
 func (d Duration) String() string { return time.Duration(d).String() }
 
 // MarshalText implements encoding.TextMarshaler with String.

@@ -7,7 +7,7 @@ import (
 	"strconv"
 )
 
-// FindNode returns the node with a number or name.
+// FindNode returns the node with the given decimal ID or name.
 func (c *Cluster) FindNode(numberOrName string) (Node, bool) {
 	for _, n := range c.Nodes {
 		if n.Name == numberOrName || strconv.Itoa(n.ID) == numberOrName {
@@ -17,10 +17,12 @@ func (c *Cluster) FindNode(numberOrName string) (Node, bool) {
 	return Node{}, false
 }
 
-// AddNode returns the cluster with one more node, for callers that know little more of it than the address of its PostgreSQL.
-// It gets the other ports of the first node. An empty name stands for one with the number, the number zero for the next one,
-// and the port zero for that of the first node. If the cluster has exactly this node, the cluster itself is returned. The
-// result has to be validated.
+// AddNode returns a copy of c with an additional node whose PostgreSQL server is at host and port. Its other ports are
+// those of the first node. A zero id selects the next ID, an empty name selects "node" followed by the ID, and a zero
+// port selects that of the first node.
+//
+// If c already has this node, AddNode returns c. It returns an error if a different node has the name or the ID. The
+// caller must validate the result.
 func (c *Cluster) AddNode(name string, id int, host string, port int) (*Cluster, error) {
 	added := NewNode(name, id)
 	if len(c.Nodes) > 0 {
@@ -43,7 +45,8 @@ func (c *Cluster) AddNode(name string, id int, host string, port int) (*Cluster,
 	return c.withNodes(append(slices.Clone(c.Nodes), added)), nil
 }
 
-// RemoveNode returns the cluster without the node that has a number, and the name of that node.
+// RemoveNode returns a copy of c without the node with the given ID, and that node's name. It returns an error if there
+// is no such node.
 func (c *Cluster) RemoveNode(id int) (without *Cluster, name string, err error) {
 	i := slices.IndexFunc(c.Nodes, func(n Node) bool { return n.ID == id })
 	if i < 0 {
@@ -52,8 +55,8 @@ func (c *Cluster) RemoveNode(id int) (without *Cluster, name string, err error) 
 	return c.withNodes(slices.Delete(slices.Clone(c.Nodes), i, i+1)), c.Nodes[i].Name, nil
 }
 
-// withNodes returns the cluster with other nodes. SyncStandbys stays as it is if somebody has chosen it, and as far as there
-// are standbys for it.
+// withNodes returns a copy of c with the given nodes. A non-default SyncStandbys is preserved, but capped at the number
+// of promotable standbys.
 func (c *Cluster) withNodes(nodes []Node) *Cluster {
 	byDefault := *c
 	byDefault.SetDefaultSyncStandbys()

@@ -13,9 +13,9 @@ const maxNameLength = 50
 
 var namePattern = regexp.MustCompile(`^[a-z]([a-z0-9-]*[a-z0-9])?$`)
 
-// nameProblem returns what is wrong with the name of a cluster, node, repository or backup, or an empty string. A valid
-// name is a DNS label in lower case that begins with a letter. So it can be used as a host name and as a file name.
-// pg.SlotName makes a name for PostgreSQL from it, which is unique because names have no underscore.
+// nameProblem returns why name is invalid for a cluster, node, repository or backup, or "" if it is valid. A valid name
+// is a lower-case DNS label that begins with a letter, so it is usable as a host name and as a file name. pg.SlotName
+// derives a slot name from it, which is unique because names contain no underscores.
 func nameProblem(name string) string {
 	switch {
 	case name == "":
@@ -28,7 +28,7 @@ func nameProblem(name string) string {
 	return ""
 }
 
-// IsName reports whether a cluster, node, repository or backup can have a name.
+// IsName reports whether name is valid for a cluster, node, repository or backup.
 func IsName(name string) bool { return nameProblem(name) == "" }
 
 const nameDetail = `use lower-case letters, digits and hyphens, beginning with a letter, such as "db-1"`

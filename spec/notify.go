@@ -10,40 +10,44 @@ import (
 	"unicode"
 )
 
-// Notify tells somebody what happens in the cluster. The label is its name. It has one of url, url_file and command. The ramd that
-// leads sends each event until the receiver has taken it, so that the receiver may get one twice.
+// Notify sends notifications of cluster events. The label is its name. Exactly one of url, url_file and command is
+// required. Delivery is at least once: the leader retries each event until the receiver accepts it.
 type Notify struct {
 	Name string `json:"name"`
-	// URL is the address to which ramd sends requests. Viewers can read the spec, so an address that is a secret, such as
-	// one of Slack, belongs into a URLFile.
+	// URL is the webhook URL. Viewers can read the spec, so use URLFile for a secret URL such as a Slack webhook.
 	//
-	// Allowed: an address that begins with "https://" or "http://"
+	// Allowed: a URL that begins with "https://" or "http://"
 	//
 	// Default: none
 	URL string `json:"url,omitempty"`
-	// URLFile is the absolute path of a file that has the address. Every voter needs the file, and only root may read it.
+	// URLFile is the absolute path of a file that contains the webhook URL. It must exist on every voter and be
+	// readable only by root.
 	//
 	// Default: none
 	URLFile string `json:"url_file,omitempty"`
-	// Format is what the requests contain: "json" has all that ramd knows of the events, "slack" is also for Mattermost and
-	// others that understand Slack's webhooks, and "alertmanager" is for the address /api/v2/alerts of Prometheus' Alertmanager.
-	// "github", "gitlab" and "gitea" set the status of the source's commits; URL is then the repository in the forge's API.
+	// Format is the payload format. "json" contains all fields of the events; "slack" also works with Mattermost and
+	// other Slack-compatible webhooks; "alertmanager" is for the /api/v2/alerts endpoint of Prometheus Alertmanager.
+	// "github", "gitlab" and "gitea" set commit statuses for the Git source; URL is then the repository's address in
+	// the forge's API.
 	//
 	// Allowed: "json", "slack", "alertmanager", "github", "gitlab", "gitea"
 	Format string `json:"format"`
-	// TokenFile is the absolute path of a file with an access token, which is sent as a bearer token. Commit statuses need
-	// one. Every voter needs the file, only its owner may read it, and its name must contain "token".
+	// TokenFile is the absolute path of a file with an access token, which is sent as a bearer token. It is required
+	// for commit statuses. The file must exist on every voter, be readable only by its owner, and have "token" in its
+	// name.
 	//
 	// Default: none
 	TokenFile string `json:"token_file,omitempty"`
-	// Command is a program with its arguments, which gets the events as JSON on its standard input. Each host has to allow it. It
-	// runs as PostgreSQL's user, for 30 seconds at most.
+	// Command is an executable and its arguments. It receives the events as JSON on standard input, and runs as
+	// PostgreSQL's system user with a timeout of 30 seconds. Each host must allow the executable.
 	//
 	// Default: none
 	Command []string `json:"command,omitempty"`
-	// Events are those to tell. "backup" and "sync" are about trouble, and "all" is whatever ramctrl events shows.
+	// Events are the event types to send. "backup" and "sync" cover problems only; "all" covers everything that ramctrl
+	// events shows.
 	//
-	// Allowed: "failover", "switchover", "quorum", "sync", "node", "backup", "archive", "disk", "health", "source", "all"
+	// Allowed: "failover", "switchover", "quorum", "sync", "node", "backup", "archive", "disk", "health", "source",
+	// "all"
 	Events []string `json:"events"`
 }
 
@@ -72,7 +76,7 @@ const (
 	NotifyAll        = "all"
 )
 
-// NewNotify returns a notify block with all defaults. Its events are those for which people want to be woken.
+// NewNotify returns a notify block with all defaults. The default events are those that warrant paging an operator.
 func NewNotify(name string) Notify {
 	return Notify{
 		Name: name, Format: NotifyJSON,
@@ -80,7 +84,7 @@ func NewNotify(name string) Notify {
 	}
 }
 
-// SetsCommitStatus reports whether the receiver is a Git forge, which gets the status of commits instead of events.
+// SetsCommitStatus reports whether the receiver is a Git forge, which receives commit statuses instead of events.
 func (n Notify) SetsCommitStatus() bool {
 	return n.Format == NotifyGitHub || n.Format == NotifyGitLab || n.Format == NotifyGitea
 }
@@ -143,7 +147,7 @@ func (n Notify) validateReceiver(p *problems, at string) {
 	}
 }
 
-// validateCommand checks a program with its arguments.
+// validateCommand checks an executable and its arguments.
 func validateCommand(p *problems, at string, command []string) {
 	if len(command) > 0 && !path.IsAbs(command[0]) {
 		p.errorf(at, fmt.Sprintf(`write the absolute path of the executable, such as %s = ["/usr/local/bin/page"]`, at[strings.LastIndex(at, ".")+1:]), "%q is not an absolute path", command[0])
@@ -171,7 +175,8 @@ func (n Notify) validateEvents(p *problems, at string) {
 
 var errWebAddress = errors.New("not an HTTP or HTTPS URL")
 
-// ParseWebAddress parses an address that begins with https:// or http://. The error does not repeat it, because it may be a secret.
+// ParseWebAddress parses an HTTP or HTTPS URL, and returns an error for anything else. The error does not quote the
+// text, which may be a secret.
 func ParseWebAddress(text string) (*url.URL, error) {
 	u, err := url.Parse(text)
 	if err != nil || u.Host == "" || u.Scheme != "https" && u.Scheme != "http" {
@@ -180,7 +185,7 @@ func ParseWebAddress(text string) (*url.URL, error) {
 	return u, nil
 }
 
-// validateNotifyURL shows nothing of the URL, because it may be a secret.
+// validateNotifyURL never quotes the URL, which may be a secret.
 func validateNotifyURL(p *problems, at, text string) {
 	u, err := ParseWebAddress(text)
 	switch {
@@ -192,10 +197,11 @@ func validateNotifyURL(p *problems, at, text string) {
 	}
 }
 
-// secretLength is the length from which on letters and digits together look like a secret. Those of Slack have 24.
+// secretLength is the minimum length at which an alphanumeric word is assumed to be a secret. Slack's have 24
+// characters.
 const secretLength = 16
 
-// pathHoldsSecret reports whether a path has a part that looks random, as the webhooks of chat services do.
+// pathHoldsSecret reports whether a URL path has a random-looking component, as the webhooks of chat services do.
 func pathHoldsSecret(path string) bool {
 	words := strings.FieldsFunc(path, func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) })
 	return slices.ContainsFunc(words, func(word string) bool {

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// NodesByID is nodes in the order of their numbers, which is the order of every plan.
+// NodesByID returns a copy of nodes sorted by ID, which is the order used by every plan.
 func NodesByID(nodes []Node) []Node {
 	nodes = slices.Clone(nodes)
 	slices.SortFunc(nodes, func(a, b Node) int {

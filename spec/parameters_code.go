@@ -6,14 +6,15 @@ import (
 	"strings"
 )
 
-// libraryParameters make PostgreSQL load libraries. A value without a slash names one that is installed with it.
+// libraryParameters make PostgreSQL load libraries. A value without a slash refers to a library in PostgreSQL's
+// installation.
 var libraryParameters = []string{
 	"archive_library", "dynamic_library_path", "extension_control_path", "jit_provider",
 	"local_preload_libraries", "session_preload_libraries", "shared_preload_libraries",
 }
 
-// markCode warns of parameters that let whoever wrote the spec run programs of their choice as PostgreSQL's user, or write
-// files in places that are not PostgreSQL's. They are allowed, but whoever applies the spec should know.
+// markCode warns about parameters that let the spec's author run arbitrary code as PostgreSQL's user, or write files
+// outside PostgreSQL's directories. They are allowed, but the operator should review them.
 func markCode(p *problems, at, name, value string) {
 	const detail = "apply the spec only if you trust its author"
 	switch {

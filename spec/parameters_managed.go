@@ -11,11 +11,10 @@ import (
 // Managed describes a parameter of postgresql.conf that ramd sets itself, so that a spec cannot change it.
 type Managed struct {
 	Reason  string // why ramd sets it
-	Instead string // what the operator can do
+	Instead string // the alternative for the operator
 }
 
-// managedParameters are the parameters that ramd sets itself. The names are in lower case. A * at the end means all names
-// that begin so.
+// managedParameters are the parameters that ramd sets, by lower-case name. A trailing * matches any suffix.
 var managedParameters = map[string]Managed{
 	"port":         {"ramd sets it to the node's ports.postgres", "write ports { postgres = ... } in the node's block"},
 	"cluster_name": {"it is the name of the cluster", "remove it"},
@@ -45,11 +44,11 @@ var managedParameters = map[string]Managed{
 	"include_if_exists": {"ramd owns all configuration files, so that the plan shows every setting", "write the parameters in the spec; file() and several spec files can share them"},
 }
 
-// archiveParameters are those with which another program archives WAL. ramd sets them itself if the spec has an archive block.
+// archiveParameters configure WAL archiving. ramd manages them if the spec has an archive block.
 var archiveParameters = []string{"archive_mode", "archive_command", "archive_library"}
 
-// ManagedParameter reports whether ramd sets a parameter itself, so that the spec must not. Upper and lower case of the name do
-// not matter.
+// ManagedParameter reports whether ramd manages a parameter, in which case the spec must not change it. The name is
+// case-insensitive.
 func (c *Cluster) ManagedParameter(name string) (Managed, bool) {
 	lower := strings.ToLower(name)
 	if c.Archive != nil && slices.Contains(archiveParameters, lower) {
@@ -66,8 +65,8 @@ func (c *Cluster) ManagedParameter(name string) (Managed, bool) {
 	return Managed{}, false
 }
 
-// repeatsManaged reports whether a managed parameter has the value that it has on each of the nodes anyway. Settings
-// that are copied from other tools often do. Such a parameter is accepted, and has no effect.
+// repeatsManaged reports whether value equals the value that ramd sets for a managed parameter on each of the nodes.
+// This is common in settings copied from other tools. Such a parameter is accepted and has no effect.
 func (c *Cluster) repeatsManaged(name, value string, nodes []Node) bool {
 	equals := func(own string) bool {
 		setting, known := pg.LookupSetting(name, c.Postgres.Version)

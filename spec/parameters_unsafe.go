@@ -11,10 +11,10 @@ import (
 // unsafeValue describes values of a parameter with which the cluster could lose or damage data.
 type unsafeValue struct {
 	parameter string
-	values    []string              // the refused values, as SHOW prints them
+	values    []string              // the rejected values, as SHOW prints them
 	only      func(c *Cluster) bool // the specs to which the rule applies; nil means all
 	reason    string
-	instead   string // what to write instead
+	instead   string // how to fix it
 }
 
 var unsafeValues = []unsafeValue{
@@ -36,7 +36,7 @@ var unsafeValues = []unsafeValue{
 	},
 }
 
-// minimum is the smallest value of a parameter that is enough for the slots.
+// minimum is the lower bound of a parameter that depends on the number of replication slots.
 type minimum struct {
 	parameter string
 	value     func(slots int) int // slots is the number of standbys and of slot blocks
@@ -49,14 +49,16 @@ var minimums = []minimum{
 	{"max_replication_slots", func(slots int) int { return slots + 1 }, "one for every standby and slot block, and one for a node that is being cloned"},
 }
 
-// sameEverywhere are the parameters of which a standby needs at least the primary's value. Since every node may become the
-// primary, they must be equal on all nodes.
+// sameEverywhere are the parameters that must be at least as high on a standby as on the primary. Since any node may be
+// promoted, they must be equal on all nodes.
+//
+// See https://www.postgresql.org/docs/current/hot-standby.html.
 var sameEverywhere = []string{
 	"max_connections", "max_worker_processes", "max_wal_senders",
 	"max_prepared_transactions", "max_locks_per_transaction", "wal_level",
 }
 
-// SameOnAllNodes reports whether a parameter, named in lower case, cannot be set for single nodes.
+// SameOnAllNodes reports whether a parameter cannot be set per node. The name must be in lower case.
 func SameOnAllNodes(name string) bool { return slices.Contains(sameEverywhere, name) }
 
 // WhyUnsafe returns how a value of a parameter could lose or damage data in this cluster, or an empty string. The name
@@ -76,7 +78,7 @@ func (rule unsafeValue) matches(c *Cluster, name, value string) bool {
 	return rule.parameter == name && (rule.only == nil || rule.only(c)) && slices.Contains(rule.values, value)
 }
 
-// validateSafety checks a value that PostgreSQL accepts. Value is what SHOW would print.
+// validateSafety checks a value that PostgreSQL accepts, given as SHOW prints it.
 func (c *Cluster) validateSafety(p *problems, at, name, value string) {
 	for _, rule := range unsafeValues {
 		if rule.matches(c, name, value) {

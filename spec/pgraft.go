@@ -7,14 +7,14 @@ import (
 	"time"
 )
 
-// pgraft is the name of an extension whose functions ask ramd. Under this name there is also another extension, with a
-// library that has to be preloaded and parameters that configure a cluster. What was written for that one works here.
+// pgraft is the name of ram's extension, whose functions query ramd. An older extension of the same name needs a
+// preloaded library and configures the cluster through parameters. Configurations written for it are accepted.
 const pgraft = "pgraft"
 
-// LibrariesParameter names the libraries that PostgreSQL loads when it starts.
+// LibrariesParameter is the parameter that lists the libraries loaded at server start.
 const LibrariesParameter = "shared_preload_libraries"
 
-// PgraftParameters returns the parameters pgraft.* of a node. They have no effect, and show what the spec says.
+// PgraftParameters returns the pgraft.* parameters of a node. They are informational and reflect the spec.
 func (c *Cluster) PgraftParameters(n Node) map[string]string {
 	timeout := c.Failover.RaftTimeout()
 	return map[string]string{
@@ -23,7 +23,7 @@ func (c *Cluster) PgraftParameters(n Node) map[string]string {
 		"pgraft.port":               strconv.Itoa(n.Ports.Postgres),
 		"pgraft.cluster_name":       c.Name,
 		"pgraft.cluster_size":       strconv.Itoa(len(c.Nodes)),
-		"pgraft.heartbeat_interval": strconv.FormatInt((timeout / 10).Milliseconds(), 10), // as hashicorp/raft has it
+		"pgraft.heartbeat_interval": strconv.FormatInt((timeout / 10).Milliseconds(), 10), // as in hashicorp/raft
 		"pgraft.election_timeout":   strconv.FormatInt(timeout.Milliseconds(), 10),
 	}
 }
@@ -38,7 +38,7 @@ func WithoutPgraft(libraries string) string {
 	return strings.TrimSpace(strings.Join(others, ","))
 }
 
-// markPgraft warns of parameters that were written for the other extension, and do nothing here.
+// markPgraft warns about settings for the older extension, which have no effect.
 func (c *Cluster) markPgraft(p *problems, at, name, value string) {
 	if name == LibrariesParameter && WithoutPgraft(value) != value {
 		p.warnf(at, "you can remove the name; ramd does not pass it to PostgreSQL", "the extension pgraft needs no preloading")
@@ -53,8 +53,7 @@ const (
 	maxRaftTimeout = time.Second
 )
 
-// RaftTimeout returns how long the Raft group waits for its leader before it elects another one: half of the time after
-// which a silent primary is considered failed.
+// RaftTimeout returns the Raft election timeout: half of Detect, clamped to between 100 ms and 1 s.
 func (f Failover) RaftTimeout() time.Duration {
 	return min(max(f.Detect.Std()/2, minRaftTimeout), maxRaftTimeout)
 }

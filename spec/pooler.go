@@ -9,91 +9,94 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// Pooler has ramd run PgBouncer on every node that holds data. Applications connect to it on any node and always reach the
-// primary. When the primary changes as planned, they wait for a moment instead of losing their connection.
+// Pooler runs PgBouncer on every data node. Applications can connect to it on any node and always reach the primary.
+// During a planned change of the primary, their queries are briefly held and their connections stay open.
 type Pooler struct {
 	// Port is the port on which PgBouncer listens on every node.
 	//
 	// Allowed: 1 to 65535
 	Port int `json:"port"`
-	// ReadPort is a second port on every node, for clients that only read. It leads to a standby, if possible to that of the same
-	// node, and to the primary while no standby is usable.
+	// ReadPort is an additional port on every node for read-only clients. It routes to a standby, preferably the local
+	// one, or to the primary if no standby is usable.
 	//
 	// Allowed: 1 to 65535
 	//
 	// Default: none
 	ReadPort int `json:"read_port,omitempty"`
-	// MaxLag is how much WAL a standby may have yet to replay while ReadPort leads to it.
+	// MaxLag is the maximum replay lag of a standby that serves ReadPort.
 	//
 	// Allowed: "1B" or more
 	//
 	// Default: "16MB"
 	MaxLag pg.Bytes `json:"max_lag,omitempty"`
-	// Mode says how long a client keeps its connection to PostgreSQL: with "transaction" until the end of each transaction, with
-	// "session" until it disconnects. Planned changes end the connections of clients that are in a session.
+	// Mode is the pooling mode. A client keeps its server connection until the end of each transaction ("transaction")
+	// or until it disconnects ("session"). In session mode, planned changes close client connections.
 	//
 	// Allowed: "transaction", "session"
 	Mode PoolMode `json:"mode"`
-	// MaxClientConn is how many clients may be connected to the pooler of each node.
+	// MaxClientConn is the maximum number of client connections to each node's pooler.
 	//
 	// Allowed: 1 to 100000
 	MaxClientConn int `json:"max_client_conn"`
-	// PoolSize is how many connections to PostgreSQL the pooler of each node has at most for each pair of a role and a database.
+	// PoolSize is the maximum number of server connections of each node's pooler, per role and database.
 	//
 	// Allowed: 1 to 10000
 	PoolSize int `json:"pool_size"`
-	// HoldTimeout is how long a planned change of the primary waits for running transactions. HoldTimeoutAction says what becomes of
-	// them then. After that, clients wait for the primary as long again at most.
+	// HoldTimeout is how long a planned change of the primary waits for running transactions before HoldTimeoutAction
+	// applies. Clients then wait for the primary for at most the same time again.
 	//
 	// Allowed: "100ms" to "1m"
 	HoldTimeout Duration `json:"hold_timeout"`
-	// HoldTimeoutAction is what a planned change does when transactions of the poolers' clients take longer than HoldTimeout.
-	// "terminate" ends them. "fail" changes nothing and lets all clients go on: ramctrl switchover fails, and whatever else needs the
-	// change tries again later. Clients that are connected to PostgreSQL itself are not waited for.
+	// HoldTimeoutAction is the action taken when pooled transactions are still running after HoldTimeout. "terminate"
+	// aborts them. "fail" cancels the change and resumes all clients: ramctrl switchover fails, and other operations
+	// retry later. Clients connected directly to PostgreSQL are not waited for.
 	//
 	// Allowed: "terminate", "fail"
 	//
 	// Default: "terminate"
 	HoldTimeoutAction HoldTimeoutAction `json:"hold_timeout_action,omitempty"`
-	// Hook has ramd hold the clients of poolers that you run yourself, by commands of yours. ramd then runs no PgBouncer: port and
-	// read_port only say where yours listen on the nodes, and max_lag, max_client_conn and pool_size have no effect.
+	// Hook makes ramd hold and resume the clients of external poolers by running your commands. ramd then does not run
+	// PgBouncer: port and read_port only declare where your poolers listen on the nodes, and max_lag, max_client_conn
+	// and pool_size have no effect.
 	Hook *PoolerHook `json:"hook,omitempty"`
 }
 
-// PoolerHook has the commands for poolers that ramd does not run. They run on every node that holds data, as PostgreSQL's user, and
-// each host has to allow them. The variables RAM_PRIMARY, RAM_PRIMARY_HOST and RAM_PRIMARY_PORT have the node of the primary and its
-// address, and RAM_NODE the node on which the command runs.
+// PoolerHook defines the commands that control external poolers. They run on every data node as PostgreSQL's system
+// user, and each host must allow them. The environment variables RAM_PRIMARY, RAM_PRIMARY_HOST and RAM_PRIMARY_PORT
+// contain the primary's node name and address; RAM_NODE is the node on which the command runs.
 type PoolerHook struct {
-	// Hold is a program with its arguments that has new transactions wait before a planned change of the primary. It returns when none
-	// runs any more. It is ended when clients go on.
+	// Hold is the executable, with arguments, that holds new transactions before a planned change of the primary. It
+	// must exit once no transaction is running. It is terminated when clients are resumed.
 	Hold []string `json:"hold"`
-	// Resume is a program with its arguments that connects the poolers to the primary and lets clients go on. It also runs after a
-	// failover and when ramd starts, for 10 seconds at most, and again until it succeeds.
+	// Resume is the executable, with arguments, that points the poolers at the primary and resumes clients. It also
+	// runs after a failover and when ramd starts. It has a timeout of 10 seconds and is retried until it succeeds.
 	Resume []string `json:"resume"`
 }
 
-// HoldTimeoutAction says what a planned change of the primary does about transactions that do not end in time. If it is empty, they
-// are terminated.
+// HoldTimeoutAction is the action taken on transactions that are still running after Pooler.HoldTimeout. The zero value
+// means HoldTerminate.
 type HoldTimeoutAction string
 
 const (
-	// HoldTerminate ends the transactions.
+	// HoldTerminate aborts the transactions.
 	HoldTerminate HoldTimeoutAction = "terminate"
-	// HoldGiveUp gives up the change.
+	// HoldGiveUp cancels the planned change.
 	HoldGiveUp HoldTimeoutAction = "fail"
 )
 
-// PoolMode says how long a client keeps its connection to PostgreSQL.
+// PoolMode determines how long a client keeps its server connection.
+//
+// See pool_mode in https://www.pgbouncer.org/config.html.
 type PoolMode string
 
 const (
-	// PoolTransactions gives a client a connection for each transaction.
+	// PoolTransactions assigns a server connection for each transaction.
 	PoolTransactions PoolMode = "transaction"
-	// PoolSessions gives a client a connection until it disconnects.
+	// PoolSessions assigns a server connection until the client disconnects.
 	PoolSessions PoolMode = "session"
 )
 
-// NewPooler returns the values of an empty pooler block.
+// NewPooler returns the defaults of the pooler block.
 func NewPooler() Pooler {
 	return Pooler{Port: 6432, Mode: PoolTransactions, MaxClientConn: 1000, PoolSize: 20, HoldTimeout: Duration(2 * time.Second)}
 }
@@ -156,7 +159,7 @@ func (h PoolerHook) validate(p *problems) {
 	}
 }
 
-// validatePoolerPort refuses what is no port, and one that something else on a node already has.
+// validatePoolerPort rejects a port that is out of range or already in use on the host of a data node.
 func (c *Cluster) validatePoolerPort(p *problems, name string, number int, hint string) {
 	if number < 1 || number > 65535 {
 		p.errorf("pooler."+name, hint, "port %d is not a TCP port", number)

@@ -9,14 +9,16 @@ import (
 	"time"
 )
 
-// Schedule is a cron line of five fields (minute, hour, day of month, month, day
-// of week) in a time zone. It is immutable and safe for concurrent use.
+// Schedule is a cron expression of five fields (minute, hour, day of month, month, day of week) in a time zone. It is
+// immutable and safe for concurrent use.
 //
 // A field is `*`, a number, the name of a month or weekday, a range, a step, or a list of these. Sunday is 0 and 7. If
 // both day of month and day of week are restricted, a day needs to match only one of them, as in Vixie cron.
 //
-// When clocks change, the schedule follows the rules of cron(8) on Debian. A time that is skipped fires at the moment of
-// the change. A time that comes twice fires only the first time. A line for every hour fires every 60 minutes.
+// Daylight saving transitions follow Debian's cron(8). A skipped time fires at the transition, and a repeated time
+// fires only at its first occurrence. An hourly schedule fires every 60 minutes.
+//
+// See https://man7.org/linux/man-pages/man5/crontab.5.html.
 type Schedule struct {
 	minutes, hours, days, months, weekdays uint64
 	// eitherDay is set if day of month and day of week are both restricted, so that one of them is enough.
@@ -42,8 +44,8 @@ func cronFields() [5]cronField {
 
 const everyHour = 1<<24 - 1
 
-// ParseSchedule reads a cron line. A line that never fires, such as one for 31 February, is an error. A nil location means
-// UTC.
+// ParseSchedule parses a cron expression. It returns an error if the expression is malformed or never fires, such as
+// one for 31 February. A nil location means UTC.
 func ParseSchedule(line string, location *time.Location) (*Schedule, error) {
 	words := strings.Fields(line)
 	if len(words) != 5 {
@@ -208,8 +210,8 @@ func (s *Schedule) firstOn(date, t time.Time) time.Time {
 	return first
 }
 
-// instants returns the moments at which the schedule fires for a date, hour and minute. There is one, except when the
-// clocks change: then there can be none or two.
+// instants returns the times at which the schedule fires for a date, hour and minute. There is exactly one, except at a
+// daylight saving transition, where there can be zero or two.
 func (s *Schedule) instants(date time.Time, hour, minute int) []time.Time {
 	year, month, day := date.Date()
 	wall := time.Date(year, month, day, hour, minute, 0, 0, time.UTC)
@@ -242,7 +244,7 @@ func offsetAt(t time.Time, location *time.Location) int {
 	return offset
 }
 
-// changeBetween returns the moment after from, and not after to, at which the clocks changed.
+// changeBetween returns the time in (from, to] at which the UTC offset changes.
 func changeBetween(from, to time.Time) time.Time {
 	_, old := from.Zone()
 	for to.Sub(from) > time.Second {
@@ -256,8 +258,8 @@ func changeBetween(from, to time.Time) time.Time {
 	return to
 }
 
-// LoadTimezone returns a time zone of the IANA database, such as UTC or Europe/Stockholm. "Local" is an error, because it
-// differs between hosts.
+// LoadTimezone returns an IANA time zone, such as UTC or Europe/Stockholm. It returns an error for an empty or unknown
+// name, and for "Local", which differs between hosts.
 func LoadTimezone(name string) (*time.Location, error) {
 	if name == "" || strings.EqualFold(name, "local") {
 		return nil, errors.New("the time zone must be a name of the IANA database, such as \"UTC\" or \"Europe/Stockholm\"")

@@ -161,10 +161,10 @@ func (c *Cluster) validateSensitive(p *problems) {
 }
 
 var (
-	// namedPart finds what has a name inside of a value: a variable or an option of a command, a parameter of a connection string, an
-	// option in pg_hba.conf or an HTTP header.
+	// namedPart matches a name within a value: a variable or option of a command, a connection string parameter, a
+	// pg_hba.conf option or an HTTP header.
 	namedPart = regexp.MustCompile(`([\w-]+)["']?(?:\s*=|:)|(?:^|\s)--?([\w-]+)\s+[^\s-]`)
-	// secretParts find secrets that have no name, or not one by which IsSecretName knows them.
+	// secretParts match secrets that are unnamed, or whose names IsSecretName does not recognize.
 	secretParts = []*regexp.Regexp{
 		regexp.MustCompile(`://[^\s/@]*:[^\s/@]+@`),                                         // https://user:password@host
 		regexp.MustCompile(`(?i)[?&](?:sig|key|accesskey|x-amz-signature)=`),                // a signed URL

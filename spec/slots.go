@@ -10,9 +10,9 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// Slot is a replication slot of another program, such as a backup program or a consumer of changes.
-// Every primary has it, also after a failover. The label is its name. It is a logical slot if it has a
-// plugin and a database, otherwise a physical one.
+// Slot is a replication slot for an external consumer, such as a backup tool or change data capture. ram maintains it
+// on the primary, including after a failover. The label is its name. The slot is logical if it has a plugin and a
+// database, and physical otherwise.
 type Slot struct {
 	Name string `json:"name"`
 	// Plugin is the output plugin of a logical slot, such as "pgoutput".
@@ -25,17 +25,19 @@ type Slot struct {
 	Database string `json:"database,omitempty"`
 }
 
-// Logical reports whether the slot is a logical one.
+// Logical reports whether s is a logical slot.
 func (s Slot) Logical() bool { return s.Plugin != "" || s.Database != "" }
 
-// SlotSyncVersion is the first major version in which standbys keep copies of logical slots.
+// SlotSyncVersion is the first major version that can synchronize logical slots to standbys.
+//
+// See https://www.postgresql.org/docs/current/logical-replication-failover.html.
 const SlotSyncVersion = 17
 
 // HasLogicalSlots reports whether the spec declares a logical slot.
 func (c *Cluster) HasLogicalSlots() bool { return slices.ContainsFunc(c.Slots, Slot.Logical) }
 
-// SyncsSlots reports whether standbys keep copies of the logical slots that the spec declares, so that
-// consumers miss nothing after a failover.
+// SyncsSlots reports whether the declared logical slots are synchronized to standbys, so that consumers miss no changes
+// after a failover.
 func (c *Cluster) SyncsSlots() bool {
 	return c.HasLogicalSlots() && c.Postgres.Version >= SlotSyncVersion
 }
@@ -74,11 +76,11 @@ func (c *Cluster) validateSlots(p *problems) {
 	}
 }
 
-// slotParameters are the values that parameters must have when the spec declares logical slots. A
-// parameter without a value is ramd's.
+// slotParameters are the values that parameters must have if the spec declares logical slots. An empty value means that
+// ramd manages the parameter.
 var slotParameters = []struct {
 	name, value string
-	synced      bool // only if standbys keep copies of the slots
+	synced      bool // applies only if SyncsSlots is true
 }{
 	{"wal_level", "logical", false},
 	{"hot_standby_feedback", "on", true},

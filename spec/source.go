@@ -11,10 +11,10 @@ import (
 )
 
 // Source is the Git repository whose commits the cluster applies. The label is "git". A commit is checked against the
-// source block of the revision before it, so it cannot relax its own rules. Every voter needs the git program and the
-// files that the block names.
+// source block of the previous revision, so it cannot relax its own rules. Every voter needs git and the files that the
+// block refers to.
 type Source struct {
-	// URL is the address of the repository. It contains no password.
+	// URL is the address of the repository. It must not contain a password.
 	//
 	// Allowed: "ssh://USER@HOST/PATH", "USER@HOST:PATH", "https://HOST/PATH", "file:///PATH"
 	URL string `json:"url"`
@@ -34,7 +34,7 @@ type Source struct {
 	//
 	// Default: none
 	VarFiles []string `json:"var_files,omitempty"`
-	// Interval is the time between two fetches. A webhook or ramctrl source sync starts one at once.
+	// Interval is the polling interval. A webhook or ramctrl source sync triggers a fetch immediately.
 	//
 	// Allowed: "1s" or more
 	Interval Duration `json:"interval"`
@@ -94,7 +94,7 @@ func NewSource() Source {
 	}
 }
 
-// Ref describes what the source follows, such as "branch main".
+// Ref describes the branch or tags that the source follows, such as "branch main".
 func (s Source) Ref() string {
 	switch {
 	case s.Tag != "":

@@ -1,4 +1,4 @@
 package spec
 
-// The binary contains the time zone database for hosts that have none. So a schedule is valid on all nodes or on none.
+// The time zone database is embedded for hosts that lack one, so that a schedule is valid on all nodes or on none.
 import _ "time/tzdata"

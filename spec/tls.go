@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// The values of Postgres.TLS. Without one, TLS is on unless an operator sets it up with parameters.
+// The values of Postgres.TLS. If it is empty, TLS is on unless the operator configures it through parameters.
 const (
 	TLSOn  = "on"
 	TLSOff = "off"
@@ -16,13 +16,13 @@ const (
 	keyParameter         = "ssl_key_file"
 )
 
-// ManagesTLS reports whether ramd sets up TLS for PostgreSQL. It leaves that to operators who do it with parameters, as
-// they had to before ramd could, until they say how standbys can check the servers.
+// ManagesTLS reports whether ramd configures TLS for PostgreSQL. It does not if TLS is off, or if the operator
+// configures it through parameters without providing TLSCAFile, which standbys need to verify the servers.
 func (c *Cluster) ManagesTLS() bool {
 	return c.Postgres.TLS != TLSOff && (c.Postgres.TLSCAFile != "" || len(c.tlsParameters()) == 0)
 }
 
-// tlsParameters returns where the spec has parameters that turn TLS on or off, or that name the server's certificate.
+// tlsParameters returns the paths of the parameters that enable or disable TLS or set the server's certificate or key.
 func (c *Cluster) tlsParameters() (paths []string) {
 	add := func(at string, parameters map[string]string) {
 		for _, name := range []string{"ssl", certificateParameter, keyParameter} {
@@ -38,7 +38,7 @@ func (c *Cluster) tlsParameters() (paths []string) {
 	return paths
 }
 
-// spelledIn returns how a parameter is spelled where it is set, or an empty string.
+// spelledIn returns the key of parameters that equals name ignoring case, or "".
 func spelledIn(parameters map[string]string, name string) string {
 	for spelled := range parameters {
 		if strings.EqualFold(spelled, name) {

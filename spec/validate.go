@@ -11,16 +11,16 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// The oldest and the newest supported major version of PostgreSQL. Later ones can be tried, with a warning.
+// The oldest and newest supported major versions of PostgreSQL. Later versions are accepted with a warning.
 const (
 	MinVersion = pg.OldestKnownMajor
 	MaxVersion = pg.NewestKnownMajor
-	// lastVersion is above all versions for years to come, and below what is no major version, such as 150.
+	// lastVersion is the highest plausible major version. It catches mistakes such as 150.
 	lastVersion = 99
 )
 
-// Validate returns everything that is wrong with the spec, always in the same order. It checks only the spec itself, and not
-// whether hosts, files and programs exist. A spec can be used if no problem has SeverityError.
+// Validate returns all problems of the spec, in a deterministic order. It does not check whether hosts, files or
+// binaries exist. The spec is usable if no problem has SeverityError.
 func (c *Cluster) Validate() []Problem {
 	var p problems
 	if why := nameProblem(c.Name); why != "" {
@@ -87,7 +87,7 @@ func (c *Cluster) versionUsable() bool {
 	return c.Postgres.Version >= MinVersion && c.Postgres.Version <= lastVersion
 }
 
-// versionNew reports whether the version is later than those that ram knows.
+// versionNew reports whether the version is newer than MaxVersion.
 func (c *Cluster) versionNew() bool { return c.Postgres.Version > MaxVersion }
 
 const (

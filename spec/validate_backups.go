@@ -49,7 +49,7 @@ func validateCompression(p *problems, at, compression string) {
 
 const urlForms = `write "file:///srv/backups", "s3://bucket/prefix?region=eu-north-1", "gs://bucket/prefix" or "azblob://container/prefix"`
 
-// validateRepositoryURL shows nothing of the URL except its scheme, because the URL may contain a secret.
+// validateRepositoryURL quotes only the scheme, because the URL may contain a secret.
 func validateRepositoryURL(p *problems, at, text string) {
 	u, err := url.Parse(text)
 	if err != nil || u.Scheme == "" {
@@ -119,7 +119,8 @@ func (c *Cluster) validateArchive(p *problems) {
 	}
 }
 
-// validateOtherArchive checks that there is a program to archive the WAL. Otherwise PostgreSQL keeps all of it until the disk is full.
+// validateOtherArchive checks that archive_mode comes with an archive command or library. Otherwise PostgreSQL retains
+// all WAL until the disk is full.
 func (c *Cluster) validateOtherArchive(p *problems) {
 	checked := map[string]bool{}
 	for _, n := range c.Nodes {
@@ -136,7 +137,7 @@ func (c *Cluster) validateOtherArchive(p *problems) {
 	}
 }
 
-// parameter returns where the spec sets a parameter of a node, and to what. The name is in lower case.
+// parameter returns the path and value of a parameter for node n. The name must be in lower case.
 func (c *Cluster) parameter(n Node, name string) (at, value string) {
 	for _, block := range []struct {
 		at         string
@@ -154,7 +155,9 @@ func (c *Cluster) parameter(n Node, name string) (at, value string) {
 // maxBackupName leaves room for the time in a backup's identifier.
 const maxBackupName = 41
 
-// PostgreSQL accepts these rates for a base backup.
+// The range of transfer rates that PostgreSQL accepts for a base backup.
+//
+// See --max-rate in https://www.postgresql.org/docs/current/app-pgbasebackup.html.
 const (
 	minRate = 32 * pg.KB
 	maxRate = pg.GB
@@ -263,7 +266,7 @@ func (c *Cluster) validateExisting(p *problems, existing *Existing) {
 	}
 }
 
-// validateSwitchoverTo checks the node that is to take the place of the primary of an existing cluster.
+// validateSwitchoverTo checks the standby that is to be promoted during adoption.
 func (c *Cluster) validateSwitchoverTo(p *problems, name string) {
 	const at, detail = "bootstrap.existing.switchover_to", "name a standby that can become primary, or remove it: then the primary is restarted in place"
 	isPrimary := func(n Node) bool { return n.Name != name && !n.Witness }

@@ -74,7 +74,7 @@ func validateWitness(p *problems, at string, n Node) {
 	}
 }
 
-// validateVoters checks that a node can become the primary, and warns of voters that do not help.
+// validateVoters checks that some node is promotable, and warns about voters that add no fault tolerance.
 func (c *Cluster) validateVoters(p *problems, paths []string) {
 	electable, voters := false, c.Voters()
 	for i, n := range c.Nodes {
@@ -97,7 +97,7 @@ func (c *Cluster) validateVoters(p *problems, paths []string) {
 	}
 }
 
-// AdviceForTwoVoters says what lets writes go on after the loss of a host.
+// AdviceForTwoVoters returns advice on how a cluster with two voters can stay writable after the loss of a host.
 func (c *Cluster) AdviceForTwoVoters() string {
 	const witness = "add a node on a third host with witness = true: it votes, and needs about 40 MB of memory and no PostgreSQL"
 	switch r := c.Replication; {
@@ -131,7 +131,7 @@ func (ports Ports) named() []namedPort {
 	return all
 }
 
-// claims are the names, IDs, addresses and directories of the nodes that were checked. Two nodes cannot have the same.
+// claims records the names, IDs, addresses and directories of the nodes checked so far, to detect duplicates.
 type claims struct {
 	names     map[string]bool
 	ids       map[int]string
@@ -206,7 +206,7 @@ func (c claims) claimDataDir(p *problems, at string, n Node) {
 
 var hostPattern = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9_-]*[A-Za-z0-9])?(\.[A-Za-z0-9]([A-Za-z0-9_-]*[A-Za-z0-9])?)*\.?$`)
 
-// hostProblem returns why nobody can connect to a host, or an empty string.
+// hostProblem returns why host is not a connectable address, or "" if it is.
 func hostProblem(host string) string {
 	if host == "" {
 		return "it is empty"
@@ -231,7 +231,7 @@ func hostProblem(host string) string {
 	return ""
 }
 
-// canonicalHost returns the same text for all spellings of an address or host name.
+// canonicalHost normalizes an IP address or host name for comparison.
 func canonicalHost(host string) string {
 	if address, err := netip.ParseAddr(host); err == nil {
 		return address.Unmap().String()

@@ -11,8 +11,8 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// validateParameters checks a parameters map. If the version of PostgreSQL is not supported, it checks only the rules that
-// apply to all versions. Node is the node that has the map, or nil for the postgres block.
+// validateParameters checks the parameters of node, or of the postgres block if node is nil. If the PostgreSQL version
+// is unsupported, it checks only the version-independent rules.
 func (c *Cluster) validateParameters(p *problems, at string, parameters map[string]string, node *Node) {
 	spelled := make(map[string]string, len(parameters))
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
@@ -67,8 +67,8 @@ func (c *Cluster) validateParameter(p *problems, at, name, value string, node *N
 	c.markPgraft(p, at, strings.ToLower(name), value)
 }
 
-// validateAddresses checks the two parameters that say where clients find the server. PostgreSQL would start without an
-// address that does not exist, and not at all with a directory that does not.
+// validateAddresses checks listen_addresses and unix_socket_directories. PostgreSQL skips a nonexistent address, and
+// fails to start with a nonexistent directory.
 func validateAddresses(p *problems, at, name, value string) {
 	for _, item := range pg.SplitList(value) {
 		switch {
@@ -95,8 +95,8 @@ func (c *Cluster) unknownParameter(p *problems, at, name string) {
 	c.doubt(p)(at, detail, "PostgreSQL %d has no parameter %s", min(c.Postgres.Version, MaxVersion), name)
 }
 
-// doubt returns the method for a parameter that the table of settings refuses. A version that is newer than the table may
-// accept it, so this is only a warning then.
+// doubt returns the function that reports a parameter rejected by the settings table: errorf, or warnf for a version
+// newer than the table, which may accept the parameter.
 func (c *Cluster) doubt(p *problems) func(at, detail, format string, args ...any) {
 	if c.versionNew() {
 		return p.warnf
@@ -104,8 +104,8 @@ func (c *Cluster) doubt(p *problems) func(at, detail, format string, args ...any
 	return p.errorf
 }
 
-// NormalizeParameterNames renames parameters to PostgreSQL's own spelling, such as TimeZone for timezone, so that a parameter
-// has the same name everywhere. The spec must be valid. Names that PostgreSQL does not know stay as they are.
+// NormalizeParameterNames renames parameters to PostgreSQL's canonical spelling, such as TimeZone for timezone. Unknown
+// names are unchanged. The spec must be valid.
 func (c *Cluster) NormalizeParameterNames() {
 	spell := func(parameters map[string]string) {
 		for name, value := range maps.Clone(parameters) {

@@ -32,7 +32,7 @@ func (c *Cluster) validateSyncStandbys(p *problems) {
 		p.errorf(at, "lower it, or add nodes that hold data and can become primary; witnesses and nodes of priority 0 do not count",
 			"sync_standbys is %d, but while one node is primary there %s", k, standbys(possible))
 	case c.Replication.Mode == ModeQuorum && k == 0 && possible > 0:
-		// Without a standby that can become the primary, 0 is right.
+		// Zero is valid only if no standby is promotable.
 		p.errorf(at, `write 1 or more, or mode = "async" where acknowledged writes may be lost`,
 			"quorum mode with sync_standbys 0 would acknowledge writes that only the primary has")
 	case c.Replication.Mode == ModeAsync && k > 0:

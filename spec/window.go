@@ -6,7 +6,7 @@ import "time"
 // Without such a block, restarts begin at once. Reloads, failovers and repairs never wait for a window.
 type MaintenanceWindow struct {
 	Name string `json:"name"`
-	// Schedule is when the window opens, as a cron line: minute, hour, day of month, month, day of week.
+	// Schedule is the cron expression for the start of the window: minute, hour, day of month, month, day of week.
 	Schedule string `json:"schedule"`
 	// Duration is how long the window stays open, in elapsed time: a daylight saving transition does not change it.
 	//
@@ -14,7 +14,7 @@ type MaintenanceWindow struct {
 	Duration Duration `json:"duration"`
 	// Timezone is the time zone of the schedule.
 	//
-	// Allowed: a name of the IANA database, such as "Europe/Stockholm"
+	// Allowed: an IANA time zone name, such as "Europe/Stockholm"
 	Timezone string `json:"timezone"`
 }
 

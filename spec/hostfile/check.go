@@ -11,7 +11,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// CheckUser returns an error if PostgreSQL may not run as a system user. inUse says that it does already.
+// CheckUser returns an error if PostgreSQL may not run as the named system user. A user that is already inUse is
+// allowed.
 func (h Host) CheckUser(name string, inUse bool) error {
 	if h.Unrestricted || inUse || name == "" || name == usualUser {
 		return nil
@@ -19,21 +20,21 @@ func (h Host) CheckUser(name string, inUse bool) error {
 	return h.refuse(name, "users", "is not an allowed system user for PostgreSQL on this host", func(a additions) []string { return a.Users })
 }
 
-// CheckPrograms returns an error if somebody else than root and PostgreSQL's user can change the programs in a directory.
-// inUse says that PostgreSQL runs from there already. The directory is empty for the places that distributions use.
+// CheckPrograms returns an error if users other than root and PostgreSQL's user can replace the binaries in dir, unless
+// the policy allows dir or it is already inUse. An empty dir means the distribution's default location.
 func (h Host) CheckPrograms(dir string, user uint32, inUse bool) error {
 	if h.Unrestricted || inUse || dir == "" {
 		return nil
 	}
 	why := WhoElseChanges(filepath.Join(dir, "postgres"), user)
 	if why == "" {
-		return nil // also if there is nothing to run, which program.Find explains
+		return nil // also if there is no binary, which program.Find reports
 	}
 	return h.refuse(dir, "bin_dirs", "is not an allowed location for binaries, because "+why, func(a additions) []string { return a.BinDirs })
 }
 
-// WhoElseChanges says how others than root and a user can replace a program. It is empty if they cannot, and if the
-// program does not exist.
+// WhoElseChanges describes how users other than root and user could replace the executable program. It returns "" if
+// they cannot, or if the executable does not exist.
 func WhoElseChanges(program string, user uint32) string {
 	real, err := filepath.EvalSymlinks(program)
 	if err != nil {
@@ -49,7 +50,7 @@ func WhoElseChanges(program string, user uint32) string {
 }
 
 func writableBy(name string, user uint32) string {
-	below := true // what is inside of name counts as somebody else's
+	below := true // name directly protects the executable, so a sticky bit is not enough
 	for {
 		info, err := os.Lstat(name)
 		if err != nil {
@@ -70,8 +71,8 @@ func writableBy(name string, user uint32) string {
 	}
 }
 
-// CheckDataDir returns an error if root may not make a data directory there and give it to PostgreSQL's user. The path has
-// no symbolic links. inUse says that PostgreSQL's user has a directory there already.
+// CheckDataDir returns an error if root may not create dir as a data directory owned by PostgreSQL's user. The path
+// must not contain symbolic links. InUse means that this user already has a directory there, which is allowed.
 func (h Host) CheckDataDir(dir string, inUse bool) error {
 	if h.Unrestricted || inUse || isBelow(dir, append([]string{h.StateDir}, usualDataDirs...)) {
 		return nil
@@ -79,7 +80,8 @@ func (h Host) CheckDataDir(dir string, inUse bool) error {
 	return h.refuse(dir, "data_dirs", "is not an allowed location for a data directory", func(a additions) []string { return a.DataDirs })
 }
 
-// CheckRepository returns an error if ramd may not begin a backup repository: where it is, and with that key file.
+// CheckRepository returns an error if the policy does not allow the location or the key file of a new backup
+// repository.
 func (h Host) CheckRepository(r spec.Repository) error {
 	if r.Encryption != nil {
 		if err := h.CheckKeyFile(r.Encryption.KeyFile); err != nil {
@@ -100,7 +102,7 @@ func (h Host) CheckRepository(r spec.Repository) error {
 	return h.refuse(real, "backup_dirs", "is not an allowed location for a backup repository", func(a additions) []string { return a.BackupDirs })
 }
 
-// CheckRegular returns an error if a key file is a device, a pipe or far too large, so that it must not be read.
+// CheckRegular returns an error if a key file exists but is unsafe to read: it is not a regular file, or exceeds 1 MB.
 func CheckRegular(name string) error {
 	if info, err := os.Stat(name); err == nil && (!info.Mode().IsRegular() || info.Size() > maxFileBytes) {
 		return fmt.Errorf("%s is not a key file: specify one created by ramctrl backup keygen", name)
@@ -108,7 +110,7 @@ func CheckRegular(name string) error {
 	return nil
 }
 
-// CheckKeyFile returns an error if ramd may not read a file with a secret that a spec names.
+// CheckKeyFile returns an error if the policy does not allow ramd to read a secret file that a spec refers to.
 func (h Host) CheckKeyFile(name string) error {
 	real, err := resolve(name)
 	if err != nil {
@@ -120,7 +122,8 @@ func (h Host) CheckKeyFile(name string) error {
 	return h.refuse(real, "key_files", "is not an allowed location for key files", func(a additions) []string { return a.KeyFiles })
 }
 
-// ReadKeyFile returns the content of a file with a secret that a spec names. Only its owner may be able to read it.
+// ReadKeyFile returns the content of a secret file that a spec refers to. It returns an error if CheckKeyFile does, or
+// if users other than the owner can read the file.
 func (h Host) ReadKeyFile(name string) ([]byte, error) { return h.readFile(name, secretfile.Read) }
 
 // ReadPublicFile is like ReadKeyFile for a file that others may read, such as a CA certificate.
@@ -139,8 +142,8 @@ func (h Host) readFile(name string, read func(string) ([]byte, error)) ([]byte, 
 	return content, nil
 }
 
-// ReadToken returns the token in a file, which ramd sends to a server that the spec chooses. So that a spec cannot have
-// ramd send out one of its own secrets, the file's name must contain "token" and must not be that of the admin token.
+// ReadToken returns the token in a file, which ramd sends to a server chosen by the spec. To prevent a spec from
+// exfiltrating ramd's own secrets, the file's name must contain "token" and must not be admin.token.
 func (h Host) ReadToken(name string) (string, error) {
 	real, err := resolve(name)
 	if err != nil {
@@ -160,8 +163,9 @@ func (h Host) ReadToken(name string) (string, error) {
 	return words[0], nil
 }
 
-// CheckCommand returns an error if a spec may not have ramd run a program, as PostgreSQL's user. Where PostgreSQL runs, whoever
-// changes the spec has that user's rights anyway, but on a witness nothing else of the spec is run.
+// CheckCommand returns an error if the policy does not allow a spec to run an executable as PostgreSQL's user.
+// Unrestricted does not apply to a witness: on a data node the spec's author already has that user's privileges, but on
+// a witness the spec runs no other code.
 func (h Host) CheckCommand(program string, witness bool) error {
 	if h.Unrestricted && !witness {
 		return nil
@@ -169,7 +173,7 @@ func (h Host) CheckCommand(program string, witness bool) error {
 	return h.refuse(program, "commands", "is not an allowed command on this host", func(a additions) []string { return a.Commands })
 }
 
-// resolve returns a path without symbolic links, as far as it exists.
+// resolve evaluates the symbolic links in the part of a path that exists.
 func resolve(name string) (string, error) {
 	real, err := filepath.EvalSymlinks(name)
 	if !os.IsNotExist(err) || name == filepath.Dir(name) {

@@ -1,5 +1,6 @@
-// Package hostfile says what a spec may ask of this host: which programs, system users, directories and key files. That
-// is up to the host's administrator, because ramd runs as root and a spec may come from people who are not.
+// Package hostfile enforces the host policy: the executables, system users, directories and key files that a spec may
+// use on this host. The host's administrator sets the policy, because ramd runs as root and the authors of a spec may
+// not have root access.
 package hostfile
 
 import (
@@ -17,20 +18,21 @@ import (
 	"github.com/hashicorp/hcl/v2/hclsimple"
 )
 
-// DefaultPath is where the file is looked for.
+// DefaultPath is the default location of the policy file.
 const DefaultPath = "/etc/ram/host.hcl"
 
-// Host is what a spec may ask of one host.
+// Host is the policy of one host.
 type Host struct {
-	// Path is the file of the administrator. It is read at each question, so a change needs no restart.
+	// Path is the policy file. It is read on each check, so changes need no restart.
 	Path string
 	// StateDir is ramd's own directory. Everything below it is allowed.
 	StateDir string
-	// Unrestricted allows everything. It is for a ramd that is not root: it can do no more than its user.
+	// Unrestricted allows everything except commands on a witness. It is set if ramd does not run as root, and
+	// therefore has no privileges beyond those of its user.
 	Unrestricted bool
 }
 
-// New returns the rules of this host. The path is empty for DefaultPath.
+// New returns the policy of this host. An empty file means DefaultPath.
 func New(file, stateDir string) Host {
 	if file == "" {
 		file = DefaultPath
@@ -38,8 +40,8 @@ func New(file, stateDir string) Host {
 	return Host{Path: file, StateDir: stateDir, Unrestricted: os.Geteuid() != 0}
 }
 
-// additions are the attributes of the file. They allow more than the defaults. A directory stands for all below it too, and
-// * for any name.
+// additions are the attributes of the policy file, which extend the defaults. A directory includes everything below it,
+// and * matches any name.
 type additions struct {
 	BinDirs    []string `hcl:"bin_dirs,optional"`
 	Users      []string `hcl:"users,optional"`
@@ -49,7 +51,7 @@ type additions struct {
 	Commands   []string `hcl:"commands,optional"`
 }
 
-// AllowAll is a file that allows everything: for somebody who tries out a spec of their own.
+// AllowAll is the text of a policy file that allows everything, for trying out one's own spec.
 const AllowAll = `bin_dirs    = ["/"]
 users       = ["*"]
 data_dirs   = ["/"]
@@ -58,7 +60,7 @@ key_files   = ["/"]
 commands    = ["/"]
 `
 
-// Usual places, in which nothing is that root runs or believes.
+// Locations allowed by default. They contain nothing that root executes or trusts.
 var (
 	usualDataDirs   = []string{"/var/lib/postgresql", "/var/lib/pgsql", "/var/lib/ram", "/srv", "/mnt", "/media", "/data"}
 	usualBackupDirs = append([]string{"/var/backups", "/backup", "/backups"}, usualDataDirs...)
@@ -67,10 +69,10 @@ var (
 
 const usualUser = "postgres"
 
-// maxFileBytes is the size of the largest file that is read.
+// maxFileBytes limits the size of the policy file and of key files.
 const maxFileBytes = 1 << 20
 
-// read returns what the file allows. A missing file allows nothing.
+// read parses the policy file. A missing file adds nothing to the defaults.
 func (h Host) read() (a additions, err error) {
 	f, err := os.Open(h.Path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -91,7 +93,7 @@ func (h Host) read() (a additions, err error) {
 	if err != nil {
 		return a, err
 	}
-	name := h.Path // of which the ending says which syntax it has
+	name := h.Path // hclsimple selects the syntax by the extension
 	if filepath.Ext(name) != ".hcl" {
 		name += ".hcl"
 	}
@@ -106,7 +108,7 @@ func (h Host) read() (a additions, err error) {
 	return a, nil
 }
 
-// refuse returns an error with the line that allows something, unless the file has it already.
+// refuse returns nil if the policy file allows value, and otherwise an error that includes the line to add.
 func (h Host) refuse(value, attribute, why string, listed func(additions) []string) error {
 	a, err := h.read()
 	if err != nil {
@@ -126,7 +128,7 @@ func quoted(list []string) string {
 	return "[" + strings.Join(list, ", ") + "]"
 }
 
-// covers reports whether a pattern stands for a path or for a directory above it.
+// covers reports whether pattern matches name or one of its parent directories.
 func covers(pattern, name string) bool {
 	pattern = path.Clean(pattern)
 	for above := path.Clean(name); ; above = path.Dir(above) {

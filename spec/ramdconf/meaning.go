@@ -10,15 +10,15 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// meaning is what a key has meant to the older ramd.
+// meaning describes the conversion of one key.
 type meaning struct {
-	// use notes the value, or returns why it cannot be used. It is nil if nothing here has such a setting.
+	// use stores the value, or returns why it is invalid. It is nil if the key has no equivalent.
 	use func(o *older, value string) (problem string)
-	// became says where the setting is now, or why nothing has it.
+	// became is the text for Key.Became.
 	became string
 }
 
-// The settings that several files have under several names.
+// Conversions shared by keys whose names differ between files.
 var (
 	nodeID      = meaning{number(1, 1000, func(o *older, n int) { o.nodeID = n }), "the number of this host's node: --node-id or RAMD_NODE_ID"}
 	clusterName = meaning{func(o *older, v string) string {
@@ -60,7 +60,8 @@ var (
 	authenticate = meaning{nil, "not needed: every request needs a token, except health checks"}
 )
 
-// meanings has the keys of the files that the older ramd came with, as SECTION.KEY. Keys above the first section begin with a dot.
+// meanings maps the keys in the files shipped with the older ramd, as SECTION.KEY, to their conversions. SECTION is
+// empty for keys before the first section.
 var meanings = map[string]meaning{
 	"cluster.node_id": nodeID, "cluster.cluster_name": clusterName, "cluster.name": clusterName,
 	"cluster.primary_host":   {func(o *older, v string) string { o.primary.host = v; return "" }, "host of node1"},
@@ -115,20 +116,19 @@ var (
 	numberedKey   = regexp.MustCompile(`^node_(\d{1,2})_(hostname|port|role)$`)
 )
 
-// meaningOf returns what a key means.
 func meaningOf(section, name string) (meaning, bool) {
 	if found := numberedKey.FindStringSubmatch(name); found != nil && section == "" {
 		n, _ := strconv.Atoi(found[1])
 		return numberedNode(n, found[2]), true
 	}
 	m, ok := meanings[section+"."+name]
-	if !ok && section == "global" { // some files have the keys of the file without sections there
+	if !ok && section == "global" { // some files put the sectionless keys there
 		m, ok = meanings["."+name]
 	}
 	return m, ok
 }
 
-// numberedNode is the meaning of node_1_hostname and the like.
+// numberedNode returns the conversion of keys such as node_1_hostname.
 func numberedNode(n int, what string) meaning {
 	set := func(change func(*server)) func(o *older) {
 		return func(o *older) {

@@ -10,15 +10,15 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// older is what a file of the older ramd says, in the terms of that ramd.
+// older holds the settings of a file, in the terms of the older ramd.
 type older struct {
 	version int
 	name    string // of the cluster
 	nodeID  int
-	// primary and replicas are the servers, as host and port. own is that of the file's host.
+	// primary and replicas are the cluster's servers; own is the server on the file's host.
 	primary, own server
 	replicas     []server
-	numbered     map[int]server // of node_1_hostname and the like
+	numbered     map[int]server // from keys such as node_1_hostname
 	dataDir      string
 	binDir       string
 
@@ -41,7 +41,7 @@ const (
 	defaultHost = "127.0.0.1"
 )
 
-// servers returns the servers of all nodes, by the number of the node.
+// servers returns the servers of all nodes, ordered by node ID.
 func (o *older) servers() ([]server, error) {
 	var all []server
 	switch {
@@ -50,7 +50,7 @@ func (o *older) servers() ([]server, error) {
 			o.primary.host = o.own.host
 		}
 		all = append([]server{o.primary}, o.replicas...)
-		for i := range all { // of replica_ports
+		for i := range all { // replica_ports entries have no host
 			if all[i].host == "" {
 				all[i].host = o.primary.host
 			}
@@ -77,7 +77,6 @@ func (o *older) servers() ([]server, error) {
 	return all, nil
 }
 
-// spec returns the spec of the cluster.
 func (o *older) spec() (*spec.Cluster, error) {
 	if o.version == 0 {
 		return nil, errors.New("the file does not specify a PostgreSQL version, and none was found on this host: specify it with --postgres-version")
@@ -109,7 +108,7 @@ func (o *older) spec() (*spec.Cluster, error) {
 	if len(c.Nodes) == 1 && o.nodeID > 0 { // the file does not name the others
 		c.Nodes[0].ID = o.nodeID
 	}
-	if len(onHost) == len(servers) { // otherwise two nodes would have one directory
+	if len(onHost) == len(servers) { // otherwise two nodes would share a directory
 		for i := range c.Nodes {
 			c.Nodes[i].DataDir = o.dataDir
 		}
@@ -128,7 +127,7 @@ func (o *older) spec() (*spec.Cluster, error) {
 	return c, nil
 }
 
-// clientRules returns the api block; nil if it would have nothing but defaults.
+// clientRules returns the api block, or nil if it would contain only defaults.
 func (o *older) clientRules() *spec.API {
 	rules, usual := o.api, spec.NewAPI()
 	set := rules.RateLimit != 0 || rules.MaxConnections != 0 || len(rules.Block) > 0 || rules.TLSCertFile != "" && rules.TLSKeyFile != ""

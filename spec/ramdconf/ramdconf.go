@@ -1,5 +1,6 @@
-// Package ramdconf makes a spec from an INI file of the older ramd, the daemon of the same name that works with the extension
-// pgraft. Its file describes one host and names the others. The spec describes all of them.
+// Package ramdconf converts an INI configuration file of the older ramd, the daemon of the same name that works with
+// the pgraft extension, into a spec. Such a file configures one host and lists the others; the spec describes all of
+// them.
 package ramdconf
 
 import (
@@ -15,36 +16,37 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// hclBlock is how a spec begins.
+// hclBlock matches a top-level block of a spec.
 var hclBlock = regexp.MustCompile(`(?m)^\s*(cluster|variable|locals)\b.*\{`)
 
-// Is reports whether a file is one of the older ramd and no spec, by its name and its text.
+// Is reports whether a file is a configuration file of the older ramd rather than a spec, judging by its name and
+// content.
 func Is(path string, text []byte) bool {
 	return slices.Contains([]string{".conf", ".ini"}, filepath.Ext(path)) && !hclBlock.Match(text)
 }
 
-// Import is what a file has become.
+// Import is the result of converting a file.
 type Import struct {
 	Spec *spec.Cluster
-	// NodeID is the number of the host's own node; zero if the file does not say it.
+	// NodeID is the ID of the host's own node, or zero if the file does not set it.
 	NodeID int
-	// LogLevel and LogFile are flags of ramd start; empty if the file has none.
+	// LogLevel and LogFile are values for the flags of ramd start; empty if the file does not set them.
 	LogLevel, LogFile string
-	// Keys says of each key in the file what has become of it, in the order of the file.
+	// Keys describes how each key was converted, in file order.
 	Keys []Key
 }
 
-// Key is one setting of the file. Its value may be a secret, and is left out.
+// Key is one setting of the file. Its value is omitted, because it may be a secret.
 type Key struct {
 	Section string `json:"section,omitempty"`
 	Name    string `json:"name"`
-	// Used is set if the spec or ramd start has it now.
+	// Used is set if the setting was converted to a spec attribute or a flag of ramd start.
 	Used bool `json:"used"`
-	// Became says where the setting is now, or why nothing has it.
+	// Became names the equivalent of the setting, or explains why there is none.
 	Became string `json:"became"`
 }
 
-// String returns the key as people write it.
+// String returns "[section] name", or only the name for a key outside any section.
 func (k Key) String() string {
 	if k.Section == "" {
 		return k.Name
@@ -52,7 +54,7 @@ func (k Key) String() string {
 	return "[" + k.Section + "] " + k.Name
 }
 
-// LeftOut returns the keys whose settings the older ramd had, and nothing has now.
+// LeftOut returns the keys that were dropped because they are unknown, invalid or have no equivalent.
 func (i Import) LeftOut() []string {
 	var names []string
 	for _, k := range i.Keys {
@@ -68,11 +70,14 @@ const (
 	unknown = "unknown, left out"
 )
 
-// maxBytes is how long a file may be. The longest known one has 10 kB.
+// maxBytes limits the size of a file. The largest known one is 10 kB.
 const maxBytes = 1 << 20
 
-// Read makes a spec from the text of a file. version is the major version of PostgreSQL; with zero, it is that in the
-// file's path of the programs, or the one that installed returns for the data directory, which may be empty.
+// Read converts the text of a file into a spec for the given major version of PostgreSQL. If version is zero, it is
+// taken from the path of the binaries in the file, or else from installed, which is called with the data directory
+// (possibly empty).
+//
+// Read returns an error if the file is too large, malformed or empty, or if the version cannot be determined.
 func Read(text []byte, version int, installed func(dataDir string) int) (Import, error) {
 	if len(text) > maxBytes {
 		return Import{}, fmt.Errorf("the file has more than %d bytes, so it is not a ramd configuration file", maxBytes)
@@ -103,8 +108,8 @@ func Read(text []byte, version int, installed func(dataDir string) int) (Import,
 	return Import{Spec: cluster, NodeID: r.older.nodeID, LogLevel: r.older.logLevel, LogFile: r.older.logFile, Keys: r.keys}, nil
 }
 
-// Alone returns the spec of a cluster with one node, as from a file that says nothing but where this host is. An empty name
-// and a zero port stand for the defaults.
+// Alone returns the spec of a single-node cluster on host. An empty name and a zero port select the defaults. It
+// returns an error if PostgreSQL is not installed.
 func Alone(name, host string, apiPort int) (*spec.Cluster, error) {
 	alone := older{version: Installed(""), name: name, own: server{host: host}, apiPort: apiPort}
 	if alone.version == 0 {
@@ -113,7 +118,7 @@ func Alone(name, host string, apiPort int) (*spec.Cluster, error) {
 	return alone.spec()
 }
 
-// sectionName returns the name of a section; empty for what is above the first one.
+// sectionName returns the name of a section, or "" for the keys before the first section.
 func sectionName(s *ini.Section) string {
 	if strings.EqualFold(s.Name(), ini.DefaultSection) {
 		return ""
@@ -121,13 +126,13 @@ func sectionName(s *ini.Section) string {
 	return s.Name()
 }
 
-// reading is the file as far as it was read.
+// reading is the state of a conversion.
 type reading struct {
 	older older
 	keys  []Key
 }
 
-// take uses one setting, and notes what became of it.
+// take converts one setting and records the outcome.
 func (r *reading) take(section, name, value string) {
 	k := Key{Section: section, Name: name}
 	meaning, ok := meaningOf(section, name)

@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// Installed returns the major version of PostgreSQL that has made a data directory, or else the newest that is installed on
-// this host. It is zero if there is none.
+// Installed returns the PostgreSQL major version of dataDir, or else the newest version installed on this host, or zero
+// if there is none.
 func Installed(dataDir string) int {
 	if dataDir != "" {
 		if text, err := os.ReadFile(filepath.Join(dataDir, "PG_VERSION")); err == nil {
@@ -20,7 +20,7 @@ func Installed(dataDir string) int {
 	return newest("/usr/lib/postgresql/*/bin/postgres", "/usr/pgsql-*/bin/postgres")
 }
 
-// newest returns the highest number in the directory names of programs.
+// newest returns the highest version in the directory names of the binaries that match the patterns.
 func newest(patterns ...string) int {
 	found := 0
 	for _, pattern := range patterns {
