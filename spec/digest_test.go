@@ -10,9 +10,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// The files are specs as clusters have kept them from the beginning: one with every field,
-// one with as few as possible. Neither a file nor its digest is ever updated; the rules above type
-// Cluster say why.
+// The files are stored specs in the original format: one with every field, and a minimal one. Never update a file or
+// its digest; see the comment of type Cluster.
 func TestDigestOfAnOldSpecNeverChanges(t *testing.T) {
 	digests := map[string]string{
 		"testdata/old-spec-full.json":  "sha256:7d2e791ea020f3446650f23320600fea839597a81debbed6bc33f7be12f8f5a2",

@@ -62,7 +62,7 @@ func TestNodesAreAddedAndRemoved(t *testing.T) {
 	step(next, err, "node1 node2 node3 *")
 	c.Replication.SyncStandbys = 2
 	next, err = add(4, "h4")
-	step(next, err, "node1 node2 node3 node4 **") // somebody has chosen 2
+	step(next, err, "node1 node2 node3 node4 **") // 2 was set explicitly
 	for _, want := range []string{"node1 node3 node4 **", "node3 node4 *", "node4 "} {
 		next, _, err := c.RemoveNode(map[int]int{4: 2, 3: 1, 2: 3}[len(c.Nodes)])
 		step(next, err, want)

@@ -28,7 +28,7 @@ func newSSHKey(t *testing.T) (ssh.Signer, []byte) {
 	return signer, pem.EncodeToMemory(block)
 }
 
-// serveUploadPack answers the first command of an SSH connection with git upload-pack for dir.
+// serveUploadPack runs git upload-pack on dir for the first command of an SSH connection.
 func serveUploadPack(conn net.Conn, config *ssh.ServerConfig, dir string) {
 	defer conn.Close()
 	_, channels, requests, err := ssh.NewServerConn(conn, config)

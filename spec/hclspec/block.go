@@ -11,8 +11,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// block reads one block of a spec. The calls that read its attributes and inner blocks define what it may contain: close
-// reports everything that no call has asked for.
+// block reads one block of a spec. The calls that read its attributes and inner blocks define its schema: close reports
+// everything that was not read.
 type block struct {
 	r      *reader
 	path   string // as in spec.Problem; empty for the cluster
@@ -21,11 +21,11 @@ type block struct {
 	attrs  hclsyntax.Attributes
 	blocks []*hclsyntax.Block
 
-	// The names that were asked for so far, in that order.
+	// The names read so far, in order.
 	knownAttrs, knownBlocks []string
 	required                []requirement
 
-	// grammarOnly is set for a block without a text: see clusterGrammar.
+	// grammarOnly is set for a block without source text; see clusterGrammar.
 	grammarOnly bool
 	inner       []*block
 }
@@ -51,7 +51,7 @@ func (b *block) at(name string) string {
 	return b.path + "." + name
 }
 
-// take returns the attribute with a name, or nil if the block does not have it.
+// take returns the named attribute, or nil if it is absent.
 func (b *block) take(name string) *hclsyntax.Attribute {
 	b.knownAttrs = append(b.knownAttrs, name)
 	attr := b.attrs[name]
@@ -61,7 +61,7 @@ func (b *block) take(name string) *hclsyntax.Attribute {
 	return attr
 }
 
-// require makes close report the attribute if it is missing. The example says what to write.
+// require makes close report the attribute if it is missing, with example as the suggested fix.
 func (b *block) require(name, example string) {
 	b.required = append(b.required, requirement{name, example})
 }
@@ -93,7 +93,7 @@ func (b *block) one(kind string, read func(*block)) bool {
 	return first != nil
 }
 
-// named reads the inner blocks of a kind whose label is their name, or that for_each repeats.
+// named reads the inner blocks of a kind that are labeled with a name or repeated by for_each.
 func (b *block) named(kind string, read func(name string, inner *block)) {
 	b.knownBlocks = append(b.knownBlocks, kind)
 	if b.grammarOnly {

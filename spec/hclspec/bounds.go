@@ -11,8 +11,8 @@ import (
 	"github.com/zclconf/go-cty/cty/function/stdlib"
 )
 
-// What one call of a function may return. Most functions return about as much as they get. The others would allocate
-// any amount at once, so their results are estimated before they are called.
+// Limits on the result of one function call. Most functions return about as much data as they receive. The others could
+// make an arbitrarily large allocation, so the size of their result is estimated before the call.
 const (
 	maxTextBytes = 1 << 20
 	maxElements  = 10_000
@@ -31,7 +31,7 @@ func boundedFunctions() map[string]function.Function {
 	}
 }
 
-// bounded returns a function that refuses to work if the result may have more than maxTextBytes.
+// bounded wraps f so that it fails if the estimated size of its result exceeds maxTextBytes.
 func bounded(f function.Function, estimate func(args []cty.Value) float64) function.Function {
 	return function.New(&function.Spec{
 		Description: f.Description(),
@@ -55,7 +55,7 @@ func formattedBytes(args []cty.Value) float64 {
 	format := textOf(args[0])
 	total := float64(len(format))
 	for _, width := range formatWidth.FindAllString(format, -1) {
-		n, _ := strconv.ParseFloat(width, 64) // too many digits are infinite
+		n, _ := strconv.ParseFloat(width, 64) // overflow yields +Inf
 		total += n
 	}
 	values, lists := 0.0, 1.0
@@ -63,11 +63,11 @@ func formattedBytes(args []cty.Value) float64 {
 		values += sizeOf(arg)
 		lists = max(lists, lengthOf(arg))
 	}
-	// Each verb may name the same argument again: %[1]s.
+	// Each verb may reuse the same argument: %[1]s.
 	return total*lists + float64(strings.Count(format, "%"))*values
 }
 
-// formatWidth finds widths and precisions of formats, and digits between them.
+// formatWidth matches the widths and precisions in a format, and any other digits.
 var formatWidth = regexp.MustCompile(`[0-9]+`)
 
 func indentedBytes(args []cty.Value) float64 {
@@ -92,14 +92,14 @@ func regexReplacedBytes(args []cty.Value) float64 {
 	text, by := textOf(args[0]), textOf(args[2])
 	pattern, err := regexp.Compile(textOf(args[1]))
 	if err != nil {
-		return 0 // the function says what is wrong with it
+		return 0 // the function reports the error
 	}
 	found := len(pattern.FindAllStringIndex(text, -1))
-	// Each $ may stand for all that was found.
+	// Each $ may expand to the whole match.
 	return float64(len(text))*float64(1+strings.Count(by, "$")) + float64(found)*float64(len(by))
 }
 
-// productBytes counts each element of a product as its part of the limit for text.
+// productBytes scales the number of elements so that maxElements corresponds to maxTextBytes.
 func productBytes(args []cty.Value) float64 {
 	total := 1.0
 	for _, arg := range args {
@@ -130,7 +130,7 @@ func lengthOf(v cty.Value) float64 {
 	return float64(v.LengthInt())
 }
 
-// sizeOf returns the length of all texts in a value together.
+// sizeOf returns the total length of the strings in v.
 func sizeOf(v cty.Value) float64 {
 	total := 0.0
 	_ = cty.Walk(v, func(_ cty.Path, v cty.Value) (bool, error) {

@@ -8,7 +8,7 @@ import (
 	"github.com/zclconf/go-cty/cty"
 )
 
-// strings reads a list of strings. Check, if not nil, is called for each with its place and its HCL value.
+// strings reads a list of strings. If check is not nil, it is called for each element.
 func (b *block) strings(name string, into *[]string, hint string, check func(path string, at hcl.Range, text string, v cty.Value)) {
 	v, attr, ok := b.value(name)
 	if !ok {
@@ -50,7 +50,7 @@ func elements(v cty.Value) []cty.Value {
 	return list
 }
 
-// elementRange returns the place of the i-th element, or that of the whole expression if it is not a literal list.
+// elementRange returns the range of the ith element, or of the whole expression if it is not a literal list.
 func elementRange(expr hclsyntax.Expression, i int) hcl.Range {
 	if tuple, ok := expr.(*hclsyntax.TupleConsExpr); ok && i < len(tuple.Exprs) {
 		return tuple.Exprs[i].Range()
@@ -58,8 +58,7 @@ func elementRange(expr hclsyntax.Expression, i int) hcl.Range {
 	return expr.Range()
 }
 
-// table reads a map whose values are strings, numbers or booleans. AsText turns them into text. Check is called for each
-// with its place, its key and its HCL value.
+// table reads a map of strings, numbers or booleans. It calls check for each element, and converts it with asText.
 func (b *block) table(name string, into *map[string]string, hint string, asText func(cty.Value) string, check func(path string, at hcl.Range, key string, v cty.Value)) {
 	v, attr, ok := b.value(name)
 	if !ok {
@@ -100,8 +99,8 @@ func (b *block) table(name string, into *map[string]string, hint string, asText 
 	}
 }
 
-// keyRanges returns the places of the keys of a map. It reports keys that occur twice, because the HCL library silently
-// ignores the first one.
+// keyRanges returns the source range of each item of a map, by key. It reports duplicate keys, because the HCL library
+// silently ignores all but the last.
 func (b *block) keyRanges(name string, expr hclsyntax.Expression) map[string]hcl.Range {
 	object, ok := expr.(*hclsyntax.ObjectConsExpr)
 	if !ok {

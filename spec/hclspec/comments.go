@@ -7,23 +7,23 @@ import (
 	"strings"
 )
 
-// Comments are remarks about the parts of a spec, by path as in spec.Problem. The empty path is the whole spec.
+// Comments are comments on the parts of a spec, by path as in spec.Problem. The empty path is the whole spec.
 type Comments struct {
 	// Before are lines above a part.
 	Before map[string][]string
-	// After stands at the end of the line on which a part begins.
+	// After is appended to the first line of a part.
 	After map[string]string
 }
 
-// Annotate adds comments to the text of a spec, which Encode has made, and sets its parts off by empty lines. What is said of a part that the text does
-// not contain stands where the part would be.
+// Annotate adds comments to text produced by Encode, and separates its parts with blank lines. A comment on a part that
+// the text omits is attached to the innermost enclosing part.
 func Annotate(text []byte, comments Comments) []byte {
 	source := Source{Name: "spec", Text: text}
 	r := newReader([]Source{source}, Options{})
 	r.parseSyntax([]Source{source})
 	r.mergeAndRead(r.blocksOf([]Source{source}, "cluster"), []Source{source})
 
-	before, after := map[int][]string{}, map[int][]string{} // by number of the line, from 1
+	before, after := map[int][]string{}, map[int][]string{} // by line number, from 1
 	for _, path := range slices.Sorted(maps.Keys(comments.Before)) {
 		if at, found := r.places.find(path); found {
 			before[at.Start.Line] = append(before[at.Start.Line], comments.Before[path]...)
@@ -40,7 +40,7 @@ func Annotate(text []byte, comments Comments) []byte {
 	for line := range bytes.Lines(text) {
 		number++
 		if code := bytes.TrimSpace(line); len(before[number]) > 0 || edge(code, '{', '[') {
-			out.WriteByte('\n') // Format removes it where it is too much
+			out.WriteByte('\n') // Format removes it if it is superfluous
 		}
 		for _, remark := range before[number] {
 			out.WriteString(strings.TrimRight("# "+oneLine(remark), " ") + "\n")
@@ -58,5 +58,5 @@ func Annotate(text []byte, comments Comments) []byte {
 	return formatted
 }
 
-// oneLine keeps a remark from ending its comment.
+// oneLine collapses white space, so that a newline cannot terminate the comment.
 func oneLine(text string) string { return strings.Join(strings.Fields(text), " ") }

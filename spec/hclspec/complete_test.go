@@ -14,7 +14,7 @@ import (
 	"github.com/ramhq/ram/spec/hclspec"
 )
 
-// Whoever adds a field to package spec is told here what else the new attribute needs.
+// After a field is added to package spec, the failures of this test list the remaining steps.
 func TestEveryFieldIsAnAttribute(t *testing.T) {
 	read := map[string]bool{}
 	for _, b := range hclspec.ClusterGrammar() {

@@ -9,26 +9,27 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Diagnostic is an error or a warning about a spec, with its place in the text.
+// Diagnostic is an error or a warning about a spec, with its source position.
 type Diagnostic struct {
 	Severity spec.Severity `json:"severity"`
-	// File is the name of the source. It is empty if the diagnostic has no place; then the positions are zero.
+	// File is the name of the source. If the diagnostic has no position, File is empty and the lines and columns are
+	// zero.
 	File string `json:"file,omitempty"`
-	// Line and Column count from 1. Columns are characters. The end is the first column after the text.
+	// Line and Column start at 1. Columns count characters, and EndColumn is exclusive.
 	Line      int `json:"line,omitempty"`
 	Column    int `json:"column,omitempty"`
 	EndLine   int `json:"end_line,omitempty"`
 	EndColumn int `json:"end_column,omitempty"`
-	// Path is the place in the spec, as in spec.Problem. It may be empty.
+	// Path locates the value in the spec, as in spec.Problem. It may be empty.
 	Path string `json:"path,omitempty"`
-	// Summary says what is wrong, Detail what to write instead.
+	// Summary describes the problem, and Detail how to fix it.
 	Summary string `json:"summary"`
 	Detail  string `json:"detail,omitempty"`
 	// Snippet is the text of Line. It is empty if the line may contain a secret.
 	Snippet string `json:"snippet,omitempty"`
 }
 
-// Diagnostics are errors and warnings in the order of the text.
+// Diagnostics are errors and warnings in source order.
 type Diagnostics []Diagnostic
 
 // HasErrors reports whether there is an error, so that the spec cannot be used.
@@ -50,17 +51,17 @@ func (ds Diagnostics) count(severity spec.Severity) int {
 	return n
 }
 
-// Error implements error. It returns the text of all diagnostics without colour.
+// Error implements error. It returns all diagnostics, rendered without color.
 func (ds Diagnostics) Error() string {
 	var text strings.Builder
 	ds.Render(&text, RenderOptions{})
 	return strings.TrimSuffix(text.String(), "\n")
 }
 
-// maxFirst is how many bytes of a summary First returns.
+// maxFirst limits the summary returned by First, in bytes.
 const maxFirst = 300
 
-// First returns the first error in one line, and how many more there are. It is empty without errors.
+// First returns the first error on one line, with the number of further errors. It returns "" if there are no errors.
 func (ds Diagnostics) First() string {
 	for _, d := range ds {
 		if d.Severity != spec.SeverityError {
@@ -81,7 +82,7 @@ func (ds Diagnostics) First() string {
 	return ""
 }
 
-// sort sorts by place, with the files in the order of the sources. Diagnostics without a place come first.
+// sort orders ds by position, with files in source order. Diagnostics without a position come first.
 func (ds Diagnostics) sort(fileOrder map[string]int) {
 	slices.SortStableFunc(ds, func(a, b Diagnostic) int {
 		return cmp.Or(

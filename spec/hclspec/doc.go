@@ -1,4 +1,4 @@
-// Package hclspec reads and writes specs in HCL. Parse turns files into a spec.Cluster and reports everything that is wrong
-// with them. Encode turns a cluster into text. Format gives a text its canonical layout. The package does no I/O itself:
-// the caller passes in functions for it.
+// Package hclspec reads and writes specs in HCL. Parse evaluates files into a spec.Cluster and reports all errors in
+// them, Encode converts a cluster to text, and Format applies the canonical layout. The package does no I/O; the caller
+// supplies functions for it in Options.
 package hclspec

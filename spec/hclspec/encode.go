@@ -15,8 +15,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Encode returns the text of a spec, from which Parse makes an equal cluster. Values that are equal to their default are left
-// out. The same cluster always gives the same text.
+// Encode returns the HCL text of a spec, for which Parse returns an equal cluster. Default values are omitted. The
+// output is deterministic.
 //
 // A value that is marked as sensitive, or is a placeholder, is written as a sensitive variable without a default.
 func Encode(c *spec.Cluster) []byte {
@@ -192,7 +192,7 @@ func (w writer) table(name string, table map[string]string) {
 	w.body.SetAttributeRaw(name, hclwrite.TokensForObject(items))
 }
 
-// asWritten returns a value of a map as people write it: whole numbers without quotes.
+// asWritten returns a map value in its conventional form, in which integers are unquoted.
 func asWritten(text string) cty.Value {
 	if n, err := strconv.ParseInt(text, 10, 32); err == nil && strconv.FormatInt(n, 10) == text {
 		return cty.NumberIntVal(n)

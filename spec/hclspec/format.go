@@ -9,9 +9,9 @@ import (
 	"github.com/hashicorp/hcl/v2"
 )
 
-// Format gives a spec its canonical layout: indentation with two spaces, aligned equals signs, no white space at the end of
-// lines, at most one empty line in a row, none at the beginning and end of a block, and one line end at the end of the file.
-// Formatting the result again changes nothing. If the syntax is wrong, the error is a Diagnostics for a file called name.
+// Format returns a spec in the canonical layout: two-space indentation, aligned equals signs, no trailing white space,
+// no consecutive blank lines, no blank lines at the start or end of a block, and one final newline. It is idempotent.
+// On a syntax error, the error is of type Diagnostics and refers to the file as name.
 func Format(name string, text []byte) ([]byte, error) {
 	r := newReader([]Source{{Name: name, Text: text}}, Options{})
 	if !r.parseSyntax([]Source{{Name: name, Text: text}}) {
@@ -74,7 +74,7 @@ func verbatimLines(text []byte) map[int]bool {
 			}
 		case hclsyntax.TokenComment:
 			if token.Range.End.Column == 1 {
-				to-- // the comment's own line end
+				to-- // the comment includes its newline
 			}
 			for line := from + 1; line <= to; line++ {
 				lines[line] = true

@@ -96,8 +96,8 @@ func textPredicate(holds func(text, part string) bool) function.Function {
 // contain it.
 const outside mark = "outside"
 
-// private marks what may be a secret even if the spec does not say so: the text of a file, and variables with the name of a
-// secret.
+// private marks values that may be secrets although they are not declared sensitive: file contents, and variables whose
+// names suggest a secret.
 const private mark = "private"
 
 // sensitive marks the values of sensitive variables.
@@ -136,8 +136,8 @@ func envFunction(lookup func(string) (string, bool)) function.Function {
 	})
 }
 
-// isCredential reports whether an environment variable holds a secret of ramd or ramctrl themselves, such as the key of
-// an object store. Who may change a spec need not know it.
+// isCredential reports whether an environment variable holds a credential of ramd or ramctrl, such as an object store
+// key. Permission to change the spec must not give access to it.
 func isCredential(name string) bool {
 	family, _, _ := strings.Cut(strings.ToUpper(name), "_")
 	return slices.Contains([]string{"AWS", "AZURE", "GOOGLE", "RAM", "RAMD"}, family) && holdsSecret.MatchString(name)
@@ -200,8 +200,8 @@ func cidrHostFunction() function.Function {
 	})
 }
 
-// addressIn returns the address with the number n of a network, counted from 0. A negative n counts from the end: -1 is the
-// last address.
+// addressIn returns the nth address of a network, counted from 0. A negative n counts from the end: -1 is the last
+// address.
 func addressIn(network netip.Prefix, n *big.Int) (netip.Addr, error) {
 	size := new(big.Int).Lsh(big.NewInt(1), uint(network.Addr().BitLen()-network.Bits()))
 	offset := new(big.Int).Set(n)

@@ -8,9 +8,9 @@ import (
 // topLevelBlocks are the blocks that a spec file may have outside of any other block.
 var topLevelBlocks = []string{"cluster", "variable", "locals", "module"}
 
-// clusterGrammar returns the cluster block and all blocks that it may contain, each followed by its own inner blocks. Their
-// fields knownAttrs, knownBlocks and required say what each block may contain. To find out, it calls readCluster with blocks
-// that have no text and only note which names are asked for.
+// clusterGrammar returns the cluster block and all blocks that it may contain, in preorder. The fields knownAttrs,
+// knownBlocks and required hold each block's schema. It obtains them by calling readCluster on empty blocks, which only
+// record the names that are read.
 func clusterGrammar() []*block {
 	r := newReader(nil, Options{})
 	cluster := &block{r: r, what: "the cluster block", grammarOnly: true}
@@ -18,7 +18,7 @@ func clusterGrammar() []*block {
 	return cluster.withInner()
 }
 
-// describe calls read with an inner block without text.
+// describe calls read with an empty inner block.
 func (b *block) describe(kind, what string, read func(*block)) {
 	if b.path != "" {
 		what += " of " + b.what
@@ -36,8 +36,7 @@ func (b *block) withInner() []*block {
 	return all
 }
 
-// rightPlace says in which block a name belongs, for people who have used it in another one. It returns an empty string if no
-// block has the name.
+// rightPlace returns a hint that names the block in which a misplaced name belongs, or "" if no block has the name.
 //
 // With onlyBlocks, attributes are ignored: a block with a label cannot be a misplaced attribute.
 func rightPlace(name string, onlyBlocks bool) string {

@@ -91,7 +91,7 @@ func (r *reader) readCluster(name string, b *block) *spec.Cluster {
 	return c
 }
 
-// block reads a block directly inside the cluster and notes that it is written.
+// block reads a block directly inside the cluster and records its presence.
 func (b *block) block(kind string, read func(*block)) {
 	if b.one(kind, read) {
 		b.r.written = append(b.r.written, kind)
@@ -110,7 +110,7 @@ func readPostgres(b *block, p *spec.Postgres) {
 		b.refuseHBASecret(path, at, line, v)
 	})
 	if len(p.HBA) == 0 {
-		p.HBA = nil // an empty list says what none says
+		p.HBA = nil // an empty list is equivalent to none
 	}
 	b.boolean("hba_first", &p.HBAFirst)
 	b.strings("ident", &p.Ident, `ident = ["admins ann postgres"]`, nil)
@@ -138,7 +138,7 @@ func readNode(b *block, n *spec.Node) {
 	})
 	b.table("parameters", &n.Parameters, `parameters = { work_mem = "64MB" }`, parameterText, b.refuseSpelledSecret)
 	b.table("tags", &n.Tags, `tags = { rack = "r1" }`, plainText, b.refusePublicSecret)
-	// The rules cannot tell a written default from an absent one.
+	// Validate cannot distinguish an explicit default from an omitted attribute.
 	if attr := b.attrs["priority"]; attr != nil && n.Witness && n.Priority == spec.DefaultPriority {
 		b.wrong("priority", attr, "remove it, or remove witness = true", "%s is a witness and never primary, so it has no priority", b.what)
 	}
@@ -170,7 +170,7 @@ func readAPI(b *block, a *spec.API) {
 	}
 	b.strings("block", &a.Block, `block = ["10.0.0.0/8"]`, nil)
 	if len(a.Block) == 0 {
-		a.Block = nil // an empty list says what none says
+		a.Block = nil // an empty list is equivalent to none
 	}
 	b.integer("rate_limit", &a.RateLimit)
 	b.integer("max_connections", &a.MaxConnections)
@@ -269,12 +269,12 @@ func readNotify(b *block, n *spec.Notify) {
 	b.strings("events", &n.Events, `events = ["failover", "backup"]`, nil)
 }
 
-// command reads a program with its arguments.
+// command reads an executable and its arguments.
 func (b *block) command(name string, to *[]string, example string) {
 	b.strings(name, to, example, func(path string, at hcl.Range, _ string, v cty.Value) {
 		b.refuseReadableSecret(path, at, "this argument", "have the command read its secrets itself", v)
 	})
 	if len(*to) == 0 {
-		*to = nil // an empty list says what none says
+		*to = nil // an empty list is equivalent to none
 	}
 }

@@ -116,7 +116,7 @@ func (l localValues) compute(name string) {
 	l.state["local."+name] = done
 }
 
-// spelledText reports whether a value is a string that the spec itself contains.
+// spelledText reports whether v is a string written literally in the spec.
 func spelledText(v cty.Value) bool {
 	bare, _ := v.Unmark()
 	return !hasMark(v, outside) && !hasMark(v, sensitive) && textOf(bare) != ""

@@ -158,7 +158,7 @@ func (r *reader) bindArguments(call *hclsyntax.Block, arguments []argument, decl
 	return values
 }
 
-// containsSpelledText reports whether a value, or one of its elements, is a string that the spec itself contains.
+// containsSpelledText reports whether v, or one of its elements, is a string written literally in the spec.
 func containsSpelledText(v cty.Value) bool {
 	if v.HasMark(outside) || v.HasMark(sensitive) {
 		return false

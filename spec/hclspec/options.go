@@ -1,7 +1,6 @@
 package hclspec
 
-// Options are what a spec can read besides its own text. With the zero value it has no variables, no environment and no
-// files.
+// Options are the inputs of a spec other than its own text. The zero value provides no variables, environment or files.
 type Options struct {
 	// Vars are the values of variables by name, from --var name=value. They override those of VarFiles.
 	Vars map[string]string
@@ -9,7 +8,7 @@ type Options struct {
 	IgnoreUndeclared bool
 	// VarFiles are files with the values of variables as HCL attributes. Later files override earlier ones.
 	VarFiles []Source
-	// Env looks up an environment variable for the function env(). Nil means that there are none.
+	// Env looks up an environment variable for env(). If it is nil, no variable is set.
 	Env func(name string) (value string, found bool)
 	// ReadFile reads a file for the function file(). Like the names of the sources, the name is absolute or relative to the
 	// working directory. Nil means that there are no files.

@@ -10,9 +10,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Parse reads a spec from one source, or from several that describe one cluster together. The diagnostics are everything that
-// is wrong, in the order of the text. If there are syntax errors, they are only these. Otherwise they include the problems that
-// spec.Cluster.Validate finds. If there is an error, the cluster is nil.
+// Parse reads a spec from one or more sources that together describe one cluster. The diagnostics are in source order.
+// If there are syntax errors, only those are reported; otherwise the diagnostics include the problems found by
+// spec.Cluster.Validate. The cluster is nil if any diagnostic is an error.
 func Parse(sources []Source, opts Options) (*spec.Cluster, Diagnostics) {
 	result := Evaluate(sources, opts)
 	return result.Cluster, result.Diagnostics

@@ -6,13 +6,13 @@ import (
 	"github.com/hashicorp/hcl/v2"
 )
 
-// places are the positions of all parts of the spec in the text, and what was already reported about them. The keys are paths
-// as in spec.Problem.
+// places records the source range of each part of the spec, and the errors already reported about it. The keys are
+// paths as in spec.Problem.
 type places struct {
 	ranges map[string]hcl.Range
-	// failed are parts that could not be read, which was reported. Nothing more is reported about them or their content.
+	// failed are the parts with a reported error. Further diagnostics about them or their content are suppressed.
 	failed map[string]bool
-	// misnamed are parts whose names are misspelt, which was reported. They are not reported as missing too.
+	// misnamed are the parts whose names were reported as misspelled. They are not also reported as missing.
 	misnamed map[string]bool
 	// sensitive are parts whose value comes from a sensitive variable.
 	sensitive map[string]bool
@@ -36,8 +36,8 @@ func outer(path string) (string, bool) {
 	return path[:i], true
 }
 
-// find returns the place of a path, or of the innermost part around it that the text contains. The empty path is the cluster
-// block.
+// find returns the range of path, or of the innermost enclosing part that appears in the source. The empty path is the
+// cluster block.
 func (p places) find(path string) (hcl.Range, bool) {
 	for ok := true; ok; path, ok = outer(path) {
 		if r, found := p.ranges[path]; found {

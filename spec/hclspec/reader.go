@@ -62,7 +62,7 @@ func (r *reader) addFiles(sources []Source) {
 	}
 }
 
-// errorAt reports something at a place in the text.
+// errorAt reports an error at a source range.
 func (r *reader) errorAt(at hcl.Range, detail, format string, args ...any) {
 	r.diags = append(r.diags, r.locate(at, Diagnostic{
 		Severity: spec.SeverityError,
@@ -92,7 +92,7 @@ func (r *reader) addHCL(diags hcl.Diagnostics) {
 	}
 }
 
-// inOurWords turns a diagnostic of the HCL library into what is wrong and what to write instead.
+// inOurWords converts a diagnostic of the HCL library into a summary and a suggested fix.
 func inOurWords(diag *hcl.Diagnostic) (summary, detail string) {
 	if diag.Summary == "Invalid function argument" {
 		if _, said, ok := strings.Cut(diag.Detail, " parameter: "); ok {
@@ -106,7 +106,7 @@ func inOurWords(diag *hcl.Diagnostic) (summary, detail string) {
 	return sentence(diag.Summary), strings.TrimSuffix(diag.Detail, ".")
 }
 
-// sentence turns a title of the HCL library into a summary like ours: it begins in lower case and has no full stop.
+// sentence converts a title of the HCL library to the style of a summary: lower case, without a final period.
 func sentence(title string) string {
 	title = strings.TrimSuffix(title, ".")
 	if len(title) > 1 && title[1] >= 'a' && title[1] <= 'z' {
@@ -125,8 +125,7 @@ func (r *reader) locate(at hcl.Range, d Diagnostic) Diagnostic {
 	return d
 }
 
-// addProblems adds the problems that package spec has found, except those that follow from something that was reported
-// already.
+// addProblems adds validation problems, except those caused by an error that was already reported.
 func (r *reader) addProblems(problems []spec.Problem) {
 	for _, p := range problems {
 		if r.places.reported(p.Path) {

@@ -20,8 +20,8 @@ import (
 
 const referencePath = "../../examples/guides/reference.md"
 
-// The reference is made from the comments of package spec, the defaults, the reader and the golden
-// case that uses every attribute. Write it again with -update.
+// The reference is generated from the comments of package spec, the defaults, the reader and the golden case that uses
+// every attribute. Regenerate it with -update.
 func TestReferenceIsUpToDate(t *testing.T) {
 	want := newReference(t).text()
 	if *update {
@@ -42,7 +42,7 @@ func TestReferenceIsUpToDate(t *testing.T) {
 }
 
 type reference struct {
-	frame    string // the text around the blocks, which stand in the place of the line BLOCKS
+	frame    string // the text around the blocks, which replace the line BLOCKS
 	comments map[string]string
 	fields   []field
 	blocks   []hclspec.BlockGrammar

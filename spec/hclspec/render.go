@@ -13,7 +13,7 @@ import (
 
 // RenderOptions are the options of Diagnostics.Render.
 type RenderOptions struct {
-	// Color adds ANSI colours for a terminal.
+	// Color adds ANSI colors for a terminal.
 	Color bool
 }
 
@@ -25,8 +25,8 @@ const (
 	escapeCyan   = "\x1b[36m"
 )
 
-// Render writes the diagnostics for people: place and summary, the line of the source with the wrong part underlined, and what
-// to write instead. It returns the error of w.
+// Render writes the diagnostics in human-readable form: the position and summary, the source line with the offending
+// part underlined, and the suggested fix. It returns any error from w.
 func (ds Diagnostics) Render(w io.Writer, opts RenderOptions) error {
 	var text strings.Builder
 	for i, d := range ds {
@@ -39,8 +39,8 @@ func (ds Diagnostics) Render(w io.Writer, opts RenderOptions) error {
 	return err
 }
 
-// visible replaces characters that could redraw the terminal or reverse the order of a line, so that somebody else's spec
-// cannot hide what it says.
+// visible replaces characters that could redraw the terminal or reverse the text direction, so that an untrusted spec
+// cannot conceal its content.
 func visible(text string) string {
 	return strings.Map(func(r rune) rune {
 		if r != '\n' && r != '\t' && !unicode.IsPrint(r) {
@@ -78,11 +78,11 @@ func (d Diagnostic) render(text *strings.Builder, opts RenderOptions) {
 	}
 }
 
-// maxSnippet is the number of characters that are shown of a long line.
+// maxSnippet limits the number of characters shown of a source line.
 const maxSnippet = 160
 
-// underline returns the line of the source and a second line with carets under the place. Of a long line it returns only the
-// part around the place.
+// underline returns the source line and a line of carets that marks the diagnostic's range. A long line is cut to the
+// part around that range.
 func (d Diagnostic) underline() (line, marker string) {
 	runes := []rune(strings.ReplaceAll(d.Snippet, "\t", " "))
 	start := min(max(d.Column-1, 0), len(runes))
@@ -99,7 +99,7 @@ func (d Diagnostic) underline() (line, marker string) {
 	return string(runes), strings.Repeat(" ", start) + strings.Repeat("^", width)
 }
 
-// snippet returns a line of a text, counted from 1, without its line end.
+// snippet returns the given line of text, counted from 1, without its line terminator.
 func snippet(text []byte, lineStarts []int, line int) string {
 	if line < 1 || line > len(lineStarts) {
 		return ""

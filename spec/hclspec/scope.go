@@ -51,8 +51,8 @@ func (r *reader) context(expr hclsyntax.Expression) *hcl.EvalContext {
 	return ctx
 }
 
-// eval computes an expression. Ok is false if there was an error, which eval has reported, or if the value depends on
-// something that had one.
+// eval evaluates an expression. Ok is false if eval has reported an error, or if the value depends on an expression
+// that had one.
 func (r *reader) eval(expr hclsyntax.Expression) (v cty.Value, ok bool) {
 	if !r.checkReferences(expr) {
 		return cty.DynamicVal, false
@@ -65,8 +65,8 @@ func (r *reader) eval(expr hclsyntax.Expression) (v cty.Value, ok bool) {
 	return v, v.IsWhollyKnown()
 }
 
-// checkReferences reports references to names that do not exist. Unlike the HCL library it suggests similar names, and quotes
-// for words without them.
+// checkReferences reports references to undefined names. Unlike the HCL library, it suggests similar names, and quotes
+// for bare words.
 func (r *reader) checkReferences(expr hclsyntax.Expression) bool {
 	ok, s := true, r.scopeOf(expr)
 	for _, reference := range expr.Variables() {

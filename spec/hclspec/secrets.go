@@ -61,8 +61,8 @@ func hasMark(v cty.Value, m mark) bool {
 	return has(marks, m)
 }
 
-// refuseSpelledSecret reports a value that is probably a secret and that the spec itself contains.
-func (b *block) refuseSpelledSecret(path string, at hcl.Range, name string, v cty.Value) {
+// refuseSpelledSecret reports a probable secret that is written literally in the spec.
+func (b *block) refuseSpelledSecret(path string, at hcl.Range, name, hint string, v cty.Value) {
 	if !spec.IsSecretName(name) || hasMark(v, outside) || hasMark(v, sensitive) {
 		return
 	}
@@ -70,8 +70,9 @@ func (b *block) refuseSpelledSecret(path string, at hcl.Range, name string, v ct
 	b.r.spelledSecret(at, name, v)
 }
 
-// refusePublicSecret does the same for a value that ramd shows to everybody, and refuses what may be a secret.
-func (b *block) refusePublicSecret(path string, at hcl.Range, name string, v cty.Value) {
+// refusePublicSecret is like refuseSpelledSecret for a value that ramd shows to unauthenticated clients. It also
+// rejects possible secrets from files and variables.
+func (b *block) refusePublicSecret(path string, at hcl.Range, name, hint string, v cty.Value) {
 	if !hasMark(v, private) && !hasMark(v, sensitive) {
 		b.refuseSpelledSecret(path, at, name, v)
 		return
@@ -81,7 +82,8 @@ func (b *block) refusePublicSecret(path string, at hcl.Range, name string, v cty
 	b.r.secretAt(at, "write the value itself, since /health shows tags to unauthenticated clients", "%s may be a secret: it comes from a file, or from a variable that is sensitive or has the name of a secret", name)
 }
 
-// refuseReadableSecret refuses what may be a secret in a notify block. Unlike a parameter, it need not be in the spec, which viewers can read.
+// refuseReadableSecret rejects a possible secret in a URL or command. Viewers can read the spec, and unlike a
+// parameter, such a secret can be kept in a file instead.
 func (b *block) refuseReadableSecret(path string, at hcl.Range, name, hint string, v cty.Value) {
 	if !hasMark(v, private) && !hasMark(v, sensitive) {
 		return
@@ -92,12 +94,12 @@ func (b *block) refuseReadableSecret(path string, at hcl.Range, name, hint strin
 		"%s may be a secret, and viewers can read the spec: it comes from a file, or from a variable that is sensitive or has the name of a secret", name)
 }
 
-func (r *reader) spelledSecret(at hcl.Range, name string, v cty.Value) {
+func (r *reader) spelledSecret(at hcl.Range, name, hint string, v cty.Value) {
 	r.secret.hide(v)
 	r.secretAt(at, `use env("NAME"), file("path") or a variable with sensitive = true`, "%s looks like a secret, and a spec must not contain secrets", name)
 }
 
-// refuseHBASecret does the same for options of pg_hba.conf that contain a secret.
+// refuseHBASecret is like refuseSpelledSecret for the options in a line of pg_hba.conf.
 func (b *block) refuseHBASecret(path string, at hcl.Range, line string, v cty.Value) {
 	words := strings.Fields(line)
 	holds := slices.ContainsFunc(words, func(word string) bool {

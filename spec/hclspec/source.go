@@ -58,7 +58,7 @@ func (f *file) checkBounds() hcl.Diagnostics {
 	}
 	brackets := bytes.Count(f.Text, []byte("{")) + bytes.Count(f.Text, []byte("[")) + bytes.Count(f.Text, []byte("("))
 	if brackets <= maxNesting && len(f.Text) <= maxOperators {
-		return nil // lexing takes most of the time of parsing
+		return nil // lexing dominates the parse time
 	}
 	tokens, _ := hclsyntax.LexConfig(f.Text, f.Name, hcl.InitialPos)
 	depth, operators := 0, 0

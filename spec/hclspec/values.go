@@ -13,7 +13,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// value computes an attribute. Ok is false if the attribute is missing, null or wrong. In the last case value has reported it.
+// value evaluates an attribute. Ok is false if the attribute is missing, null or invalid; an invalid one is reported.
 func (b *block) value(name string) (v cty.Value, attr *hclsyntax.Attribute, ok bool) {
 	attr = b.take(name)
 	if attr == nil {
@@ -29,7 +29,7 @@ func (b *block) value(name string) (v cty.Value, attr *hclsyntax.Attribute, ok b
 	return v, attr, !bare.IsNull()
 }
 
-// fail marks an attribute as wrong, so that nothing more is reported about it.
+// fail marks an attribute as invalid, which suppresses further diagnostics about it.
 func (b *block) fail(name string) { b.r.places.failed[b.at(name)] = true }
 
 func (b *block) wrong(name string, attr *hclsyntax.Attribute, detail, format string, args ...any) {
@@ -37,7 +37,7 @@ func (b *block) wrong(name string, attr *hclsyntax.Attribute, detail, format str
 	b.r.errorAt(attr.Expr.Range(), detail, format, args...)
 }
 
-// primitive computes an attribute that must be a string, a number or a boolean.
+// primitive evaluates an attribute that must be a string, a number or a boolean.
 func (b *block) primitive(name string, kind cty.Type, hint string) (cty.Value, *hclsyntax.Attribute, bool) {
 	v, attr, ok := b.value(name)
 	if !ok {
@@ -51,7 +51,7 @@ func (b *block) primitive(name string, kind cty.Type, hint string) (cty.Value, *
 	return v, attr, true
 }
 
-// remedy says what to write instead of a value that has the wrong type.
+// remedy returns the suggested fix for a value of the wrong type.
 func remedy(expr hclsyntax.Expression, v cty.Value, want cty.Type, hint string) string {
 	got := v.Type()
 	_, literal := expr.(*hclsyntax.TemplateExpr)
@@ -143,7 +143,7 @@ func (b *block) size(name string, into *pg.Bytes) {
 	}
 }
 
-// duration reads a time such as "1s".
+// duration reads a duration such as "1s".
 func (b *block) duration(name string, into *spec.Duration) {
 	v, attr, ok := b.primitive(name, cty.String, `"1s"`)
 	if !ok {

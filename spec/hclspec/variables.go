@@ -54,7 +54,7 @@ func (r *reader) readVariables(blocks []*hclsyntax.Block, assign func(map[string
 			r.secret.hide(value)
 			value = value.Mark(sensitive)
 		} else if spec.IsSecretName(v.name) {
-			value = value.Mark(private) // whoever wrote the spec may have left sensitive out on purpose
+			value = value.Mark(private) // the author may have omitted sensitive deliberately
 		}
 		r.scope.variables[v.name] = value
 	}
@@ -145,8 +145,8 @@ func (r *reader) readDefault(v *variable, attr *hclsyntax.Attribute) {
 	v.fallback = converted
 }
 
-// judgeSpelledDefault reports a default that the spec itself contains: as an error if the name is that of a secret, and as a
-// warning if the variable is only marked as sensitive.
+// judgeSpelledDefault reports a literal default: as an error if the variable's name suggests a secret, and as a warning
+// if the variable is only declared sensitive.
 func (r *reader) judgeSpelledDefault(v *variable, attr *hclsyntax.Attribute, value cty.Value) {
 	if spec.IsSecretName(v.name) {
 		r.spelledSecret(attr.Expr.Range(), fmt.Sprintf("the default of variable %q", v.name), value)
@@ -162,8 +162,8 @@ func (r *reader) judgeSpelledDefault(v *variable, attr *hclsyntax.Attribute, val
 type given struct {
 	value cty.Value // unless it is from --var
 	text  string    // from --var
-	at    hcl.Range // place of value
-	from  string    // what gives value, as part of a sentence
+	at    hcl.Range // the position of value
+	from  string    // the origin of value, for messages
 }
 
 func (r *reader) givenValues(variables map[string]*variable) map[string]*given {
@@ -269,8 +269,8 @@ func (r *reader) convertGiven(v *variable, given *given) cty.Value {
 	return converted
 }
 
-// parseGiven returns the value of a text from --var. If the variable is a string or has no type, this is the text itself.
-// Otherwise the text must be an expression without references.
+// parseGiven parses a value from --var. For a string or untyped variable the text is used verbatim. Otherwise it must
+// be an expression without references.
 func (r *reader) parseGiven(v *variable, text string) (cty.Value, bool) {
 	if !v.typed || v.kind == cty.String {
 		return cty.StringVal(text), true

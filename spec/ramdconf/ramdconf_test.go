@@ -14,7 +14,8 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the golden files")
 
-// Each file in testdata has the keys that a known file of the older ramd has, with other values. Beside it is what it becomes.
+// Each file in testdata has the keys of a known file of the older ramd, with different values. The expected result is
+// next to it.
 func TestFilesOfTheOlderRamd(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.conf")
 	if err != nil || len(files) < 3 {
@@ -129,7 +130,7 @@ func TestVersionOfPostgreSQL(t *testing.T) {
 	}
 }
 
-// FuzzRead checks that no file makes Read panic, and that what it makes of a file is a spec that can be written and read.
+// FuzzRead checks that Read never panics, and that its result survives encoding and parsing.
 func FuzzRead(f *testing.F) {
 	files, err := filepath.Glob("testdata/*.conf")
 	if err != nil {

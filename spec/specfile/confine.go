@@ -8,14 +8,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// nobody is the number of the user, and of its group, that has no files.
+// nobody is the conventional ID of the unprivileged user and group.
 const nobody = 65534
 
-// confine takes from this process what it does not need to compute a spec: memory, time, files and root's power. The limits
-// are larger than those of Parse, whose errors say more.
+// confine limits the memory, CPU time and file size of this process, and drops root privileges. The limits are higher
+// than those of Evaluate, whose errors are more informative.
 func confine() error {
 	limits := map[int]uint64{
-		unix.RLIMIT_DATA:  4 * maxMemory, // the runtime and the garbage collector need some of it
+		unix.RLIMIT_DATA:  4 * maxMemory, // headroom for the runtime and the garbage collector
 		unix.RLIMIT_CPU:   uint64(2 * maxDuration.Seconds()),
 		unix.RLIMIT_FSIZE: 0,
 		unix.RLIMIT_CORE:  0,
@@ -28,7 +28,7 @@ func confine() error {
 	if os.Geteuid() != 0 {
 		return nil
 	}
-	// A container may have no other user. The limits hold for root as well.
+	// This can fail in a container with no other user. The limits apply to root as well.
 	_, _, _ = syscall.Setgroups(nil), syscall.Setgid(nobody), syscall.Setuid(nobody)
 	return nil
 }

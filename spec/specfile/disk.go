@@ -20,15 +20,15 @@ import (
 )
 
 const (
-	// maxFileBytes is how much of a file is read. It is more than package hclspec accepts, which then says so.
+	// maxFileBytes limits how much of a file is read. It exceeds the limit of package hclspec, which reports the error.
 	maxFileBytes = 4<<20 + 1
-	// maxTotalBytes is how much all files of a spec may have together. The API takes no larger ones.
+	// maxTotalBytes limits the total size of a spec's files. It equals the API's limit.
 	maxTotalBytes = 16 << 20
-	// maxIncluded is how many files one spec may read with file().
+	// maxIncluded limits the number of files that a spec may read with file().
 	maxIncluded = 1000
 )
 
-// disk reads files, and keeps a list of them.
+// disk reads files and records their paths.
 type disk struct {
 	stdin     io.Reader
 	guarded   bool
@@ -36,13 +36,13 @@ type disk struct {
 	confined  bool
 	readFiles map[string]bool
 	listed    map[string]bool
-	// dirs are the directories of the spec's files. file() reads only what is in them or below, or in root.
+	// dirs are the directories of the spec's files. file() reads only below them or below root.
 	dirs     []string
 	included map[string]bool
 	digests  map[string]string // Inputs.Files
 	modules  map[string][]byte // the texts of Loaded.Modules
 	size     int               // of all sources and modules, in bytes
-	// older is what an INI file of the older ramd has become; its Spec is nil if there was none.
+	// older is the converted INI file of the older ramd; its Spec is nil if there was none.
 	older ramdconf.Import
 }
 
@@ -237,7 +237,7 @@ func renamed(err error, path string) error {
 	return err
 }
 
-// openInside opens a file without blocking and without leaving dir. Errors call it shown.
+// openInside opens a file without blocking and without leaving dir. Errors refer to the file as shown.
 func openInside(dir, name, shown string) (*os.File, error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
@@ -260,14 +260,14 @@ func readRegular(f *os.File) ([]byte, fs.FileInfo, error) {
 	return text, info, err
 }
 
-// onlyRootMayRead reports whether a file is secret to everybody but root.
+// onlyRootMayRead reports whether a file is readable only by root.
 func onlyRootMayRead(info fs.FileInfo) bool {
 	owner, ok := info.Sys().(*syscall.Stat_t)
 	group := info.Mode()&0o040 != 0 && owner.Gid != 0
 	return ok && owner.Uid == 0 && !group && info.Mode()&0o004 == 0
 }
 
-// isInside reports whether a path leads to a file in its own directory or below, through whatever links.
+// isInside reports whether path, after following symbolic links, is in its own directory or below.
 func isInside(path string, info fs.FileInfo) bool {
 	root, err := os.OpenRoot(filepath.Dir(path))
 	if err != nil {

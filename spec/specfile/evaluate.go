@@ -10,11 +10,11 @@ import (
 	"github.com/ramhq/ram/spec/hclspec"
 )
 
-// What it may take to compute a spec. One with a hundred nodes takes some milliseconds and megabytes.
+// Resource limits of an evaluation. A spec with a hundred nodes needs a few milliseconds and megabytes.
 const (
 	maxMemory   = 256 << 20
 	maxDuration = 10 * time.Second
-	// lookInterval is how often the memory is measured. A program fills some megabytes in that time.
+	// lookInterval is how often memory use is sampled. The heap can grow by a few megabytes in that time.
 	lookInterval = 5 * time.Millisecond
 )
 
@@ -26,8 +26,9 @@ var (
 	errTooBig  = fmt.Errorf("%w: they take more than %d MB of memory; simplify its functions, for expressions and local values", ErrTooExpensive, maxMemory>>20)
 )
 
-// Evaluate is [hclspec.Evaluate] within bounds: it returns when the context ends, and ErrTooExpensive for a spec that
-// needs too much memory or time. The computation cannot be stopped, so the process has to end soon after an error.
+// Evaluate is [hclspec.Evaluate] with resource limits. It returns ctx.Err() if ctx is done, and ErrTooExpensive if the
+// spec needs too much memory or time. The evaluation cannot be interrupted, so the process must exit soon after an
+// error.
 func Evaluate(ctx context.Context, sources []hclspec.Source, opts hclspec.Options) (hclspec.Result, error) {
 	computed := make(chan hclspec.Result, 1)
 	before := heapBytes()
@@ -52,7 +53,7 @@ func Evaluate(ctx context.Context, sources []hclspec.Source, opts hclspec.Option
 	}
 }
 
-// heapBytes returns the memory that objects take, with those that the garbage collector has yet to free.
+// heapBytes returns the size of all heap objects, including garbage that is not yet collected.
 func heapBytes() uint64 {
 	sample := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}}
 	metrics.Read(sample)

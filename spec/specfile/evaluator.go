@@ -20,40 +20,40 @@ import (
 )
 
 const (
-	// maxTalkBytes is how much the other process may say. The API takes no larger specs.
+	// maxTalkBytes limits the output of the evaluator subprocess. It equals the API's limit on the size of a spec.
 	maxTalkBytes = 16 << 20
-	// maxQuestions is how many files and variables a spec may name.
+	// maxQuestions limits the number of files and environment variables that a spec may read.
 	maxQuestions = 10_000
 )
 
-// Evaluator computes specs in a process of its own, so that an expression can do no harm to this one. The process has
-// no files, no secrets and no privileges: it asks for each file and variable that an expression names. Its methods may be
-// called at the same time.
+// Evaluator evaluates specs in a subprocess, which isolates this process from their expressions. The subprocess has no
+// files, secrets or privileges; it requests each file and environment variable from its parent. An Evaluator is safe
+// for concurrent use.
 type Evaluator struct {
-	// Command starts the program that calls ServeEvaluation.
+	// Command is the command line of a process that calls ServeEvaluation.
 	Command []string
 
 	mu   sync.Mutex // guards last
 	last *evaluation
 }
 
-// evaluation is a spec with all that it was computed from.
+// evaluation is a cached result, with the digests of its inputs.
 type evaluation struct {
-	request  [sha256.Size]byte              // its digest
-	answers  map[question][sha256.Size]byte // the digests of the answers
+	request  [sha256.Size]byte              // the digest of the request
+	answers  map[question][sha256.Size]byte // the digest of each input
 	response message
-	// err is ErrTooExpensive. It counts until tryAgain: the host may have been short of something.
+	// err is nil or wraps ErrTooExpensive. It is cached only until tryAgain, because the host may have been overloaded.
 	err      error
 	tryAgain time.Time
 }
 
-// question is what an expression asks for.
+// question identifies an input that the subprocess requests.
 type question struct{ file, variable, module string }
 
-// failurePause is how long a spec that is too expensive is not computed again.
+// failurePause is the delay before a spec that was too expensive is evaluated again.
 const failurePause = 5 * time.Minute
 
-// message is what the two processes tell each other, as a line of JSON.
+// message is the unit of the protocol between the two processes, encoded as JSON.
 type message struct {
 	// The request.
 	Sources          []hclspec.Source  `json:"sources,omitempty"`
@@ -61,7 +61,7 @@ type message struct {
 	IgnoreUndeclared bool              `json:"ignore_undeclared,omitempty"`
 	VarFiles         []hclspec.Source  `json:"var_files,omitempty"`
 
-	// A question, and its answer. The files of a module are in Sources.
+	// A request for an input, and its reply. The files of a module are in Sources.
 	Module   string `json:"module,omitempty"`
 	ReadFile string `json:"read_file,omitempty"`
 	Env      string `json:"env,omitempty"`
@@ -71,11 +71,12 @@ type message struct {
 	// The response.
 	Done   bool           `json:"done,omitempty"`
 	Result hclspec.Result `json:"result,omitzero"`
-	// Error is why there is no answer, or no response.
+	// Error is why the input could not be read, or why the evaluation failed.
 	Error string `json:"error,omitempty"`
 }
 
-// Evaluate does what the function Evaluate does. A nil Evaluator does it in this process.
+// Evaluate is like the function Evaluate, but runs in a subprocess and caches the last result. If e is nil, it
+// evaluates in this process.
 func (e *Evaluator) Evaluate(ctx context.Context, sources []hclspec.Source, opts hclspec.Options) (hclspec.Result, error) {
 	if e == nil {
 		return Evaluate(ctx, sources, opts)
@@ -101,8 +102,8 @@ func (e *Evaluator) Evaluate(ctx context.Context, sources []hclspec.Source, opts
 	return e.last.response.Result, e.last.err
 }
 
-// holds reports whether a computation of the same request would get the same answers. A watched file is read every few
-// seconds, and hardly ever changes.
+// holds reports whether the cached result is valid for request, that is, whether all inputs are unchanged. A watched
+// file is read every few seconds and rarely changes.
 func (e *evaluation) holds(request [sha256.Size]byte, opts hclspec.Options) bool {
 	if e.request != request || e.err != nil && time.Now().After(e.tryAgain) {
 		return false
@@ -138,7 +139,7 @@ func (m message) digest() [sha256.Size]byte {
 	return sha256.Sum256(fmt.Appendf(nil, "%t %q %q %s", m.Found, m.Error, m.Sources, m.Text))
 }
 
-// run starts the process, answers its questions, and sets the response.
+// run starts the subprocess, serves its requests for inputs, and sets e.response.
 func (e *evaluation) run(ctx context.Context, command []string, request []byte, opts hclspec.Options) error {
 	ctx, cancel := context.WithTimeout(ctx, maxDuration+5*time.Second)
 	defer cancel()
@@ -162,7 +163,7 @@ func (e *evaluation) run(ctx context.Context, command []string, request []byte, 
 	}
 	err = e.talk(request, questions, answers, opts)
 	late := ctx.Err()
-	cancel() // the process has nothing more to say
+	cancel() // no further output is expected
 	_ = cmd.Wait()
 	switch {
 	case err == nil && e.response.Error == errTooBig.Error():
@@ -205,7 +206,8 @@ func (e *evaluation) talk(request []byte, questions io.Reader, answers io.Writer
 	}
 }
 
-// ServeEvaluation is the other process. It gives up its privileges, computes one spec, and returns an exit code.
+// ServeEvaluation is the main function of the subprocess. It drops its privileges, evaluates one spec, and returns an
+// exit code.
 func ServeEvaluation(stdin io.Reader, stdout io.Writer) int {
 	if err := confine(); err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -219,7 +221,7 @@ func ServeEvaluation(stdin io.Reader, stdout io.Writer) int {
 	ask := func(question message) message {
 		var answer message
 		if out.Encode(question) != nil || in.Decode(&answer) != nil {
-			os.Exit(1) // the process that asked is gone
+			os.Exit(1) // the parent has exited
 		}
 		return answer
 	}
@@ -248,7 +250,7 @@ func ServeEvaluation(stdin io.Reader, stdout io.Writer) int {
 	if err != nil {
 		response.Error = err.Error()
 	}
-	// After an error the computation goes on and may still use out.
+	// After an error the evaluation continues and may still use out.
 	if json.NewEncoder(stdout).Encode(response) != nil {
 		return 1
 	}

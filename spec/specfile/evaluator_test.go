@@ -15,7 +15,7 @@ import (
 	"github.com/ramhq/ram/spec/specfile"
 )
 
-// evaluate is the argument with which the test program is the other process of an Evaluator.
+// evaluate is the argument that makes the test binary act as the subprocess of an Evaluator.
 const evaluate = "evaluate"
 
 func TestMain(m *testing.M) {
@@ -133,6 +133,6 @@ func TestANamedPipeKeepsNobodyWaiting(t *testing.T) {
 		t.Errorf("as the spec of ramctrl: %v", err)
 	}
 	if w, err := os.OpenFile(pipe, os.O_RDWR, 0); err == nil {
-		w.Close() // lets the reader go
+		w.Close() // unblocks the reader
 	}
 }

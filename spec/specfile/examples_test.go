@@ -13,7 +13,7 @@ import (
 
 const examples = "../../examples"
 
-// example is what a spec under examples is expected to say.
+// example is the expected content of a spec under examples.
 type example struct {
 	varFiles []string
 }

@@ -31,7 +31,7 @@ func (f Formatted) Save() error {
 	if f.Path == Stdin {
 		return errors.New("standard input cannot be rewritten; write the result elsewhere")
 	}
-	target, err := filepath.EvalSymlinks(f.Path) // the link stays a link
+	target, err := filepath.EvalSymlinks(f.Path) // preserve the link
 	if err != nil {
 		return fmt.Errorf("save formatted spec: %w", err)
 	}
@@ -41,8 +41,9 @@ func (f Formatted) Save() error {
 	return nil
 }
 
-// Format returns the named files in the standard layout, and writes nothing. Files with syntax
-// errors are left out, and the errors are in the diagnostics. It uses only Stdin of the options.
+// Format returns the named files in the canonical layout, without writing them. Files with syntax errors are omitted
+// and reported in the diagnostics. It returns an error if a file cannot be read or is an INI file of the older ramd.
+// Only opts.Stdin is used.
 func Format(paths []string, opts Options) ([]Formatted, hclspec.Diagnostics, error) {
 	disk := newDisk(opts)
 	files, err := disk.expand(paths)

@@ -19,8 +19,8 @@ import (
 // Stdin is the path that means standard input.
 const Stdin = "-"
 
-// Options are what comes from the command line. The zero value has no
-// variables and no standard input, and reads the environment of the process.
+// Options are the inputs of Load, mostly from the command line. The zero value has no variables and no standard input,
+// and reads the environment of the process.
 type Options struct {
 	// Vars are "name=value", as --var gives them; later ones win.
 	Vars []string
@@ -40,19 +40,19 @@ type Options struct {
 	// known before the evaluation. Either list is relative to Root, is read before VarFiles, and is ignored without Root.
 	// If it is nil and the load is not Confined, a first evaluation computes the list.
 	SourceVarFiles []string
-	// Stdin is read for the path "-". Nil has no standard input.
+	// Stdin is read for the path "-". If it is nil, that path is an error.
 	Stdin io.Reader
-	// LookupEnv answers env(). Nil is os.LookupEnv.
+	// LookupEnv implements env(). Nil means os.LookupEnv.
 	LookupEnv func(name string) (string, bool)
-	// Guarded says that people may change the spec who may not read all that this process can. Then a spec does not
-	// get at files that only root may read.
+	// Guarded denies the spec access to files that only root can read. Set it if the spec's authors are less privileged
+	// than this process.
 	Guarded bool
-	// Evaluator computes the spec in a process of its own. Nil computes it in this process, which has to end soon if
-	// the error is ErrTooExpensive.
+	// Evaluator evaluates the spec in a subprocess. If it is nil, the spec is evaluated in this process, which must
+	// exit soon after ErrTooExpensive.
 	Evaluator *Evaluator
 }
 
-// Loaded is a spec with the files from which it was made.
+// Loaded is a spec and the files from which it was loaded.
 type Loaded struct {
 	// Spec is nil when a diagnostic is an error.
 	Spec *spec.Cluster
@@ -61,15 +61,15 @@ type Loaded struct {
 	Sources []hclspec.Source
 	// Modules are the files of the modules that the spec calls, with names as in [Inputs.Files], sorted.
 	Modules []hclspec.Source
-	// Files are all files that were read, with variable files and those that file() has read or
-	// could not read: absolute and sorted. A change of any of them may change the spec.
+	// Files are the sorted absolute paths of all files that were read, including variable files and every file that
+	// file() read or failed to read. A change to any of them may change the spec.
 	Files []string
 	// Dirs are the directories whose *.hcl files are the spec or a module, absolute and sorted. A
 	// new file in one of them changes the spec.
 	Dirs []string
 	// Inputs are the values and files on which Spec depends, besides Sources. They are empty if Spec is nil.
 	Inputs Inputs
-	// Older is the INI file of the older ramd from which the spec was made. Its Spec is nil if there was none.
+	// Older is the result of converting an INI file of the older ramd. Its Spec is nil if there was no such file.
 	Older ramdconf.Import
 }
 
@@ -98,8 +98,8 @@ func WorkTree(path string) string {
 	}
 }
 
-// Text is the source that is kept with a revision. Several files are joined, each below a comment
-// with its name, those of modules last. The defaults of sensitive variables are left out.
+// Text returns the source text that is stored with a revision. Multiple files are concatenated, each preceded by a
+// comment with its name, with modules last. The defaults of sensitive variables are omitted.
 func (l Loaded) Text() string {
 	if len(l.Sources) == 1 && len(l.Modules) == 0 {
 		return string(hclspec.WithoutSensitiveDefaults(l.Sources[0].Text))
@@ -117,10 +117,11 @@ func (l Loaded) Text() string {
 	return text.String()
 }
 
-// Load reads one spec from all paths together. A path is a file, a directory, whose *.hcl files
-// are read in the order of their names, or "-". An INI file of the older ramd becomes a spec. Mistakes in the spec are in the diagnostics. The
-// error says that something could not be read, or that the spec cannot be computed within bounds; Loaded has the names of
-// the files even then.
+// Load reads one spec from all paths together. A path is a file, "-", or a directory, whose *.hcl files are read in
+// name order. An INI file of the older ramd is converted to a spec.
+//
+// Errors in the spec are returned as diagnostics. Load returns an error if a file cannot be read, if ctx is canceled,
+// or if the evaluation exceeds its limits (ErrTooExpensive). Unless ctx is canceled, Loaded lists the files even then.
 func Load(ctx context.Context, paths []string, opts Options) (Loaded, hclspec.Diagnostics, error) {
 	var loaded Loaded
 	var diagnostics hclspec.Diagnostics
@@ -133,7 +134,7 @@ func Load(ctx context.Context, paths []string, opts Options) (Loaded, hclspec.Di
 	select {
 	case <-read:
 		return loaded, diagnostics, err
-	case <-ctx.Done(): // a named pipe or a terminal can keep its reader for ever
+	case <-ctx.Done(): // reading a named pipe or a terminal can block forever
 		return Loaded{}, nil, fmt.Errorf("could not read the spec: %w", ctx.Err())
 	}
 }

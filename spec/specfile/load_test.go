@@ -174,7 +174,7 @@ func TestLoadSaysWhatCannotBeRead(t *testing.T) {
 	}
 }
 
-// A watch has to wait for a file that is not there yet.
+// A watcher must notice a file that is created later.
 func TestMissingFilesAreWatchedToo(t *testing.T) {
 	dir := inDir(t, "-- cluster.hcl --\n"+clusterIn(`file("zone.txt")`))
 	missing := filepath.Join(dir, "missing.hcl")
