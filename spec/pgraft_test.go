@@ -27,7 +27,7 @@ func TestWhatWasWrittenForAnotherPgraftIsWarnedOf(t *testing.T) {
 			found = append(found, string(p.Severity)+" "+p.Summary)
 		}
 	}
-	want := "warning pgraft.node_id has no effect: ramd sets it to what the spec says elsewhere\nwarning the extension pgraft needs no preloading"
+	want := "warning pgraft.node_id has no effect: ramd derives it from other attributes of the spec\nwarning the extension pgraft needs no preloading"
 	if got := strings.Join(found, "\n"); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}

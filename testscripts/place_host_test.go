@@ -74,7 +74,7 @@ func checkHostDecides(c *cluster.Cluster, base cluster.Spec) {
 		}
 		c.Start("b")
 		c.Await("node b says why it does not begin", func(now status.Status) error {
-			if text := fmt.Sprintf("%+v", now); !strings.Contains(text, "is no place where ramd may make a data directory") {
+			if text := fmt.Sprintf("%+v", now); !strings.Contains(text, "is not an allowed location for a data directory") {
 				return fmt.Errorf("it says %s", text)
 			}
 			return nil

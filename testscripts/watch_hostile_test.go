@@ -44,11 +44,11 @@ func (w *watched) withstandHostileFiles(spec string) {
 		}
 		w.write(t, doubling()+spec, abc...)
 		for _, node := range abc {
-			w.awaitWatch("node "+node, "expressions cannot be computed")
+			w.awaitWatch("node "+node, "expressions cannot be evaluated")
 		}
 		harmless(t, revision)
 		for _, command := range []string{"validate", "plan"} {
-			if r := w.Ctl(command, w.SpecFile("a")); r.Code != 1 || !strings.Contains(r.Stderr, "expressions cannot be computed") {
+			if r := w.Ctl(command, w.SpecFile("a")); r.Code != 1 || !strings.Contains(r.Stderr, "expressions cannot be evaluated") {
 				t.Errorf("ramctrl %s: %s", command, r)
 			}
 		}
@@ -57,7 +57,7 @@ func (w *watched) withstandHostileFiles(spec string) {
 	w.Part("a ramd starts as what it was while its spec file is of no use", func(t *testing.T) {
 		revision := w.revision()
 		for reason, text := range map[string]string{
-			"expressions cannot be computed": doubling() + spec,
+			"expressions cannot be evaluated": doubling() + spec,
 			"this node belongs to cluster":   strings.Replace(spec, `cluster "test"`, `cluster "other"`, 1),
 			"makes node c a witness":         strings.Replace(spec, "    host = \"@c\"\n", "    host = \"@c\"\n    witness = true\n", 1),
 		} {

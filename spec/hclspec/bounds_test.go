@@ -62,10 +62,10 @@ func TestSpecsDoNotPublishSecrets(t *testing.T) {
 		`env("LDAP_PASSWORD")`:            "may be a secret",
 		`var.ldap_password`:               "may be a secret",
 		`upper(file("rack"))`:             "comes from a file",
-		`env("AWS_SECRET_ACCESS_KEY")`:    "credential of ram's programs",
-		`env("AZURE_STORAGE_KEY", "x")`:   "credential of ram's programs",
-		`env("RAM_TOKEN")`:                "credential of ram's programs",
-		`"${env("aws_session_token")}-x"`: "credential of ram's programs",
+		`env("AWS_SECRET_ACCESS_KEY")`:    "credential of ramd or ramctrl",
+		`env("AZURE_STORAGE_KEY", "x")`:   "credential of ramd or ramctrl",
+		`env("RAM_TOKEN")`:                "credential of ramd or ramctrl",
+		`"${env("aws_session_token")}-x"`: "credential of ramd or ramctrl",
 	} {
 		_, diagnostics := parse(variables+inTag(expression), opts)
 		if text := diagnostics.Error(); !strings.Contains(text, want) || strings.Contains(strings.ToLower(text), "s3cret") {

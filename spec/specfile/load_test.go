@@ -158,7 +158,7 @@ func TestLoadSaysWhatCannotBeRead(t *testing.T) {
 		opts  specfile.Options
 		want  string
 	}{
-		{"no path", nil, specfile.Options{}, "no spec is named"},
+		{"no path", nil, specfile.Options{}, "no spec was specified"},
 		{"a missing file", []string{filepath.Join(dir, "missing.hcl")}, specfile.Options{}, "missing.hcl"},
 		{"a directory without specs", []string{filepath.Join(dir, "empty")}, specfile.Options{}, "has no *.hcl files"},
 		{"no standard input", []string{"-"}, specfile.Options{}, "standard input"},
