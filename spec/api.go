@@ -105,9 +105,11 @@ func (c *Cluster) validateAPI(p *problems) {
 	for _, file := range []struct{ name, path, other string }{{"tls_cert_file", c.API.TLSCertFile, c.API.TLSKeyFile}, {"tls_key_file", c.API.TLSKeyFile, c.API.TLSCertFile}} {
 		switch {
 		case file.path != "" && !path.IsAbs(file.path):
-			p.errorf("api."+file.name, `write an absolute path, such as "/etc/ssl/orders.pem"`, "%s %q is not an absolute path", file.name, file.path)
+			p.errorf("api."+file.name, `write an absolute path, such as "/etc/ssl/orders.pem"`,
+				"%s %q is not an absolute path", file.name, file.path)
 		case file.path != "" && file.other == "":
-			p.errorf("api."+file.name, "write both tls_cert_file and tls_key_file, or neither", "%s requires both a certificate and a key", file.name)
+			p.errorf("api."+file.name, "write both tls_cert_file and tls_key_file, or neither",
+				"%s requires both a certificate and a key", file.name)
 		}
 	}
 	if c.API.RateLimit < MinRateLimit {

@@ -92,7 +92,10 @@ var criticalParameters = []struct {
 	{[]string{"wal_sync_method"}, "durability depends on it"},
 	{[]string{"ssl", "ssl_*"}, "the connections between the nodes depend on it"},
 	{[]string{"session_preload_libraries", "local_preload_libraries", "pgraft.*"}, "the sessions of ram depend on it"},
-	{[]string{"hot_standby_feedback", "sync_replication_slots", "synchronized_standby_slots"}, "the failover of logical slots depends on it"},
+	{
+		[]string{"hot_standby_feedback", "sync_replication_slots", "synchronized_standby_slots"},
+		"the failover of logical slots depends on it",
+	},
 	{
 		[]string{"recovery_min_apply_delay", "restart_after_crash", "wal_receiver_timeout", "wal_retrieve_retry_interval", "wal_sender_timeout"},
 		"failover depends on it",

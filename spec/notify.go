@@ -130,7 +130,8 @@ func (n Notify) validateReceiver(p *problems, at string) {
 		}
 	}
 	if receivers != 1 {
-		p.errorf(at, `write one of url, url_file and command, such as url_file = "/etc/ram/slack.url"`, "notify %q must have exactly one receiver, but has %d", n.Name, receivers)
+		p.errorf(at, `write one of url, url_file and command, such as url_file = "/etc/ram/slack.url"`,
+			"notify %q must have exactly one receiver, but has %d", n.Name, receivers)
 	}
 	if n.URL != "" {
 		validateNotifyURL(p, at+".url", n.URL)
@@ -150,11 +151,14 @@ func (n Notify) validateReceiver(p *problems, at string) {
 // validateCommand checks an executable and its arguments.
 func validateCommand(p *problems, at string, command []string) {
 	if len(command) > 0 && !path.IsAbs(command[0]) {
-		p.errorf(at, fmt.Sprintf(`write the absolute path of the executable, such as %s = ["/usr/local/bin/page"]`, at[strings.LastIndex(at, ".")+1:]), "%q is not an absolute path", command[0])
+		p.errorf(at,
+			fmt.Sprintf(`write the absolute path of the executable, such as %s = ["/usr/local/bin/page"]`, at[strings.LastIndex(at, ".")+1:]),
+			"%q is not an absolute path", command[0])
 	}
 	for i, argument := range command {
 		if u, err := ParseWebAddress(argument); err == nil && (urlHoldsSecret(u) || pathHoldsSecret(u.Path)) {
-			p.secretf(indexPath(at, i), "make the command read it from a file", "this URL appears to contain a secret, and viewers can read the spec")
+			p.secretf(indexPath(at, i), "make the command read it from a file",
+				"this URL appears to contain a secret, and viewers can read the spec")
 		}
 	}
 }

@@ -32,16 +32,28 @@ var managedParameters = map[string]Managed{
 	"wal_log_hints":             {"pg_rewind needs it, so it is always on", "remove it"},
 	"promote_trigger_file":      {"ramd decides when a standby is promoted", "use ramctrl switchover or ramctrl failover"},
 
-	"restore_command":         {"ramd sets it according to the archive block; without one, standbys get all WAL from the primary", "write an archive block"},
+	"restore_command": {
+		"ramd sets it according to the archive block; without one, standbys get all WAL from the primary",
+		"write an archive block",
+	},
 	"archive_cleanup_command": {"WAL in the repository is kept as long as a backup needs it", "write keep { } in a backup block"},
 	"recovery_end_command":    {"a promotion must not wait for a command", "remove it"},
 	"recovery_target*":        {"standbys replay all WAL", "to restore a backup, write bootstrap { restore { target_time = ... } }"},
 
 	"ram.*": {"names that begin with ram. are reserved for ramd", "choose another name"},
 
-	"include":           {"ramd owns all configuration files, so that the plan shows every setting", "write the parameters in the spec; file() and several spec files can share them"},
-	"include_dir":       {"ramd owns all configuration files, so that the plan shows every setting", "write the parameters in the spec; file() and several spec files can share them"},
-	"include_if_exists": {"ramd owns all configuration files, so that the plan shows every setting", "write the parameters in the spec; file() and several spec files can share them"},
+	"include": {
+		"ramd owns all configuration files, so that the plan shows every setting",
+		"write the parameters in the spec; file() and several spec files can share them",
+	},
+	"include_dir": {
+		"ramd owns all configuration files, so that the plan shows every setting",
+		"write the parameters in the spec; file() and several spec files can share them",
+	},
+	"include_if_exists": {
+		"ramd owns all configuration files, so that the plan shows every setting",
+		"write the parameters in the spec; file() and several spec files can share them",
+	},
 }
 
 // archiveParameters configure WAL archiving. ramd manages them if the spec has an archive block.

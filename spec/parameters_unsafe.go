@@ -18,15 +18,35 @@ type unsafeValue struct {
 }
 
 var unsafeValues = []unsafeValue{
-	{"fsync", []string{"off"}, nil, "a crash of the host could lose acknowledged writes and leave a corrupt standby to be promoted", "remove it"},
+	{
+		"fsync",
+		[]string{"off"},
+		nil,
+		"a crash of the host could lose acknowledged writes and leave a corrupt standby to be promoted", "remove it",
+	},
 	{"full_page_writes", []string{"off"}, nil, "a crash of the host could leave torn pages, and pg_rewind needs it", "remove it"},
 	{"data_sync_retry", []string{"on"}, nil, "after a failed flush PostgreSQL would continue although data is lost", "remove it"},
-	{"zero_damaged_pages", []string{"on"}, nil, "damaged pages would be replaced by empty ones instead of reported", "remove it; set it in one session if you must salvage data"},
-	{"ignore_checksum_failure", []string{"on"}, nil, "damaged pages would be read as if they were correct", "remove it; set it in one session if you must salvage data"},
+	{
+		"zero_damaged_pages",
+		[]string{"on"},
+		nil, "damaged pages would be replaced by empty ones instead of reported",
+		"remove it; set it in one session if you must salvage data",
+	},
+	{
+		"ignore_checksum_failure",
+		[]string{"on"},
+		nil, "damaged pages would be read as if they were correct",
+		"remove it; set it in one session if you must salvage data",
+	},
 	{"ignore_invalid_pages", []string{"on"}, nil, "recovery would continue although data is missing", "remove it"},
 	{"wal_level", []string{"minimal"}, nil, "standbys need at least replica", `write "replica" or "logical"`},
 	{"password_encryption", []string{"md5"}, nil, "the nodes authenticate each other with SCRAM", "remove it"},
-	{"db_user_namespace", []string{"on"}, nil, "ramd and the standbys could not log in, because their roles would have other names", "remove it"},
+	{
+		"db_user_namespace",
+		[]string{"on"},
+		nil,
+		"ramd and the standbys could not log in, because their roles would have other names", "remove it",
+	},
 	{
 		"synchronous_commit",
 		[]string{"off", "local", "remote_write"},
@@ -45,8 +65,14 @@ type minimum struct {
 
 var minimums = []minimum{
 	// pg_basebackup uses a second connection for WAL, and one is left for the operator.
-	{"max_wal_senders", func(slots int) int { return slots + 3 }, "one for every standby and slot block, two for a node that is being cloned and one in reserve"},
-	{"max_replication_slots", func(slots int) int { return slots + 1 }, "one for every standby and slot block, and one for a node that is being cloned"},
+	{
+		"max_wal_senders", func(slots int) int { return slots + 3 },
+		"one for every standby and slot block, two for a node that is being cloned and one in reserve",
+	},
+	{
+		"max_replication_slots", func(slots int) int { return slots + 1 },
+		"one for every standby and slot block, and one for a node that is being cloned",
+	},
 }
 
 // sameEverywhere are the parameters that must be at least as high on a standby as on the primary. Since any node may be

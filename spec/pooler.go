@@ -142,7 +142,8 @@ func (c *Cluster) validatePooler(p *problems) {
 	case action != "" && action != HoldTerminate && action != HoldGiveUp:
 		p.errorf("pooler.hold_timeout_action", `write "terminate" or "fail"`, "invalid hold_timeout_action %q", string(action))
 	case action == HoldGiveUp && pooler.Mode == PoolSessions:
-		p.errorf("pooler.hold_timeout_action", `remove it, or write mode = "transaction"`, "in session mode, planned changes close client connections without waiting for transactions")
+		p.errorf("pooler.hold_timeout_action", `remove it, or write mode = "transaction"`,
+			"in session mode, planned changes close client connections without waiting for transactions")
 	}
 }
 
@@ -153,7 +154,9 @@ func (h PoolerHook) validate(p *problems) {
 	}{{"hold", h.Hold}, {"resume", h.Resume}} {
 		at := "pooler.hook." + c.name
 		if len(c.command) == 0 {
-			p.errorf(at, fmt.Sprintf(`write an executable and its arguments, such as %s = ["/usr/local/bin/%[1]s-pgbouncer"]`, c.name), "%s is empty", c.name)
+			p.errorf(at,
+				fmt.Sprintf(`write an executable and its arguments, such as %s = ["/usr/local/bin/%[1]s-pgbouncer"]`, c.name),
+				"%s is empty", c.name)
 		}
 		validateCommand(p, at, c.command)
 	}

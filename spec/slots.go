@@ -51,21 +51,27 @@ func (c *Cluster) validateSlots(p *problems) {
 		at := paths[i]
 		switch {
 		case !slotPattern.MatchString(s.Name):
-			p.errorf(at, `use lower-case letters, digits and underscores, such as "barman"`, "slot name %q cannot be used: PostgreSQL does not accept it", s.Name)
+			p.errorf(at, `use lower-case letters, digits and underscores, such as "barman"`,
+				"slot name %q cannot be used: PostgreSQL does not accept it", s.Name)
 		case strings.HasPrefix(s.Name, pg.SlotPrefix):
-			p.errorf(at, "choose another name", "slot name %q cannot be used: the prefix %s is reserved for the slots of nodes", s.Name, pg.SlotPrefix)
+			p.errorf(at, "choose another name",
+				"slot name %q cannot be used: the prefix %s is reserved for the slots of nodes", s.Name, pg.SlotPrefix)
 		case names[s.Name]:
 			p.errorf(at, "give each slot a unique name", "there are two slots named %q", s.Name)
 		}
 		names[s.Name] = true
 		switch {
 		case s.Plugin == "" && s.Database != "":
-			p.errorf(at+".database", `add plugin = "pgoutput" or another output plugin, or remove database for a physical slot`, "slot %q has a database and no plugin", s.Name)
+			p.errorf(at+".database",
+				`add plugin = "pgoutput" or another output plugin, or remove database for a physical slot`,
+				"slot %q has a database and no plugin", s.Name)
 		case s.Plugin != "" && s.Database == "":
-			p.errorf(at+".plugin", `add database = "...", or remove plugin for a physical slot`, "slot %q has a plugin and no database", s.Name)
+			p.errorf(at+".plugin", `add database = "...", or remove plugin for a physical slot`,
+				"slot %q has a plugin and no database", s.Name)
 		case s.Logical() && c.versionUsable() && !c.SyncsSlots():
 			p.warnf(at, fmt.Sprintf("have its consumer take a new snapshot after each switchover and failover, or use PostgreSQL %d or later", SlotSyncVersion),
-				"PostgreSQL %d cannot preserve a logical slot across a failover: %q is recreated on the new primary, and its consumer misses any changes not yet received", c.Postgres.Version, s.Name)
+				"PostgreSQL %d cannot preserve a logical slot across a failover: %q is recreated on the new "+
+					"primary, and its consumer misses any changes not yet received", c.Postgres.Version, s.Name)
 		}
 	}
 	if c.HasLogicalSlots() && c.versionUsable() {
@@ -96,7 +102,8 @@ func (c *Cluster) validateSlotParameters(p *problems, at string, parameters map[
 				continue
 			}
 			if rule.value == "" || setting.Check(parameters[name]) == nil && setting.Normalize(parameters[name]) != rule.value {
-				p.errorf(at+"."+name, "remove it: ramd sets it for the slots", "%s cannot be %q with the logical slots of this spec", name, parameters[name])
+				p.errorf(at+"."+name, "remove it: ramd sets it for the slots",
+					"%s cannot be %q with the logical slots of this spec", name, parameters[name])
 			}
 		}
 	}

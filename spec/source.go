@@ -118,7 +118,8 @@ func (s Source) validate(p *problems) {
 	s.validateRemote(p)
 	inRepository := func(attribute, name string) {
 		if name == "" || !fs.ValidPath(path.Clean(name)) {
-			p.errorf(sourcePath+attribute, "write a path relative to the root of the repository", "%q is not a path in the repository", name)
+			p.errorf(sourcePath+attribute, "write a path relative to the root of the repository",
+				"%q is not a path in the repository", name)
 		}
 	}
 	inRepository("path", s.Path)
@@ -142,11 +143,14 @@ func (s Source) validate(p *problems) {
 func (s Source) validateRemote(p *problems) {
 	scheme, err := GitScheme(s.URL)
 	if err != nil {
-		p.secretf(sourcePath+"url", `write a URL such as "ssh://git@git.example.org/ops/databases.git"; a token belongs in token_file`, "%s", err)
+		p.secretf(sourcePath+"url",
+			`write a URL such as "ssh://git@git.example.org/ops/databases.git"; a token belongs in token_file`, "%s",
+			err)
 	}
 	// Forges accept a token as the user name, and the URL is shown to viewers and passed to git as an argument.
 	if u, err := url.Parse(s.URL); err == nil && scheme == "https" && u.User != nil && s.TokenFile == "" {
-		p.secretf(sourcePath+"url", "remove it, or add token_file; a token belongs in that file", "the URL has a user name, but there is no token_file")
+		p.secretf(sourcePath+"url", "remove it, or add token_file; a token belongs in that file",
+			"the URL has a user name, but there is no token_file")
 	}
 	if s.Branch != "" && !ValidGitBranch(s.Branch) {
 		p.errorf(sourcePath+"branch", `write the name of a branch, such as "main"`, "%q is not a valid branch name", s.Branch)
@@ -167,7 +171,8 @@ func (s Source) validateRemote(p *problems) {
 		switch {
 		case f.file == "":
 		case !path.IsAbs(f.file):
-			p.errorf(sourcePath+f.attribute, "write the absolute path of a file on the hosts, usually in /etc/ram", "%s %q is not an absolute path", f.attribute, f.file)
+			p.errorf(sourcePath+f.attribute, "write the absolute path of a file on the hosts, usually in /etc/ram",
+				"%s %q is not an absolute path", f.attribute, f.file)
 		case err == nil && f.scheme != scheme:
 			p.errorf(sourcePath+f.attribute, "remove it, or change the url", "%s applies only to an %s URL", f.attribute, f.scheme)
 		}

@@ -61,7 +61,8 @@ func (c *Cluster) validateTLS(p *problems) {
 	for _, at := range c.tlsParameters() {
 		name := at[strings.LastIndex(at, ".")+1:]
 		if c.Postgres.TLS != "" {
-			p.errorf(at, "remove "+name+", or set tls_ca_file to the CA of your own certificates", "ramd sets %s, because the postgres block has tls", name)
+			p.errorf(at, "remove "+name+", or set tls_ca_file to the CA of your own certificates",
+				"ramd sets %s, because the postgres block has tls", name)
 			continue
 		}
 		p.warnf(at, "remove it so that ramd issues server certificates that the standbys verify, or set tls_ca_file to the CA of your own certificates",
@@ -75,7 +76,8 @@ func (c *Cluster) validateOwnCertificates(p *problems) {
 		p.errorf(at, "remove one of them", "tls_ca_file has no effect with tls = %q", TLSOff)
 	}
 	if !path.IsAbs(c.Postgres.TLSCAFile) {
-		p.errorf(at, `write an absolute path, such as "/etc/ssl/orders-ca.crt"`, "tls_ca_file %q is not an absolute path", c.Postgres.TLSCAFile)
+		p.errorf(at, `write an absolute path, such as "/etc/ssl/orders-ca.crt"`,
+			"tls_ca_file %q is not an absolute path", c.Postgres.TLSCAFile)
 	}
 	for _, there := range c.tlsParameters() {
 		if strings.EqualFold(there[strings.LastIndex(there, ".")+1:], "ssl") {

@@ -63,7 +63,8 @@ func validateRepositoryURL(p *problems, at, text string) {
 	switch u.Scheme {
 	case "file":
 		if u.Host != "" || !path.IsAbs(u.Path) || path.Clean(u.Path) == "/" {
-			p.errorf(at, `write three slashes and an absolute path: "file:///srv/backups"`, "a file URL must name the absolute path of a directory on the node")
+			p.errorf(at, `write three slashes and an absolute path: "file:///srv/backups"`,
+				"a file URL must name the absolute path of a directory on the node")
 		}
 	case "s3", "gs", "azblob":
 		if u.Host == "" {
@@ -115,7 +116,8 @@ func (c *Cluster) validateArchive(p *problems) {
 	}
 	if len(c.Backups) > 0 && !slices.ContainsFunc(c.Backups, func(b Backup) bool { return b.Repository == repository }) {
 		p.warnf(at, "use the same repository for the archive and for a backup",
-			"no backup is stored in repository %q: its WAL is never used or deleted, and backups can be restored only to the moment at which they were taken", repository)
+			"no backup is stored in repository %q: its WAL is never used or deleted, and backups can be restored "+
+				"only to the moment at which they were taken", repository)
 	}
 }
 
@@ -171,7 +173,9 @@ func (c *Cluster) validateBackups(p *problems) {
 		if why := nameProblem(b.Name); why != "" {
 			p.errorf(at, nameHint(b.Name), "backup name %q cannot be used: %s", b.Name, why)
 		} else if len(b.Name) > maxBackupName {
-			p.errorf(at, "shorten it", "backup name %q has %d characters, more than %d: the identifier of a backup consists of the time and this name", b.Name, len(b.Name), maxBackupName)
+			p.errorf(at, "shorten it",
+				"backup name %q has %d characters, more than %d: the identifier of a backup consists of the time and this name",
+				b.Name, len(b.Name), maxBackupName)
 		}
 		if names[b.Name] {
 			p.errorf(at, "give each backup a unique name", "there are two backups named %q", b.Name)
@@ -180,7 +184,8 @@ func (c *Cluster) validateBackups(p *problems) {
 		c.validateReference(p, at+".repository", b.Repository)
 		c.validateBackupSource(p, at+".from", b.From)
 		if b.MaxRate != 0 && (b.MaxRate < minRate || b.MaxRate > maxRate) {
-			p.errorf(at+".max_rate", "leave it out for no limit", "max_rate %s cannot be used: PostgreSQL accepts %s to %s per second", b.MaxRate, minRate, maxRate)
+			p.errorf(at+".max_rate", "leave it out for no limit",
+				"max_rate %s cannot be used: PostgreSQL accepts %s to %s per second", b.MaxRate, minRate, maxRate)
 		}
 		validateSchedules(p, at, b)
 		validateKeep(p, at+".keep", b.Keep)
@@ -239,7 +244,9 @@ func (c *Cluster) validateBootstrap(p *problems) {
 		c.validateExisting(p, existing)
 		return
 	case r == nil:
-		p.errorf("bootstrap", "add restore { repository = \"...\" }, or remove the block to begin with an empty cluster", "the bootstrap block is empty")
+		p.errorf("bootstrap",
+			"add restore { repository = \"...\" }, or remove the block to begin with an empty cluster",
+			"the bootstrap block is empty")
 		return
 	}
 	c.validateReference(p, "bootstrap.restore.repository", r.Repository)
@@ -256,7 +263,8 @@ func (c *Cluster) validateBootstrap(p *problems) {
 
 func (c *Cluster) validateExisting(p *problems, existing *Existing) {
 	if id, err := pg.ParseSystemID(existing.SystemIdentifier); err != nil || id == 0 {
-		p.errorf("bootstrap.existing.system_identifier", "write the number that pg_controldata shows, in quotes", "%q is not a system identifier", existing.SystemIdentifier)
+		p.errorf("bootstrap.existing.system_identifier", "write the number that pg_controldata shows, in quotes",
+			"%q is not a system identifier", existing.SystemIdentifier)
 	}
 	if existing.Superuser == "" {
 		p.errorf("bootstrap.existing.superuser", `the default is "postgres"`, "superuser is empty")

@@ -40,7 +40,8 @@ func (c *Cluster) validateNode(p *problems, at string, n Node) {
 		p.errorf(at+".priority", "write 0 for a node that must never be primary", "priority %d is negative", n.Priority)
 	}
 	if why := hostProblem(n.Host); why != "" {
-		p.errorf(at+".host", `write an address or a host name that the other nodes reach, such as "10.0.0.11"`, "host %q cannot be used: %s", n.Host, why)
+		p.errorf(at+".host", `write an address or a host name that the other nodes reach, such as "10.0.0.11"`,
+			"host %q cannot be used: %s", n.Host, why)
 	}
 	for _, port := range n.Ports.named() {
 		if port.number < 1 || port.number > 65535 {
@@ -85,7 +86,8 @@ func (c *Cluster) validateVoters(p *problems, paths []string) {
 		}
 	}
 	if !electable {
-		p.errorf("node", "give a node without witness = true a priority above 0", "no node can become the primary: every node is a witness or has priority 0")
+		p.errorf("node", "give a node without witness = true a priority above 0",
+			"no node can become the primary: every node is a witness or has priority 0")
 	}
 	switch n := len(voters); {
 	case n == 2:
@@ -165,7 +167,8 @@ func (c claims) claimName(p *problems, at string, n Node) {
 
 func (c claims) claimID(p *problems, at string, n Node) {
 	if owner, taken := c.ids[n.ID]; taken {
-		p.errorf(at+".id", "choose another number; the id of a node without one is its position among the nodes", "node %[2]q already has the id %[1]d", n.ID, owner)
+		p.errorf(at+".id", "choose another number; the id of a node without one is its position among the nodes",
+			"node %[2]q already has the id %[1]d", n.ID, owner)
 		return
 	}
 	c.ids[n.ID] = n.Name
@@ -177,7 +180,8 @@ func (c claims) claimAddresses(p *problems, at string, n Node) {
 		return // validateNode has reported it
 	}
 	if owner, taken := c.hosts[hostPorts{host, n.Ports}]; taken {
-		p.errorf(at+".host", "correct the host, or give the node its own ports", "node %q has the same host and ports as node %q", n.Name, owner)
+		p.errorf(at+".host", "correct the host, or give the node its own ports",
+			"node %q has the same host and ports as node %q", n.Name, owner)
 		return
 	}
 	c.hosts[hostPorts{host, n.Ports}] = n.Name
@@ -198,7 +202,8 @@ func (c claims) claimDataDir(p *problems, at string, n Node) {
 	}
 	place := canonicalHost(n.Host) + ":" + path.Clean(n.DataDir)
 	if owner, taken := c.dataDirs[place]; taken {
-		p.errorf(at+".data_dir", "give every node its own directory", "node %[3]q already uses data_dir %[1]q on %[2]s", n.DataDir, n.Host, owner)
+		p.errorf(at+".data_dir", "give every node its own directory", "node %[3]q already uses data_dir %[1]q on %[2]s",
+			n.DataDir, n.Host, owner)
 		return
 	}
 	c.dataDirs[place] = n.Name

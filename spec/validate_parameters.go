@@ -73,7 +73,8 @@ func validateAddresses(p *problems, at, name, value string) {
 	for _, item := range pg.SplitList(value) {
 		switch {
 		case name == "listen_addresses" && item != "*" && !hostPattern.MatchString(item) && !isIP(item):
-			p.errorf(at, `write comma-separated addresses, such as "localhost, 10.0.0.11", or "*" for all`, "%q is neither an address nor a host name", item)
+			p.errorf(at, `write comma-separated addresses, such as "localhost, 10.0.0.11", or "*" for all`,
+				"%q is neither an address nor a host name", item)
 		case name == "unix_socket_directories" && !path.IsAbs(item) && !strings.HasPrefix(item, "@"):
 			p.errorf(at, `write an absolute path, such as "/var/run/postgresql"`, "the directory %q is not an absolute path", item)
 		}

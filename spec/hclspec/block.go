@@ -82,7 +82,8 @@ func (b *block) one(kind string, read func(*block)) bool {
 			b.r.errorAt(inner.LabelRanges[0], fmt.Sprintf("write %s { }", kind), "a %s block has no label", kind)
 		}
 		if first != nil {
-			b.r.errorAt(headerOf(inner), "move its content into the first one, at "+placeOf(headerOf(first)), "%s has a second %s block", b.what, kind)
+			b.r.errorAt(headerOf(inner), "move its content into the first one, at "+placeOf(headerOf(first)),
+				"%s has a second %s block", b.what, kind)
 			continue
 		}
 		first = inner

@@ -88,7 +88,8 @@ func (b *block) table(name string, into *map[string]string, hint string, asText 
 		}
 		if !text.Type().IsPrimitiveType() {
 			b.r.places.failed[path] = true
-			b.r.errorAt(at, `write one value; where PostgreSQL takes a list, that is one string: "a, b"`, "%s must be one value, not %s", key, describeValue(text.Type()))
+			b.r.errorAt(at, `write one value; where PostgreSQL takes a list, that is one string: "a, b"`,
+				"%s must be one value, not %s", key, describeValue(text.Type()))
 			continue
 		}
 		check(path, at, key, element)
@@ -113,7 +114,8 @@ func (b *block) keyRanges(name string, expr hclsyntax.Expression) map[string]hcl
 			continue
 		}
 		if first, twice := ranges[key.AsString()]; twice {
-			b.r.errorAt(item.KeyExpr.Range(), "remove one of them; the first is at "+placeOf(first), "%s has %q twice", name, key.AsString())
+			b.r.errorAt(item.KeyExpr.Range(), "remove one of them; the first is at "+placeOf(first), "%s has %q twice",
+				name, key.AsString())
 			continue
 		}
 		ranges[key.AsString()] = hcl.RangeBetween(item.KeyExpr.Range(), item.ValueExpr.Range())

@@ -117,7 +117,9 @@ func envFunction(lookup func(string) (string, bool)) function.Function {
 			}
 			name := args[0].AsString()
 			if isCredential(name) {
-				return cty.NilVal, function.NewArgErrorf(0, "%s is a credential of ramd or ramctrl, which a spec may not read; use a variable with another name", name)
+				return cty.NilVal, function.NewArgErrorf(0,
+					"%s is a credential of ramd or ramctrl, which a spec may not read; use a variable with another name",
+					name)
 			}
 			if lookup != nil {
 				if text, found := lookup(name); found {
@@ -131,7 +133,8 @@ func envFunction(lookup func(string) (string, bool)) function.Function {
 			if len(args) == 2 {
 				return args[1], nil
 			}
-			return cty.NilVal, function.NewArgErrorf(0, "environment variable %s is not set; export it, or give a default: env(%q, \"...\")", name, name)
+			return cty.NilVal, function.NewArgErrorf(0,
+				"environment variable %s is not set; export it, or give a default: env(%q, \"...\")", name, name)
 		},
 	})
 }

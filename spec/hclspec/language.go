@@ -183,7 +183,8 @@ func readPooler(b *block, p *spec.Pooler) {
 	b.integer("read_port", &p.ReadPort)
 	b.size("max_lag", &p.MaxLag)
 	if attr := b.attrs["max_lag"]; attr != nil && p.MaxLag == 0 && !b.r.places.failed[b.at("max_lag")] {
-		b.wrong("max_lag", attr, `write a size such as "16MB", which is the default`, "max_lag is 0, and a standby always receives WAL a moment later")
+		b.wrong("max_lag", attr, `write a size such as "16MB", which is the default`,
+			"max_lag is 0, and a standby always receives WAL a moment later")
 	}
 	b.text("mode", (*string)(&p.Mode))
 	b.integer("max_client_conn", &p.MaxClientConn)

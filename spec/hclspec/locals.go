@@ -88,7 +88,8 @@ func (l localValues) call(name string) {
 func (l localValues) declare(attrs hclsyntax.Attributes) {
 	for _, attr := range inTextOrder(attrs) {
 		if first, twice := l.attrs[attr.Name]; twice {
-			l.r.errorAt(attr.NameRange, "remove one of them; the first is at "+placeOf(first.NameRange), "local value %q is declared twice", attr.Name)
+			l.r.errorAt(attr.NameRange, "remove one of them; the first is at "+placeOf(first.NameRange),
+				"local value %q is declared twice", attr.Name)
 			continue
 		}
 		l.attrs[attr.Name] = attr

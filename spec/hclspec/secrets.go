@@ -62,7 +62,7 @@ func hasMark(v cty.Value, m mark) bool {
 }
 
 // refuseSpelledSecret reports a probable secret that is written literally in the spec.
-func (b *block) refuseSpelledSecret(path string, at hcl.Range, name, hint string, v cty.Value) {
+func (b *block) refuseSpelledSecret(path string, at hcl.Range, name string, v cty.Value) {
 	if !spec.IsSecretName(name) || hasMark(v, outside) || hasMark(v, sensitive) {
 		return
 	}
@@ -72,14 +72,16 @@ func (b *block) refuseSpelledSecret(path string, at hcl.Range, name, hint string
 
 // refusePublicSecret is like refuseSpelledSecret for a value that ramd shows to unauthenticated clients. It also
 // rejects possible secrets from files and variables.
-func (b *block) refusePublicSecret(path string, at hcl.Range, name, hint string, v cty.Value) {
+func (b *block) refusePublicSecret(path string, at hcl.Range, name string, v cty.Value) {
 	if !hasMark(v, private) && !hasMark(v, sensitive) {
 		b.refuseSpelledSecret(path, at, name, v)
 		return
 	}
 	b.r.secret.hide(v)
 	b.r.places.failed[path] = true
-	b.r.secretAt(at, "write the value itself, since /health shows tags to unauthenticated clients", "%s may be a secret: it comes from a file, or from a variable that is sensitive or has the name of a secret", name)
+	b.r.secretAt(at, "write the value itself, since /health shows tags to unauthenticated clients",
+		"%s may be a secret: it comes from a file, or from a variable that is sensitive or has the name of a secret",
+		name)
 }
 
 // refuseReadableSecret rejects a possible secret in a URL or command. Viewers can read the spec, and unlike a
@@ -91,12 +93,14 @@ func (b *block) refuseReadableSecret(path string, at hcl.Range, name, hint strin
 	b.r.secret.hide(v)
 	b.r.places.failed[path] = true
 	b.r.secretAt(at, hint,
-		"%s may be a secret, and viewers can read the spec: it comes from a file, or from a variable that is sensitive or has the name of a secret", name)
+		"%s may be a secret, and viewers can read the spec: it comes from a file, or from a variable that is "+
+			"sensitive or has the name of a secret", name)
 }
 
-func (r *reader) spelledSecret(at hcl.Range, name, hint string, v cty.Value) {
+func (r *reader) spelledSecret(at hcl.Range, name string, v cty.Value) {
 	r.secret.hide(v)
-	r.secretAt(at, `use env("NAME"), file("path") or a variable with sensitive = true`, "%s looks like a secret, and a spec must not contain secrets", name)
+	r.secretAt(at, `use env("NAME"), file("path") or a variable with sensitive = true`,
+		"%s looks like a secret, and a spec must not contain secrets", name)
 }
 
 // refuseHBASecret is like refuseSpelledSecret for the options in a line of pg_hba.conf.
@@ -111,5 +115,6 @@ func (b *block) refuseHBASecret(path string, at hcl.Range, line string, v cty.Va
 	}
 	b.r.secret.Add(line)
 	b.r.places.failed[path] = true
-	b.r.secretAt(at, `read it from the environment: "... ldapbindpasswd=${env("NAME")}"`, "this line contains a secret, and a spec must not contain secrets")
+	b.r.secretAt(at, `read it from the environment: "... ldapbindpasswd=${env("NAME")}"`,
+		"this line contains a secret, and a spec must not contain secrets")
 }

@@ -40,7 +40,8 @@ func (r *reader) readVariables(blocks []*hclsyntax.Block, assign func(map[string
 			continue
 		}
 		if first, twice := variables[v.name]; twice {
-			r.errorAt(v.declared, fmt.Sprintf("remove it; the first is at %s", placeOf(first.declared)), "variable %q is declared twice", v.name)
+			r.errorAt(v.declared, fmt.Sprintf("remove it; the first is at %s", placeOf(first.declared)),
+				"variable %q is declared twice", v.name)
 			continue
 		}
 		variables[v.name] = v
@@ -153,7 +154,8 @@ func (r *reader) judgeSpelledDefault(v *variable, attr *hclsyntax.Attribute, val
 		return
 	}
 	if v.sensitive {
-		r.secretAt(attr.Expr.Range(), "remove the default and give the value with --var-file or env()", "the sensitive variable %q has a default, which is visible to every reader of the spec", v.name)
+		r.secretAt(attr.Expr.Range(), "remove the default and give the value with --var-file or env()",
+			"the sensitive variable %q has a default, which is visible to every reader of the spec", v.name)
 		r.diags[len(r.diags)-1].Severity = spec.SeverityWarning
 	}
 }

@@ -20,21 +20,31 @@ type meaning struct {
 
 // Conversions shared by keys whose names differ between files.
 var (
-	nodeID      = meaning{number(1, 1000, func(o *older, n int) { o.nodeID = n }), "the number of this host's node: --node-id or RAMD_NODE_ID"}
+	nodeID = meaning{
+		number(1, 1000, func(o *older, n int) { o.nodeID = n }),
+		"the number of this host's node: --node-id or RAMD_NODE_ID",
+	}
 	clusterName = meaning{func(o *older, v string) string {
 		o.name = strings.Trim(notInNames.ReplaceAllString(strings.ToLower(v), "-"), "-")
 		return ""
 	}, "the name of the cluster block, with invalid characters replaced by hyphens"}
 	logLevel = meaning{func(o *older, v string) string { o.logLevel = v; return "" }, "--log-level or RAMD_LOG_LEVEL of ramd start"}
 	logFile  = meaning{func(o *older, v string) string { o.logFile = v; return "" }, "--log-file or RAMD_LOG_FILE of ramd start"}
-	dataDir  = meaning{absolute(func(o *older, v string) { o.dataDir = v }), "data_dir of the nodes, unless several are on one host. ram initializes a new cluster there, and does not modify existing data"}
-	binDir   = meaning{absolute(func(o *older, v string) {
+	dataDir  = meaning{
+		absolute(func(o *older, v string) { o.dataDir = v }),
+		"data_dir of the nodes, unless several are on one host. ram initializes a new cluster there, and does not " +
+			"modify existing data",
+	}
+	binDir = meaning{absolute(func(o *older, v string) {
 		o.binDir = v
 		if found := versionInPath.FindStringSubmatch(v); found != nil && o.version == 0 {
 			o.version, _ = strconv.Atoi(found[1])
 		}
 	}), "postgres.bin_dir"}
-	ownHost     = meaning{func(o *older, v string) string { o.own.host = v; return "" }, "host of the node, if the file names no other servers"}
+	ownHost = meaning{
+		func(o *older, v string) string { o.own.host = v; return "" },
+		"host of the node, if the file names no other servers",
+	}
 	ownPort     = meaning{port(func(o *older, n int) { o.own.port = n }), "ports.postgres of the node, if the file names no other servers"}
 	apiPort     = meaning{port(func(o *older, n int) { o.apiPort = n }), "ports.api of the nodes"}
 	metricsPort = meaning{port(func(o *older, n int) { o.metricsPort = n }), "ports.metrics of the nodes"}
@@ -86,10 +96,16 @@ var meanings = map[string]meaning{
 
 	"replication.wal_level": replication, "replication.max_wal_senders": replication, "replication.max_replication_slots": replication,
 
-	"security.rate_limit":      {number(spec.MinRateLimit, 1<<30, func(o *older, n int) { o.api.RateLimit = n }), "api.rate_limit, in requests per second"},
-	"security.max_connections": {number(spec.MinMaxConnections, 1<<30, func(o *older, n int) { o.api.MaxConnections = n }), "api.max_connections"},
-	"security.blocked_ips":     {blocked, "api.block"},
-	"security.ssl_cert":        certFile, "security.ssl_key": keyFile, "security.enable_ssl": alwaysTLS, "security.auth_token": token,
+	"security.rate_limit": {
+		number(spec.MinRateLimit, 1<<30, func(o *older, n int) { o.api.RateLimit = n }),
+		"api.rate_limit, in requests per second",
+	},
+	"security.max_connections": {
+		number(spec.MinMaxConnections, 1<<30, func(o *older, n int) { o.api.MaxConnections = n }),
+		"api.max_connections",
+	},
+	"security.blocked_ips": {blocked, "api.block"},
+	"security.ssl_cert":    certFile, "security.ssl_key": keyFile, "security.enable_ssl": alwaysTLS, "security.auth_token": token,
 
 	".node_id": nodeID, ".cluster_name": clusterName, ".cluster_size": counted, ".hostname": ownHost,
 	".postgresql_port": ownPort, ".postgresql_data_dir": dataDir, ".postgresql_bin_dir": binDir,
@@ -100,12 +116,18 @@ var meanings = map[string]meaning{
 	".monitor_interval_ms": raftTimes, ".health_check_timeout_ms": raftTimes, ".failover_timeout_ms": raftTimes,
 	".auto_failover_enabled":   {yesOrNo(func(o *older, yes bool) { o.manual = !yes }), "failover.automatic"},
 	".synchronous_replication": {yesOrNo(func(o *older, yes bool) { o.async = !yes }), "replication.mode"},
-	".num_sync_standbys":       {number(0, 1<<10, func(o *older, n int) { o.syncStandbys = n }), "replication.sync_standbys, if replication is synchronous"},
-	".log_level":               logLevel, ".log_file": logFile, ".log_to_console": syslog, ".log_to_syslog": syslog,
+	".num_sync_standbys": {
+		number(0, 1<<10, func(o *older, n int) { o.syncStandbys = n }),
+		"replication.sync_standbys, if replication is synchronous",
+	},
+	".log_level": logLevel, ".log_file": logFile, ".log_to_console": syslog, ".log_to_syslog": syslog,
 	".log_rotation_size_mb": logrotate, ".log_rotation_count": logrotate,
 	".rale_port": raftPort, ".dstore_port": raftPort, ".ssl_enabled": alwaysTLS, ".ssl_cert_file": certFile, ".ssl_key_file": keyFile,
-	".rate_limit_requests_per_minute": {number(1, 1<<30, func(o *older, n int) { o.api.RateLimit = max(spec.MinRateLimit, (n+59)/60) }), "api.rate_limit, in requests per second"},
-	".backup_tool":                    ownBackups, ".backup_repository": ownBackups, ".backup_retention_days": ownBackups, ".backup_compression": ownBackups,
+	".rate_limit_requests_per_minute": {
+		number(1, 1<<30, func(o *older, n int) { o.api.RateLimit = max(spec.MinRateLimit, (n+59)/60) }),
+		"api.rate_limit, in requests per second",
+	},
+	".backup_tool": ownBackups, ".backup_repository": ownBackups, ".backup_retention_days": ownBackups, ".backup_compression": ownBackups,
 	".maintenance_mode_enabled": maintenance, ".maintenance_drain_timeout_ms": maintenance, ".maintenance_backup_before": maintenance,
 	".daemonize": service, ".pid_file": service, ".daemon_user": service, ".daemon_group": service, ".working_directory": service,
 }

@@ -79,7 +79,8 @@ func (o *older) servers() ([]server, error) {
 
 func (o *older) spec() (*spec.Cluster, error) {
 	if o.version == 0 {
-		return nil, errors.New("the file does not specify a PostgreSQL version, and none was found on this host: specify it with --postgres-version")
+		return nil, errors.New(
+			"the file does not specify a PostgreSQL version, and none was found on this host: specify it with --postgres-version")
 	}
 	servers, err := o.servers()
 	if err != nil {

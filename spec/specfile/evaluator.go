@@ -178,7 +178,8 @@ func (e *evaluation) run(ctx context.Context, command []string, request []byte, 
 		return late
 	}
 	said, _, _ := strings.Cut(complaints.String(), "\n")
-	return fmt.Errorf("%w: the evaluator subprocess exited (%s)", ErrTooExpensive, cmp.Or(said, fmt.Sprintf("%v, %s", err, cmd.ProcessState)))
+	return fmt.Errorf("%w: the evaluator subprocess exited (%s)", ErrTooExpensive,
+		cmp.Or(said, fmt.Sprintf("%v, %s", err, cmd.ProcessState)))
 }
 
 func (e *evaluation) talk(request []byte, questions io.Reader, answers io.Writer, opts hclspec.Options) error {
