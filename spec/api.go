@@ -109,7 +109,7 @@ func (c *Cluster) validateAPI(p *problems) {
 				"%s %q is not an absolute path", file.name, file.path)
 		case file.path != "" && file.other == "":
 			p.errorf("api."+file.name, "write both tls_cert_file and tls_key_file, or neither",
-				"%s requires both a certificate and a key", file.name)
+				"%s is set, but both a certificate and a key are required", file.name)
 		}
 	}
 	if c.API.RateLimit < MinRateLimit {

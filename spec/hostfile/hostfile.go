@@ -118,7 +118,7 @@ func (h Host) refuse(value, attribute, why string, listed func(additions) []stri
 		return nil
 	}
 	line := slices.Concat(listed(a), []string{value})
-	return fmt.Errorf("%s %s. To allow it, the host's administrator must set %s = %s in %s", value, why, attribute, quoted(line), h.Path)
+	return fmt.Errorf("%s %s. To allow it, the host's administrator must write %s = %s into %s", value, why, attribute, quoted(line), h.Path)
 }
 
 func quoted(list []string) string {

@@ -36,7 +36,7 @@ func TestFilesOfTheOlderRamd(t *testing.T) {
 			got.WriteString("\n")
 			for _, k := range imported.Keys {
 				got.WriteString("# " + k.String() + ": " + k.Became + "\n")
-				if strings.Contains(k.Became, "not known") {
+				if strings.Contains(k.Became, "unknown") {
 					t.Errorf("%s is not known", k)
 				}
 			}
