@@ -102,7 +102,10 @@ func (c *Cluster) validateAPI(p *problems) {
 				"allow entry %s is entirely covered by block entry %s", text, by)
 		}
 	}
-	for _, file := range []struct{ name, path, other string }{{"tls_cert_file", c.API.TLSCertFile, c.API.TLSKeyFile}, {"tls_key_file", c.API.TLSKeyFile, c.API.TLSCertFile}} {
+	for _, file := range []struct{ name, path, other string }{
+		{"tls_cert_file", c.API.TLSCertFile, c.API.TLSKeyFile},
+		{"tls_key_file", c.API.TLSKeyFile, c.API.TLSCertFile},
+	} {
 		switch {
 		case file.path != "" && !path.IsAbs(file.path):
 			p.errorf("api."+file.name, `write an absolute path, such as "/etc/ssl/orders.pem"`,
@@ -130,7 +133,8 @@ func validateNetworks(p *problems, path string, list []string) {
 			p.errorf(indexPath(path, i), `write a network such as "10.0.0.0/8", or an address such as "10.0.0.5"; host names are not supported`,
 				"%q is neither a network nor an address", text)
 		case network != network.Masked():
-			p.errorf(indexPath(path, i), `write "`+network.Masked().String()+`" for the network, or "`+network.Addr().String()+`" for a single address`,
+			p.errorf(indexPath(path, i),
+				`write "`+network.Masked().String()+`" for the network, or "`+network.Addr().String()+`" for a single address`,
 				"%q has bits set to the right of the mask", text)
 		}
 	}

@@ -66,7 +66,9 @@ func IsSecretName(name string) bool {
 	if strings.HasSuffix(lower, "_file") || slices.ContainsFunc(aboutPasswords, hasPrefix) {
 		return false
 	}
-	for _, word := range []string{"password", "passwd", "passphrase", "secret", "token", "credential", "private_key", "access_key", "api_key", "apikey"} {
+	for _, word := range []string{
+		"password", "passwd", "passphrase", "secret", "token", "credential", "private_key", "access_key", "api_key", "apikey",
+	} {
 		if strings.Contains(lower, word) {
 			return true
 		}

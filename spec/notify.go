@@ -167,7 +167,10 @@ func (n Notify) validateEvents(p *problems, at string) {
 	if len(n.Events) == 0 {
 		p.errorf(at, "remove it to use the default events", "events is empty, so this receiver would never be notified")
 	}
-	known := []string{NotifyFailover, NotifySwitchover, NotifyQuorum, NotifySync, NotifyNode, NotifyBackup, NotifyArchive, NotifyDisk, NotifyHealth, NotifySource, NotifyAll}
+	known := []string{
+		NotifyFailover, NotifySwitchover, NotifyQuorum, NotifySync, NotifyNode, NotifyBackup, NotifyArchive,
+		NotifyDisk, NotifyHealth, NotifySource, NotifyAll,
+	}
 	for i, event := range n.Events {
 		if !slices.Contains(known, event) {
 			p.errorf(indexPath(at, i), "write one or more of "+quotedList(known), "unknown event type %q", event)

@@ -69,7 +69,8 @@ func (c *Cluster) validateSlots(p *problems) {
 			p.errorf(at+".plugin", `add database = "...", or remove plugin for a physical slot`,
 				"slot %q has a plugin and no database", s.Name)
 		case s.Logical() && c.versionUsable() && !c.SyncsSlots():
-			p.warnf(at, fmt.Sprintf("have its consumer take a new snapshot after each switchover and failover, or use PostgreSQL %d or later", SlotSyncVersion),
+			p.warnf(at, fmt.Sprintf("have its consumer take a new snapshot after each switchover and failover, "+
+				"or use PostgreSQL %d or later", SlotSyncVersion),
 				"PostgreSQL %d cannot preserve a logical slot across a failover: %q is recreated on the new "+
 					"primary, and its consumer misses any changes not yet received", c.Postgres.Version, s.Name)
 		}

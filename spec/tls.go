@@ -65,7 +65,8 @@ func (c *Cluster) validateTLS(p *problems) {
 				"ramd sets %s, because the postgres block has tls", name)
 			continue
 		}
-		p.warnf(at, "remove it so that ramd issues server certificates that the standbys verify, or set tls_ca_file to the CA of your own certificates",
+		p.warnf(at, "remove it so that ramd issues server certificates that the standbys verify, "+
+			"or set tls_ca_file to the CA of your own certificates",
 			"with %s, ramd does not manage TLS, and standbys do not verify the identity of the primary", name)
 	}
 }
@@ -87,7 +88,8 @@ func (c *Cluster) validateOwnCertificates(p *problems) {
 	for _, n := range c.Nodes {
 		for _, name := range []string{certificateParameter, keyParameter} {
 			if !n.Witness && spelledIn(n.Parameters, name) == "" && spelledIn(c.Postgres.Parameters, name) == "" {
-				p.errorf(at, "write "+name+" in the parameters of the postgres block, or of the node, or remove tls_ca_file so that ramd issues the certificates",
+				p.errorf(at, "write "+name+" in the parameters of the postgres block, or of the node, "+
+					"or remove tls_ca_file so that ramd issues the certificates",
 					"node %s has no %s, which is required with tls_ca_file", n.Name, name)
 			}
 		}

@@ -64,7 +64,8 @@ func (c *Cluster) validatePostgres(p *problems) {
 			"PostgreSQL %d is newer than the versions with which this ram was tested, %d to %d", postgres.Version, MinVersion, MaxVersion)
 	}
 	if postgres.BinDir != "" && !path.IsAbs(postgres.BinDir) {
-		p.errorf("postgres.bin_dir", `write an absolute path, such as "/usr/lib/postgresql/15/bin", or omit it if PostgreSQL is in its default location`,
+		p.errorf("postgres.bin_dir",
+			`write an absolute path, such as "/usr/lib/postgresql/15/bin", or omit it if PostgreSQL is in its default location`,
 			"bin_dir %q is not an absolute path", postgres.BinDir)
 	}
 	switch {

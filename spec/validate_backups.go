@@ -81,7 +81,8 @@ func urlHoldsSecret(u *url.URL) bool {
 	}
 	for key := range u.Query() {
 		lower := strings.ToLower(key)
-		if IsSecretName(lower) || slices.Contains([]string{"sig", "sas", "key", "accesskey", "access_id", "awsaccesskeyid", "x-amz-signature"}, lower) {
+		if IsSecretName(lower) ||
+			slices.Contains([]string{"sig", "sas", "key", "accesskey", "access_id", "awsaccesskeyid", "x-amz-signature"}, lower) {
 			return true
 		}
 	}
@@ -276,7 +277,8 @@ func (c *Cluster) validateExisting(p *problems, existing *Existing) {
 
 // validateSwitchoverTo checks the standby that is to be promoted during adoption.
 func (c *Cluster) validateSwitchoverTo(p *problems, name string) {
-	const at, detail = "bootstrap.existing.switchover_to", "name a standby that can become primary, or remove it: then the primary is restarted in place"
+	const at = "bootstrap.existing.switchover_to"
+	const detail = "name a standby that can become primary, or remove it: then the primary is restarted in place"
 	isPrimary := func(n Node) bool { return n.Name != name && !n.Witness }
 	switch to, found := c.Node(name); {
 	case !found:

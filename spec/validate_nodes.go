@@ -94,7 +94,8 @@ func (c *Cluster) validateVoters(p *problems, paths []string) {
 		p.warnf("node", c.AdviceForTwoVoters(),
 			"with two voters, the loss of either host stops writes, because a host failure is indistinguishable from a network partition")
 	case n%2 == 0:
-		p.warnf("node", fmt.Sprintf("add a node, or one with witness = true, which votes and holds no data; %d voters survive the loss of %d", n+1, n/2),
+		p.warnf("node", fmt.Sprintf("add a node, or one with witness = true, which votes and holds no data; "+
+			"%d voters survive the loss of %d", n+1, n/2),
 			"an even number of voters: a cluster with %d voters survives the loss of %d, just like one with %d", n, (n-1)/2, n-1)
 	}
 }

@@ -156,7 +156,8 @@ func (b *block) close() {
 
 func (b *block) unknownAttribute(attr *hclsyntax.Attribute) (meant string) {
 	if spec.IsSecretName(attr.Name) || nearest(attr.Name, []string{"password", "secret", "token"}) != "" {
-		b.r.secretAt(attr.NameRange, "remove it, since a spec must not contain secrets; ramd generates the secrets that it needs, and others are read from files (..._file) or with env()",
+		b.r.secretAt(attr.NameRange, "remove it, since a spec must not contain secrets; "+
+			"ramd generates the secrets that it needs, and others are read from files (..._file) or with env()",
 			"%s has no attribute %q", b.what, attr.Name)
 		return ""
 	}

@@ -59,7 +59,9 @@ func elementRange(expr hclsyntax.Expression, i int) hcl.Range {
 }
 
 // table reads a map of strings, numbers or booleans. It calls check for each element, and converts it with asText.
-func (b *block) table(name string, into *map[string]string, hint string, asText func(cty.Value) string, check func(path string, at hcl.Range, key string, v cty.Value)) {
+func (b *block) table(name string, into *map[string]string, hint string, asText func(cty.Value) string,
+	check func(path string, at hcl.Range, key string, v cty.Value),
+) {
 	v, attr, ok := b.value(name)
 	if !ok {
 		return

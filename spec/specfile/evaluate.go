@@ -22,8 +22,10 @@ const (
 var ErrTooExpensive = errors.New("the spec's expressions cannot be evaluated")
 
 var (
-	errTooSlow = fmt.Errorf("%w: they take more than %s; simplify its functions, for expressions and local values", ErrTooExpensive, maxDuration)
-	errTooBig  = fmt.Errorf("%w: they take more than %d MB of memory; simplify its functions, for expressions and local values", ErrTooExpensive, maxMemory>>20)
+	errTooSlow = fmt.Errorf("%w: they take more than %s; simplify its functions, for expressions and local values",
+		ErrTooExpensive, maxDuration)
+	errTooBig = fmt.Errorf("%w: they take more than %d MB of memory; simplify its functions, for expressions and local values",
+		ErrTooExpensive, maxMemory>>20)
 )
 
 // Evaluate is [hclspec.Evaluate] with resource limits. It returns ctx.Err() if ctx is done, and ErrTooExpensive if the
