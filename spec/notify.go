@@ -20,7 +20,7 @@ type Notify struct {
 	//
 	// Default: none
 	URL string `json:"url,omitempty"`
-	// URLFile is the absolute path of a file that contains the webhook URL. It must exist on every voter and be
+	// URLFile is the absolute path of a file that contains the webhook's address. It must exist on every voter and be
 	// readable only by root.
 	//
 	// Default: none

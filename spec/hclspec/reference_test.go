@@ -183,8 +183,8 @@ func typeName(t reflect.Type) string {
 		return "size"
 	}
 	return map[reflect.Kind]string{
-		reflect.Bool: "`true` or `false`", reflect.Int: "number", reflect.String: "text",
-		reflect.Slice: "list of texts", reflect.Map: "map",
+		reflect.Bool: "`true` or `false`", reflect.Int: "number", reflect.String: "string",
+		reflect.Slice: "list of strings", reflect.Map: "map",
 	}[t.Kind()]
 }
 
