@@ -81,7 +81,7 @@ func (ts Tokens) Holder(secret string, now time.Time) (Holder, error) {
 		case previous && !now.Before(t.PreviousUntil):
 			return none, fmt.Errorf("token %s was replaced at %s, and the old one is no longer valid: use the new one", t.Name, stamp(t.IssuedAt))
 		case current && t.Expired(now):
-			return none, fmt.Errorf("token %s has expired at %s: an admin makes a new one with ramctrl token rotate %[1]s", t.Name, stamp(t.Expires))
+			return none, fmt.Errorf("token %s expired at %s: an admin can renew it with ramctrl token rotate %[1]s", t.Name, stamp(t.Expires))
 		}
 		return Holder{Token: t.Name, Role: t.Role}, nil
 	}
@@ -135,7 +135,7 @@ type Rotate struct {
 // Errors of Tokens.Changed.
 var (
 	ErrNoToken = errors.New("there is no token with this name")
-	ErrTaken   = errors.New("there is a token with this name already")
+	ErrTaken   = errors.New("a token with this name already exists")
 	ErrInvalid = errors.New("invalid token")
 )
 
@@ -181,15 +181,15 @@ func (ts Tokens) created(c Create, at time.Time, by string) (Tokens, error) {
 	}
 	switch {
 	case !validName(c.Name):
-		return ts, fmt.Errorf("%w: the name %q cannot be used: write up to %d letters, digits and . - _ @, beginning with a letter or digit", ErrInvalid, c.Name, maxName)
+		return ts, fmt.Errorf("%w: the name %q is not allowed: use up to %d letters, digits and . - _ @, beginning with a letter or digit", ErrInvalid, c.Name, maxName)
 	case !slices.Contains(Roles(), c.Role):
-		return ts, fmt.Errorf("%w: there is no role %q: write viewer, operator or admin", ErrInvalid, c.Role)
+		return ts, fmt.Errorf("%w: there is no role %q: use viewer, operator or admin", ErrInvalid, c.Role)
 	case c.ValidFor < 0 || c.Secret.Hash == "":
-		return ts, fmt.Errorf("%w: it needs a secret, and a time that is not over", ErrInvalid)
+		return ts, fmt.Errorf("%w: a secret is required, and the duration must not be negative", ErrInvalid)
 	case ts.Find(c.Name) >= 0:
 		return ts, fmt.Errorf("%w: %s. Use another name, or replace its secret with ramctrl token rotate %[2]s", ErrTaken, c.Name)
 	case valid >= maxTokens:
-		return ts, fmt.Errorf("%w: a cluster has at most %d tokens: revoke those that nobody uses", ErrInvalid, maxTokens)
+		return ts, fmt.Errorf("%w: a cluster has at most %d tokens: revoke unused ones", ErrInvalid, maxTokens)
 	}
 	t := Token{Name: c.Name, Role: c.Role, Secret: c.Secret, CreatedAt: at, CreatedBy: by, IssuedAt: at}
 	if c.ValidFor > 0 {
@@ -204,7 +204,7 @@ func (ts Tokens) rotated(c Rotate, at time.Time) (Tokens, error) {
 	case i < 0:
 		return ts, fmt.Errorf("%w: %q", ErrNoToken, c.Name)
 	case c.KeepOld < 0 || c.Secret.Hash == "":
-		return ts, fmt.Errorf("%w: it needs a secret, and a time that is not over", ErrInvalid)
+		return ts, fmt.Errorf("%w: a secret is required, and the duration must not be negative", ErrInvalid)
 	}
 	next := slices.Clone(ts)
 	t := &next[i]

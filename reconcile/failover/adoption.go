@@ -24,7 +24,7 @@ func succeedAdopted(rec *state.Record, obs state.Observed) NextAction {
 	primary := rec.Primary
 	if assigned := rec.Assignments[primary]; assigned.MakesWay() && rec.SystemID != 0 {
 		if view := obs.Nodes[primary]; awaitingFirstReport(rec, obs, primary) || view.Reachable && view.Report.Serial != assigned.Serial {
-			return NextAction{WaitingFor: fmt.Sprintf("ramd on %s has yet to say whether PostgreSQL has stopped", primary)}
+			return NextAction{WaitingFor: fmt.Sprintf("ramd on node %s has yet to report whether PostgreSQL has stopped", primary)}
 		}
 	}
 	if !HasMadeWay(rec, obs) {
@@ -33,14 +33,14 @@ func succeedAdopted(rec *state.Record, obs state.Observed) NextAction {
 	stopped := obs.Nodes[primary].Report.Data
 	successor := rec.Assignments[primary].Adoption.SwitchoverTo
 	if awaitingFirstReport(rec, obs, successor) {
-		return NextAction{WaitingFor: fmt.Sprintf("ramd on %s has yet to report to this leader", successor)}
+		return NextAction{WaitingFor: fmt.Sprintf("ramd on node %s has yet to report to this leader", successor)}
 	}
 	if view := obs.Nodes[successor]; stopped.ControlState != "shut down" || !view.Running() || !view.Report.Server.Recovery {
 		return NextAction{}
 	}
 	next := begin(rec, state.Failover{
 		Kind: state.KindSwitchover, OldPrimary: rec.Primary, Target: successor,
-		Reason: fmt.Sprintf("the spec says that %s becomes the primary when the cluster is taken over", successor),
+		Reason: fmt.Sprintf("the spec makes node %s the primary when the cluster is adopted", successor),
 	})
 	for i := range next.Assignments {
 		if a := &next.Assignments[i]; a.Node != rec.Primary {

@@ -17,33 +17,33 @@ func (c *chooser) chooseByLease() {
 	strict := c.in.Mode == spec.ModeQuorum && c.in.WhenShort != spec.WhenShortDegrade && !c.in.AcceptLoss
 	switch {
 	case !c.oldPrimaryIsFenced():
-		c.wait("the lease of %s must expire, or its PostgreSQL must be confirmed stopped", old.Node)
+		c.wait("the lease of node %s must expire, or its PostgreSQL must be confirmed stopped", old.Node)
 	case mayCommit != "" && !c.in.AcceptLoss && c.expectsPromises():
 		c.wait("%s", mayCommit)
 	case mayCommit != "" && !c.in.AcceptLoss:
-		c.wait("%s; PostgreSQL on %s may run without a lease; start a missing node or %[2]s, or accept data loss (ramctrl failover --accept-data-loss)", mayCommit, old.Node)
+		c.wait("%s; PostgreSQL on node %s may run without a lease; start a missing node or node %[2]s, or accept data loss (ramctrl failover --accept-data-loss)", mayCommit, old.Node)
 	case strict && c.awaitsSuccessor():
-		c.wait("the standbys that answer must disconnect from %s first", old.Node)
+		c.wait("the reachable standbys must disconnect from node %s first", old.Node)
 	case strict && len(c.promised) > 0 && c.in.HasShutdownCheckpoint(c.promised[0]):
-		c.choose(c.promised[0].Node, fmt.Sprintf("it has all WAL that %s wrote before its clean shutdown", old.Node))
+		c.choose(c.promised[0].Node, fmt.Sprintf("it has all WAL that node %s wrote before its clean shutdown", old.Node))
 	case strict && len(c.promised) > 0 && c.hasAllOfUnpromoted(c.promised[0]):
-		c.choose(c.promised[0].Node, fmt.Sprintf("nothing was written since %s was chosen, because it was never promoted", old.Node))
+		c.choose(c.promised[0].Node, fmt.Sprintf("nothing was written since node %s was chosen, because it was never promoted", old.Node))
 	case strict && c.canRestartOldPrimary():
-		c.choose(old.Node, "synchronous replication was not in force, so only this node is sure to have every acknowledged write")
+		c.choose(old.Node, "synchronous replication was not active, so only this node is sure to have every acknowledged write")
 	case strict:
-		c.wait("synchronous replication was not in force, so only %[1]s is sure to have every acknowledged write; start %[1]s, or accept data loss (ramctrl failover --accept-data-loss)", old.Node)
+		c.wait("synchronous replication was not active, so only node %[1]s is sure to have every acknowledged write; start node %[1]s, or accept data loss (ramctrl failover --accept-data-loss)", old.Node)
 	case c.expectsPromises():
-		c.wait("the standbys that answer must disconnect from %s first", old.Node)
+		c.wait("the reachable standbys must disconnect from node %s first", old.Node)
 	case len(c.promised) == 0 || !c.promised[0].CanBeChosen():
-		c.restartOldOrPromoteFormer("no standby can take over")
+		c.restartOldOrPromoteFormer("no standby can be promoted")
 	case c.in.Kind == state.KindSwitchover && c.canRestartOldPrimary() && c.mayLackLastWAL(c.promised[0]):
-		c.choose(old.Node, fmt.Sprintf("a switchover must lose nothing, and %s, the standby with the most WAL, may lack the last writes", c.promised[0].Node))
+		c.choose(old.Node, fmt.Sprintf("a switchover must lose nothing, and node %s, the standby with the most WAL, may lack the last writes", c.promised[0].Node))
 	case !c.in.AcceptLoss && c.exceedsMaxLag(c.promised[0]) != "":
 		c.restartOldOrAskForLoss(c.exceedsMaxLag(c.promised[0]))
 	case c.canRestartOldPrimary() && !old.RestartedBefore && c.in.Kind == state.KindFailover && c.in.Target == "" && c.lag(c.promised[0]) > 0:
 		c.choose(old.Node, "it has every acknowledged write and can be restarted")
 	default:
-		c.chooseDespiteLoss("synchronous replication was not in force")
+		c.chooseDespiteLoss("synchronous replication was not active")
 	}
 }
 
@@ -95,9 +95,9 @@ func (c *chooser) lag(n state.Candidate) pg.Bytes {
 func (c *chooser) exceedsMaxLag(n state.Candidate) string {
 	switch {
 	case c.in.OldPrimary.LSN == 0:
-		return fmt.Sprintf("the last WAL position of %s is unknown, so the lag cannot be compared with max_lag", c.in.OldPrimary.Node)
+		return fmt.Sprintf("the last WAL position of node %s is unknown, so the lag cannot be compared with max_lag", c.in.OldPrimary.Node)
 	case c.lag(n) > c.in.MaxLag:
-		return fmt.Sprintf("%s, the standby with the most WAL, is %s behind, more than max_lag (%s)", n.Node, c.lag(n).Human(), c.in.MaxLag.Human())
+		return fmt.Sprintf("node %s, the standby with the most WAL, is %s behind, more than max_lag (%s)", n.Node, c.lag(n).Human(), c.in.MaxLag.Human())
 	}
 	return ""
 }
@@ -108,24 +108,24 @@ func (c *chooser) chooseDespiteLoss(circumstance string) {
 	switch {
 	case len(c.promised) > 0 && c.promised[0].CanBeChosen():
 	case c.intactFormerPrimary() != "":
-		c.restartOldOrPromoteFormer("no standby can take over")
+		c.restartOldOrPromoteFormer("no standby can be promoted")
 		return
 	default:
-		c.wait("no standby can take over; start one, or %s", c.in.OldPrimary.Node)
+		c.wait("no standby can be promoted; start a standby or node %s", c.in.OldPrimary.Node)
 		return
 	}
 	chosen, reason := c.promised[0], mostWAL+"; "+circumstance
 	if target, ready := c.promisedTarget(); c.in.AcceptLoss && ready && chosen.Node != c.in.Target {
-		chosen, reason = target, "an operator asked for it"
+		chosen, reason = target, "requested by an operator"
 	}
 	c.choose(chosen.Node, reason)
 	switch old, lag := c.in.OldPrimary, c.lag(chosen); {
 	case old.LSN == 0:
-		c.decision.PossibleLoss = fmt.Sprintf("all writes that %s has not received", chosen.Node)
+		c.decision.PossibleLoss = fmt.Sprintf("all writes that node %s has not received", chosen.Node)
 	case old.ShutDownCleanly && lag == 0:
 	case lag == 0:
 		c.decision.PossibleLoss = fmt.Sprintf("any writes after %s", chosen.LSN)
 	default:
-		c.decision.PossibleLoss = fmt.Sprintf("at least the last %s of WAL that %s wrote", lag.Human(), old.Node)
+		c.decision.PossibleLoss = fmt.Sprintf("at least the last %s of WAL that node %s wrote", lag.Human(), old.Node)
 	}
 }

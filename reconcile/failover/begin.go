@@ -19,7 +19,7 @@ func BeginRequested(rec *state.Record, kind state.FailoverKind, target string, a
 	if rec.Failover == nil {
 		return begin(rec, state.Failover{
 			Kind: kind, OldPrimary: rec.Primary, Target: target, AcceptLoss: acceptLoss,
-			StoppingOldPrimary: kind == state.KindSwitchover, Reason: "an operator asked for it",
+			StoppingOldPrimary: kind == state.KindSwitchover, Reason: "requested by an operator",
 		})
 	}
 	f := *rec.Failover
@@ -77,7 +77,7 @@ func awaitShutdown(rec *state.Record, obs state.Observed) NextAction {
 	stopped := old.Dead || old.ShutDownCleanly
 	unreachable := obs.Primary.SinceContact > rec.Spec.Failover.Detect.Std() && obs.Primary.ProbesFailed
 	if !stopped && !unreachable && obs.Primary.FailoverFor < shutdownTimeout {
-		return NextAction{WaitingFor: fmt.Sprintf("%s is shutting down", f.OldPrimary), ProbePrimary: shouldProbe(rec, obs)}
+		return NextAction{WaitingFor: fmt.Sprintf("node %s is shutting down", f.OldPrimary), ProbePrimary: shouldProbe(rec, obs)}
 	}
 	f.StoppingOldPrimary = false
 	list := detachAssignments(rec, rec.Term, f)

@@ -30,19 +30,19 @@ func crashFailure(rec *state.Record, obs state.Observed) string {
 		return ""
 	}
 	if server.Crashes >= crashLoop {
-		return fmt.Sprintf("PostgreSQL on %s has crashed %d times in a row", name, server.Crashes)
+		return fmt.Sprintf("PostgreSQL on node %s has crashed %d times in a row", name, server.Crashes)
 	}
 	timeout := lossyRecoveryTimeout
 	if syncQuorumInForce(rec.Sync.All()) {
 		if !recoveryIsFaster(rec, obs) {
-			return fmt.Sprintf("a process of PostgreSQL on %s has crashed", name)
+			return fmt.Sprintf("a PostgreSQL process on node %s has crashed", name)
 		}
 		timeout = rec.Spec.Failover.Lease.Std()
 	}
 	if server.CrashRecoveryFor < timeout {
 		return ""
 	}
-	return fmt.Sprintf("PostgreSQL on %s has been in crash recovery for more than %s", name, timeout)
+	return fmt.Sprintf("PostgreSQL on node %s has been in crash recovery for more than %s", name, timeout)
 }
 
 // recoveryIsFaster reports whether the primary has less WAL to replay than every standby that could take over. Crash

@@ -56,7 +56,7 @@ func Decide(rec *state.Record, obs state.Observed) NextAction {
 		return NextAction{WaitingFor: decision.Reason, RevokeLeases: !in.OldPrimary.Dead && !in.OldPrimary.ShutDownCleanly}
 	}
 	if late := latePromise(rec, obs, in, decision.Chosen); late != "" {
-		return NextAction{WaitingFor: late + " is about to disconnect from the old primary"}
+		return NextAction{WaitingFor: "node " + late + " is about to disconnect from the old primary"}
 	}
 	return NextAction{Complete: complete(rec, obs, in, decision)}
 }
@@ -161,7 +161,7 @@ func whyNoSuccessor(rec *state.Record, obs state.Observed) string {
 		found = found || candidate.CanBeChosen() && n.Name != rec.Primary
 	}
 	if !found {
-		return "no standby can take over"
+		return "no standby can be promoted"
 	}
 	c := newChooser(in)
 	best := c.promised[0]
@@ -174,7 +174,7 @@ func whyNoSuccessor(rec *state.Record, obs state.Observed) string {
 			return "to lose no acknowledged write, " + missing
 		}
 	case strict:
-		return "synchronous replication is not in force, so only this node has every acknowledged write"
+		return "synchronous replication is not active, so only this node has every acknowledged write"
 	case c.exceedsMaxLag(best) != "":
 		return c.exceedsMaxLag(best) + "; to accept data loss: ramctrl failover --accept-data-loss"
 	}

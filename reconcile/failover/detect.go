@@ -47,31 +47,31 @@ func detectFailure(rec *state.Record, obs state.Observed) (reason string, dead b
 	crash := crashFailure(rec, obs)
 	switch {
 	case restarting && r.Activity.For >= limits.RestartLimit():
-		return fmt.Sprintf("the planned restart of PostgreSQL on %s has exceeded failover.restart_timeout (%s)", name, limits.RestartLimit()), false
+		return fmt.Sprintf("the planned restart of PostgreSQL on node %s has exceeded failover.restart_timeout (%s)", name, limits.RestartLimit()), false
 	case idle && stopped && r.Data.State == pg.DirAbsent:
-		return fmt.Sprintf("the data directory of %s is gone", name), true
+		return fmt.Sprintf("the data directory of node %s is gone", name), true
 	case idle && stopped && unreadable:
-		return fmt.Sprintf("PostgreSQL on %s has stopped, and its data directory cannot be read", name), true
+		return fmt.Sprintf("PostgreSQL on node %s has stopped, and its data directory cannot be read", name), true
 	case upToDate && r.UnknownFor >= limits.Lease.Std():
-		return fmt.Sprintf("the state of PostgreSQL on %s has been unknown for %s", name, limits.Lease), false
+		return fmt.Sprintf("the state of PostgreSQL on node %s has been unknown for %s", name, limits.Lease), false
 	case idle && (stopped || r.Server.KillingOrphans) && !assigned.MayStart(r.UsedStartPermit):
-		return fmt.Sprintf("PostgreSQL on %s has stopped", name), true
+		return fmt.Sprintf("PostgreSQL on node %s has stopped", name), true
 	case upToDate && crash != "":
 		return crash, false
 	case upToDate && !restarting && r.UnresponsiveFor >= limits.Lease.Std():
-		return fmt.Sprintf("PostgreSQL on %s has not answered for %s", name, limits.Lease), false
+		return fmt.Sprintf("PostgreSQL on node %s has not responded for %s", name, limits.Lease), false
 	case starting && r.Activity.For >= limits.Lease.Std() && syncQuorumInForce(rec.Sync.All()) && !restartedInTerm(rec, rec.Term):
-		return fmt.Sprintf("PostgreSQL on %s has been starting for more than %s", name, limits.Lease), false
+		return fmt.Sprintf("PostgreSQL on node %s has been starting for more than %s", name, limits.Lease), false
 	case idle && stopped && startFailed:
-		return fmt.Sprintf("PostgreSQL on %s cannot be started: %s", name, r.Problem.Text), true
+		return fmt.Sprintf("PostgreSQL on node %s cannot be started: %s", name, r.Problem.Text), true
 	case (promotionNotStarted(rec, obs, name) || unreadable && r.Server.Recovery) && startFailed:
-		return fmt.Sprintf("PostgreSQL on %s cannot be promoted: %s", name, r.Problem.Text), false
+		return fmt.Sprintf("PostgreSQL on node %s cannot be promoted: %s", name, r.Problem.Text), false
 	case cannotBePromoted(rec, obs):
-		return fmt.Sprintf("PostgreSQL on %s cannot replay the WAL for which it was chosen", name), false
+		return fmt.Sprintf("PostgreSQL on node %s cannot replay the WAL for which it was chosen", name), false
 	case obs.Primary.SinceContact > limits.Detect.Std() && obs.Primary.ProbesFailed:
-		return fmt.Sprintf("no heartbeat from %s for more than %s, and no other node can reach its PostgreSQL", name, limits.Detect), false
+		return fmt.Sprintf("no heartbeat from node %s for more than %s, and no other node can reach its PostgreSQL", name, limits.Detect), false
 	case obs.Primary.SinceContact > limits.Lease.Std() && !view.Reachable && promotionUnseen(rec, obs):
-		return fmt.Sprintf("no heartbeat from %s since it was chosen, and its PostgreSQL has not been promoted", name), false
+		return fmt.Sprintf("no heartbeat from node %s since it was chosen, and its PostgreSQL has not been promoted", name), false
 	}
 	return "", false
 }

@@ -31,9 +31,9 @@ func (c *chooser) whyCandidate(n state.Candidate) string {
 	case n.Node == c.decision.PromoteDiverged, n.Node == c.decision.AwaitReplay:
 		return c.decision.Reason
 	case n.PromotedByHand:
-		return "it was promoted by hand, and goes on with its writes only when an operator names it and accepts data loss"
+		return "it was promoted manually, and is chosen only if an operator names it and accepts data loss"
 	case n.NeedsRewind:
-		return "it is a former primary and must be rewound first"
+		return "it is a previous primary and must be rewound first"
 	case n.Priority == 0:
 		return n.WhyNeverChosen() + ", so it is never promoted"
 	case !n.Promised && n.NotPromisedReason != "":
@@ -55,7 +55,7 @@ func (c *chooser) whyOldPrimary() string {
 	case c.canRestartOldPrimary() && c.decision.Chosen == "":
 		return "it was the primary; it has stopped and can be restarted"
 	case c.canRestartOldPrimary():
-		return fmt.Sprintf("it was the primary; %s takes over", c.decision.Chosen)
+		return fmt.Sprintf("it was the primary; node %s replaces it", c.decision.Chosen)
 	case c.in.OldPrimary.Dead:
 		return "it was the primary; its data directory is not usable"
 	case c.in.OldPrimary.ShutDownCleanly && c.decision.Chosen != "": // some of its processes may still send WAL
@@ -73,25 +73,25 @@ func (c *chooser) whyNotChosen(n state.Candidate) string {
 	chosen := c.promised[i]
 	switch {
 	case n.Timeline != chosen.Timeline:
-		return fmt.Sprintf("it is on timeline %d, %s is on %d", n.Timeline, chosen.Node, chosen.Timeline)
+		return fmt.Sprintf("it is on timeline %d, node %s is on %d", n.Timeline, chosen.Node, chosen.Timeline)
 	case n.LSN != chosen.LSN:
-		return fmt.Sprintf("its WAL ends at %s, that of %s at %s", n.LSN, chosen.Node, chosen.LSN)
+		return fmt.Sprintf("its WAL ends at %s, that of node %s at %s", n.LSN, chosen.Node, chosen.LSN)
 	case chosen.Node == c.in.Target:
-		return fmt.Sprintf("an operator asked for %s", chosen.Node)
+		return fmt.Sprintf("an operator requested node %s", chosen.Node)
 	case n.Node == c.in.OldPrimary.Node:
-		return fmt.Sprintf("it was chosen last time but was not promoted, and %s has as much WAL", chosen.Node)
+		return fmt.Sprintf("it was chosen last time but was not promoted, and node %s has as much WAL", chosen.Node)
 	case n.CertificateRefused && !chosen.CertificateRefused:
 		return "other nodes do not accept its certificate"
 	case n.StorageFault != "" && chosen.StorageFault == "":
 		return n.StorageFault
 	case n.ShortOfSpace && !chosen.ShortOfSpace:
-		return "a disk of it is almost full"
+		return "one of its disks is almost full"
 	case c.backlog(n) > c.backlog(chosen):
-		return fmt.Sprintf("it has as much WAL as %s, but has yet to replay %s of it", chosen.Node, n.Unreplayed.Human())
+		return fmt.Sprintf("it has as much WAL as node %s, but has yet to replay %s of it", chosen.Node, n.Unreplayed.Human())
 	case n.Priority != chosen.Priority:
-		return fmt.Sprintf("its priority is %d, that of %s is %d", n.Priority, chosen.Node, chosen.Priority)
+		return fmt.Sprintf("its priority is %d, that of node %s is %d", n.Priority, chosen.Node, chosen.Priority)
 	case n.SuspectedFault != "" && chosen.SuspectedFault == "":
 		return n.SuspectedFault
 	}
-	return fmt.Sprintf("it has as much WAL as %s, which comes first by zone or name", chosen.Node)
+	return fmt.Sprintf("it has as much WAL as node %s, which comes first by zone or name", chosen.Node)
 }

@@ -20,7 +20,7 @@ func (c *chooser) restartOldOrAskForLoss(problem string) {
 		c.choose(c.in.OldPrimary.Node, problem)
 		return
 	}
-	c.wait("%s; start %s, or accept data loss (ramctrl failover --accept-data-loss)", problem, c.in.OldPrimary.Node)
+	c.wait("%s; start node %s, or accept data loss (ramctrl failover --accept-data-loss)", problem, c.in.OldPrimary.Node)
 }
 
 // restartOldOrPromoteFormer restarts the old primary, if possible. Otherwise an earlier primary
@@ -32,18 +32,18 @@ func (c *chooser) restartOldOrPromoteFormer(problem string) {
 	case c.canRestartOldPrimary():
 		c.choose(old, problem)
 	case former == "":
-		c.wait("%s; start %s, or give another node a priority above 0", problem, old)
+		c.wait("%s; start node %s, or give another node a priority above 0", problem, old)
 	case c.expectsPromises():
-		c.wait("the nodes that answer must disconnect from the old primary first; %s", problem)
+		c.wait("the reachable nodes must disconnect from the old primary first; %s", problem)
 	case c.in.AcceptLoss && c.in.Target == former:
 		c.decision.PromoteDiverged = former
-		c.decision.Reason = fmt.Sprintf("%s: node %s, a former primary, continues with its own data", problem, former)
+		c.decision.Reason = fmt.Sprintf("%s: node %s, a previous primary, continues with its own data", problem, former)
 	default:
-		better := "start " + old
+		better := "start node " + old
 		if i := slices.IndexFunc(c.promised, func(n state.Candidate) bool { return !n.NeedsRewind && !n.Removed }); i >= 0 {
-			better = fmt.Sprintf("%s, give %s a priority above 0", better, c.promised[i].Node)
+			better = fmt.Sprintf("%s, give node %s a priority above 0", better, c.promised[i].Node)
 		}
-		c.wait("%s; %s, or lose everything that was written since %[3]s was the primary (ramctrl failover --accept-data-loss --to %[3]s)", problem, better, former)
+		c.wait("%s; %s, or lose everything that was written since node %[3]s was the primary (ramctrl failover --accept-data-loss --to %[3]s)", problem, better, former)
 	}
 }
 
@@ -61,12 +61,12 @@ func (c *chooser) continuePromotedByHand() {
 	old, target := c.in.OldPrimary.Node, c.in.Target
 	switch {
 	case !c.oldPrimaryIsFenced():
-		c.wait("the lease of %s must expire, or its PostgreSQL must be confirmed stopped", old)
+		c.wait("the lease of node %s must expire, or its PostgreSQL must be confirmed stopped", old)
 	case c.expectsPromises():
-		c.wait("the standbys that answer must disconnect from %s first", old)
+		c.wait("the reachable standbys must disconnect from node %s first", old)
 	default:
 		c.decision.PromoteDiverged = target
-		c.decision.Reason = fmt.Sprintf("an operator wants to go on with what was written to %s since it was promoted by hand", target)
+		c.decision.Reason = fmt.Sprintf("an operator chose to keep the writes made on node %s since it was promoted manually", target)
 	}
 }
 

@@ -22,7 +22,7 @@ func leaveFullDisk(rec *state.Record, obs state.Observed) *state.BeginFailover {
 	}
 	return begin(rec, state.Failover{
 		Kind: state.KindSwitchover, OldPrimary: rec.Primary, StoppingOldPrimary: true,
-		Reason: fmt.Sprintf("node %s has only %s, and %s has room", rec.Primary, disk, next.To),
+		Reason: fmt.Sprintf("node %s has only %s, and node %s has enough space", rec.Primary, disk, next.To),
 	})
 }
 
@@ -58,9 +58,9 @@ func (c *chooser) whyAwaitBetterStorage() string {
 		switch {
 		case !n.CanBeChosen() || !n.Reachable || n.Promised || n.StorageFault != "":
 		case best.StorageFault != "":
-			return fmt.Sprintf("node %s, which has no storage fault, must first receive all WAL that %s has", n.Node, best.Node)
+			return fmt.Sprintf("node %s, which has no storage fault, must first receive all WAL that node %s has", n.Node, best.Node)
 		case best.ShortOfSpace && !n.ShortOfSpace:
-			return fmt.Sprintf("node %s, which has disk space, must first receive all WAL that %s has", n.Node, best.Node)
+			return fmt.Sprintf("node %s, which has disk space, must first receive all WAL that node %s has", n.Node, best.Node)
 		}
 	}
 	return ""

@@ -63,15 +63,15 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 	case unheard:
 		c.NotPromisedReason = "it has not reported to this leader yet"
 	case !view.Reachable:
-		c.NotPromisedReason = "its ramd does not answer"
+		c.NotPromisedReason = "its ramd does not respond"
 	case rec.PredatesRestore(r.Data):
 		c.NotPromisedReason = state.DataPredateRestore
 	case isPutThere(r):
-		c.NotPromisedReason = "somebody has put a copy of the data there that it has not used yet"
+		c.NotPromisedReason = "it has a pre-seeded data directory that it has not used yet"
 	case !usable:
 		c.NotPromisedReason = "it has no usable data directory"
 	case r.Server.State == pg.ServerRunning && !r.Server.Recovery:
-		c.NotPromisedReason = "its PostgreSQL does not run as a standby"
+		c.NotPromisedReason = "its PostgreSQL is not running as a standby"
 	case r.Problem != nil:
 		c.NotPromisedReason = r.Problem.Text
 	case r.Server.State != pg.ServerRunning:

@@ -88,20 +88,20 @@ const maxUnknownDatabases = 3
 func LostByRestart(found pg.PrimaryOnly) []NotSurviving {
 	var lost []NotSurviving
 	if found.Problem != "" {
-		lost = append(lost, NotSurviving{Kind: NotKnown, Text: "not known: " + found.Problem})
+		lost = append(lost, NotSurviving{Kind: NotKnown, Text: "unknown: " + found.Problem})
 	}
 	unknown := slices.DeleteFunc(slices.Clone(found.Databases), func(d pg.PrimaryOnlyObjects) bool { return d.Problem == "" })
 	if len(unknown) > maxUnknownDatabases {
 		lost = append(lost, NotSurviving{
 			Kind: NotKnown, Count: len(unknown),
-			Text: fmt.Sprintf("not known for %d databases, such as %s: %s", len(unknown), unknown[0].Database, unknown[0].Problem),
+			Text: fmt.Sprintf("unknown for %d databases, such as %s: %s", len(unknown), unknown[0].Database, unknown[0].Problem),
 		})
 	}
 	for _, d := range found.Databases {
 		if d.Problem != "" && len(unknown) <= maxUnknownDatabases {
 			lost = append(lost, NotSurviving{
 				Kind: NotKnown, Database: d.Database,
-				Text: fmt.Sprintf("not known for database %s: %s", d.Database, d.Problem),
+				Text: fmt.Sprintf("unknown for database %s: %s", d.Database, d.Problem),
 			})
 		}
 		if n := d.TemporaryObjects; n > 0 {

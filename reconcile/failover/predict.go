@@ -24,11 +24,11 @@ func (p *previewer) predict() {
 	switch former := decision.PromoteDiverged; {
 	case former != "":
 		p.To = former
-		p.Loss = &Loss{Unknown: true, Text: fmt.Sprintf("everything that was written since %s was the primary: no node that answers has it", former)}
+		p.Loss = &Loss{Unknown: true, Text: fmt.Sprintf("everything that was written since node %s was the primary: no reachable node has it", former)}
 		if p.obs.Nodes[former].Report.PromotedByHand != nil {
-			p.Loss.Text = fmt.Sprintf("everything that was written to %s since %s was promoted by hand", p.Primary, former)
+			p.Loss.Text = fmt.Sprintf("everything that was written to node %s since node %s was promoted manually", p.Primary, former)
 		}
-		p.Clients = fmt.Sprintf("writes fail or wait now, and continue when %s accepts them", former)
+		p.Clients = fmt.Sprintf("writes fail or wait now, and continue when node %s accepts them", former)
 		p.checkOldPrimary(in)
 		return
 	case chosen == "":
@@ -39,20 +39,20 @@ func (p *previewer) predict() {
 		p.Refusals.Add(state.CodeNoCandidate, "node %s would become the primary again: %s; see ramctrl status, and try again when this is resolved", chosen, whyOldPrimaryAgain(in, decision))
 		return
 	case p.target != "" && chosen != p.target:
-		p.warn("node %s would be chosen instead of %s: %s", chosen, p.target, noteOf(decision, p.target))
+		p.warn("node %s would be chosen instead of node %s: %s", chosen, p.target, noteOf(decision, p.target))
 	}
 	p.Loss = p.possibleLoss(in, decision)
 	p.checkOldPrimary(in)
 	if p.acceptLoss && p.Loss == nil {
-		p.warn("--accept-data-loss is not needed: as things are now, no data would be lost without it either")
+		p.warn("--accept-data-loss is not needed: no data would be lost in the current state")
 	}
 	p.checkChosen(chosen)
-	p.Clients = fmt.Sprintf("sessions on %s end, and writes fail or wait until %s accepts them", p.Primary, chosen)
+	p.Clients = fmt.Sprintf("sessions on node %s are closed, and writes fail or wait until node %s accepts them", p.Primary, chosen)
 	if notice := pooling.ClientsNotice(p.rec.Spec); notice != "" && p.Kind == state.KindSwitchover {
 		p.Clients = fmt.Sprintf("%s; other %s", notice, p.Clients)
 	}
 	if p.InProgress {
-		p.Clients = fmt.Sprintf("writes fail or wait now, and continue when %s accepts them", chosen)
+		p.Clients = fmt.Sprintf("writes fail or wait now, and continue when node %s accepts them", chosen)
 	}
 }
 
@@ -168,23 +168,23 @@ func (p *previewer) possibleLoss(in state.FailoverInput, decision state.Decision
 	}
 	if enoughPromises(in) {
 		missing := chosen.LSN.Behind(furthest.LSN)
-		return &Loss{Bytes: int64(missing), AtMost: true, Text: fmt.Sprintf("at most %s of WAL, which %s has and %s lacks", missing.Human(), furthest.Node, chosen.Node)}
+		return &Loss{Bytes: int64(missing), AtMost: true, Text: fmt.Sprintf("at most %s of WAL, which node %s has and node %s lacks", missing.Human(), furthest.Node, chosen.Node)}
 	}
 	missing := chosen.LSN.Behind(max(in.OldPrimary.LSN, furthest.LSN))
 	loss := &Loss{Bytes: int64(missing)}
 	switch {
 	case in.OldPrimary.LSN == 0:
 		loss.Unknown = true
-		loss.Text = fmt.Sprintf("an unknown amount, because the last WAL position of %s is not known", p.Primary)
+		loss.Text = fmt.Sprintf("an unknown amount, because the last WAL position of node %s is not known", p.Primary)
 	case in.OldPrimary.ShutDownCleanly:
 		loss.AtMost = true
-		loss.Text = fmt.Sprintf("at most %s of WAL, because %s was shut down cleanly", missing.Human(), p.Primary)
+		loss.Text = fmt.Sprintf("at most %s of WAL, because node %s was shut down cleanly", missing.Human(), p.Primary)
 	case p.obs.Nodes[p.Primary].Running():
-		loss.Text = fmt.Sprintf("%s of WAL as of now, and everything that %s writes until it stops", missing.Human(), p.Primary)
+		loss.Text = fmt.Sprintf("%s of WAL as of now, and everything that node %s writes until it stops", missing.Human(), p.Primary)
 	case missing == 0:
-		loss.Text = fmt.Sprintf("only what %s wrote after its last heartbeat, an unknown amount", p.Primary)
+		loss.Text = fmt.Sprintf("only the WAL that node %s wrote after its last heartbeat, an unknown amount", p.Primary)
 	default:
-		loss.Text = fmt.Sprintf("%s of WAL that %s is known to have written, and an unknown amount that it wrote after its last heartbeat", missing.Human(), p.Primary)
+		loss.Text = fmt.Sprintf("%s of WAL that node %s is known to have written, and an unknown amount that it wrote after its last heartbeat", missing.Human(), p.Primary)
 	}
 	return loss
 }
@@ -196,7 +196,7 @@ func (p *previewer) checkOldPrimary(in state.FailoverInput) {
 	c := newChooser(in)
 	mayCommit := c.syncQuorumInForce() && !enoughPromises(in) || c.mayCommitWithoutLease() != ""
 	if !p.oldPrimaryStopped && p.Loss != nil && !p.obs.Nodes[p.Primary].Reachable && mayCommit {
-		p.Refusals.Add(state.CodePrimaryNotFenced, "PostgreSQL on %[1]s may still run and accept writes, and then there would be two primaries: stop it there, or switch the host off, and then add --old-primary-stopped; what clients write on %[1]s until then is lost", p.Primary)
+		p.Refusals.Add(state.CodePrimaryNotFenced, "PostgreSQL on node %[1]s may still run and accept writes, and then there would be two primaries: stop it there, or switch the host off, and then add --old-primary-stopped; writes made on node %[1]s until then are lost", p.Primary)
 	}
 }
 
@@ -208,7 +208,7 @@ func (p *previewer) checkChosen(node string) {
 		}
 	}
 	if certificateRefused(p.rec.Assignments[node], p.obs.Nodes[node].Report) {
-		p.warn("other nodes do not accept the certificate of %s, so they cannot replicate from it: replace it first (ramctrl status)", node)
+		p.warn("other nodes do not accept the certificate of node %s, so they cannot replicate from it: replace it first (ramctrl status)", node)
 	}
 	server := p.obs.Nodes[node].Report.Server
 	if server.ReplayPaused {
@@ -247,7 +247,7 @@ func (p *previewer) checkSyncStandbys(primary string) {
 	if standbys > 0 {
 		available = "only " + state.Count(standbys, "standby")
 	}
-	p.warn("sync_standbys is %d, but %s would replicate from %s: %s", r.SyncStandbys, available, primary, effect)
+	p.warn("sync_standbys is %d, but %s would replicate from node %s: %s", r.SyncStandbys, available, primary, effect)
 }
 
 // checkOngoingWork warns of work on the primary that its shutdown ends or leaves undone.
@@ -258,13 +258,13 @@ func (p *previewer) checkOngoingWork() {
 	}
 	archive := primary.Report.Archive
 	if p.leavesGap(archive) {
-		p.warn("archive_command on %s has yet to archive %s, the oldest for %s. The new primary will not, so the archive gets a gap if that still fails: correct it first", p.Primary, state.Count(archive.Backlog, "WAL file"), archive.Oldest.Round(time.Second))
+		p.warn("archive_command on node %s has yet to archive %s, the oldest for %s. The new primary will not archive them, so the archive will have a gap if the command keeps failing: fix it first", p.Primary, state.Count(archive.Backlog, "WAL file"), archive.Oldest.Round(time.Second))
 	} else if problem := state.ArchiveProblem(archive); problem != "" {
-		p.warn("some WAL of %s is not archived yet, and the new primary has to archive it: %s", p.Primary, problem)
+		p.warn("some WAL of node %s is not archived yet, and the new primary has to archive it: %s", p.Primary, problem)
 	}
 	t := primary.Report.Server.Transactions
 	if t.PID != 0 && t.Age >= LongTransaction {
-		p.warn("the transaction of user %s on %s (pid %d) has been open for %s, and would be rolled back: let it finish first", t.User, p.Primary, t.PID, t.Age.Truncate(time.Second))
+		p.warn("the transaction of user %s on node %s (pid %d) has been open for %s, and would be rolled back: let it finish first", t.User, p.Primary, t.PID, t.Age.Truncate(time.Second))
 	}
 	if t.Prepared > 0 && t.PreparedAge >= LongTransaction {
 		p.warn("prepared transactions stay prepared and keep their locks: there are %d, the oldest is from user %s and %s old; end them with COMMIT PREPARED or ROLLBACK PREPARED (see pg_prepared_xacts)", t.Prepared, t.PreparedBy, t.PreparedAge.Truncate(time.Second))

@@ -137,11 +137,11 @@ func (p *previewer) checkKind() {
 	current, primary := p.rec.Failover, p.obs.Nodes[p.Primary]
 	switch switchover := p.Kind == state.KindSwitchover; {
 	case switchover && current != nil:
-		p.Refusals.Add(state.CodeFailoverInProgress, "a %s is already in progress (term %d): wait until it is complete (ramctrl status), or help it with ramctrl failover", current.Kind, p.rec.Term)
+		p.Refusals.Add(state.CodeFailoverInProgress, "a %s is already in progress (term %d): wait until it is complete (ramctrl status), or intervene with ramctrl failover", current.Kind, p.rec.Term)
 	case switchover && !primary.Running():
-		p.Refusals.Add(state.CodePrimaryUnreachable, "the primary %s does not answer, but a switchover needs it: use ramctrl failover instead", p.Primary)
+		p.Refusals.Add(state.CodePrimaryUnreachable, "the primary %s does not respond, but a switchover needs it: use ramctrl failover instead", p.Primary)
 	case switchover && p.acceptLoss:
-		p.Refusals.Add(state.CodeInvalidRequest, "a switchover loses no data: leave out --accept-data-loss")
+		p.Refusals.Add(state.CodeInvalidRequest, "a switchover loses no data: omit --accept-data-loss")
 	case !switchover && current != nil && !p.changes(*current):
 		p.Refusals.Add(state.CodeFailoverInProgress, "a %s is already in progress (term %d), and only --to or --accept-data-loss would change it: ramctrl status shows what it waits for", current.Kind, p.rec.Term)
 	case !switchover && current == nil && primary.Running() && !primary.Report.Server.Recovery:
@@ -210,9 +210,9 @@ func (p *previewer) wrongTarget() string {
 	case !inSpec:
 		return fmt.Sprintf("there is no node %q: name one of %s", p.target, strings.Join(p.possibleTargets(), ", "))
 	case p.target == p.Primary && p.rec.Failover == nil:
-		return fmt.Sprintf("node %s is the primary already", p.target)
+		return fmt.Sprintf("node %s is already the primary", p.target)
 	case p.target == p.Primary:
-		return fmt.Sprintf("node %s was the primary until now, and is restarted automatically if no standby can take over: name another node", p.target)
+		return fmt.Sprintf("node %s was the primary until now, and is restarted automatically if no standby can be promoted: name another node", p.target)
 	case n.Witness:
 		return fmt.Sprintf("node %s is a witness and holds no data: name one of %s", p.target, strings.Join(p.possibleTargets(), ", "))
 	case n.Priority == 0:
@@ -240,7 +240,7 @@ func (p *previewer) whyCannotPromise(view state.NodeView, assigned state.Assignm
 	case assigned.Role == "":
 		return "it has no data yet"
 	case !view.Reachable:
-		return "its ramd does not answer"
+		return "its ramd does not respond"
 	case p.rec.PredatesRestore(r.Data):
 		return state.DataPredateRestore
 	case r.Data.State != pg.DirCluster || r.Data.Rewinding:
@@ -252,7 +252,7 @@ func (p *previewer) whyCannotPromise(view state.NodeView, assigned state.Assignm
 	case r.Server.State != pg.ServerRunning:
 		return fmt.Sprintf("its PostgreSQL is %s", r.Server.State)
 	case !r.Server.Recovery:
-		return "its PostgreSQL does not run as a standby"
+		return "its PostgreSQL is not running as a standby"
 	case p.Kind == state.KindSwitchover && assigned.StopReceiver:
 		return state.ReplicationStopped
 	case p.Kind == state.KindSwitchover && !replicates(p.rec, p.obs, assigned.Node):

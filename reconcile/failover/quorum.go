@@ -29,9 +29,9 @@ func (c *chooser) chooseByPromises() {
 	case c.in.AcceptLoss && c.oldPrimaryIsFenced():
 		c.chooseDespiteLoss("an operator accepted data loss: " + missing)
 	case c.in.AcceptLoss:
-		c.wait("the lease of %s must expire first, because too few standbys have disconnected from it", old)
+		c.wait("the lease of node %s must expire first, because too few standbys have disconnected from it", old)
 	default:
-		c.wait("%s; start a missing node or %s, or accept data loss (ramctrl failover --accept-data-loss)", missing, old)
+		c.wait("%s; start a missing node or node %s, or accept data loss (ramctrl failover --accept-data-loss)", missing, old)
 	}
 }
 
@@ -79,7 +79,7 @@ func (c *chooser) missingFrom(sets []state.SyncSet, counts func(state.Candidate)
 		members, missing := strings.Join(s.Members, ", "), strings.Join(absent, ", ")
 		switch {
 		case damaged.Damaged():
-			return fmt.Sprintf("another standby must have the WAL up to %s (%s may have acknowledged it, but its WAL is damaged after %s)",
+			return fmt.Sprintf("another standby must have the WAL up to %s (node %s may have acknowledged it, but its WAL is damaged after %s)",
 				damaged.DamagedUpTo, damaged.Node, damaged.LSN)
 		case need == len(s.Members):
 			return fmt.Sprintf("%s must disconnect from the old primary (missing: %s)", members, missing)
@@ -109,15 +109,15 @@ func (c *chooser) chooseBest() {
 	case !best.CanBeChosen():
 		c.restartOldOrPromoteFormer("no standby that has disconnected from the old primary can be promoted")
 	case best.Damaged() && !c.in.AcceptLoss && !c.in.HasShutdownCheckpoint(best):
-		c.restartOldOrAskForLoss(fmt.Sprintf("the WAL of %s is damaged after %s", best.Node, best.LSN))
+		c.restartOldOrAskForLoss(fmt.Sprintf("the WAL of node %s is damaged after %s", best.Node, best.LSN))
 	case c.in.AcceptLoss && targetReady:
-		c.chooseBehind(target, furthest, "an operator asked for it")
+		c.chooseBehind(target, furthest, "requested by an operator")
 	case furthest.IsAheadOf(best):
 		c.chooseWithoutFurthest(best, furthest)
 	case c.in.Target != "" && best.Node != c.in.Target && c.in.WaitedFor < c.in.WaitLimit && c.answers(c.in.Target):
-		c.wait("node %s, which an operator asked for, must first receive all WAL that %s has", c.in.Target, best.Node)
+		c.wait("node %s, which an operator requested, must first receive all WAL that node %s has", c.in.Target, best.Node)
 	case c.lacksShutdownCheckpoint(best) && !old.Dead:
-		c.wait("%s must stop first: no standby has received the last WAL record of its shutdown (at %s)", old.Node, old.LSN)
+		c.wait("node %s must stop first: no standby has received the last WAL record of its shutdown (at %s)", old.Node, old.LSN)
 	case c.lacksShutdownCheckpoint(best) && c.canRestartOldPrimary():
 		c.choose(old.Node, fmt.Sprintf("no standby has received the last WAL record of its shutdown (at %s)", old.LSN))
 	default:
@@ -126,7 +126,7 @@ func (c *chooser) chooseBest() {
 }
 
 // mostWAL is the reason for the usual choice.
-const mostWAL = "it has the most WAL of the standbys that can take over"
+const mostWAL = "it has the most WAL of the standbys that can be promoted"
 
 // furthestMember returns the sync set member with the most WAL of those that promised. It has
 // every acknowledged write.
@@ -147,11 +147,11 @@ func (c *chooser) furthestMember() state.Candidate {
 func (c *chooser) chooseWithoutFurthest(best, furthest state.Candidate) {
 	switch {
 	case furthest.Removed && !c.canRestartOldPrimary():
-		c.choose(furthest.Node, fmt.Sprintf("it may have acknowledged writes that %s lacks; it is no longer in the spec, so a switchover to another node follows", best.Node))
+		c.choose(furthest.Node, fmt.Sprintf("it may have acknowledged writes that node %s lacks; it is no longer in the spec, so a switchover to another node follows", best.Node))
 	case c.in.AcceptLoss && !c.canRestartOldPrimary():
 		c.chooseBehind(best, furthest, mostWAL+", and an operator accepted data loss")
 	default:
-		c.restartOldOrAskForLoss(fmt.Sprintf("%s may have acknowledged writes that %s lacks, but cannot be chosen: %s", furthest.Node, best.Node, furthest.WhyNeverChosen()))
+		c.restartOldOrAskForLoss(fmt.Sprintf("node %s may have acknowledged writes that node %s lacks, but cannot be chosen: %s", furthest.Node, best.Node, furthest.WhyNeverChosen()))
 	}
 }
 
@@ -159,7 +159,7 @@ func (c *chooser) chooseWithoutFurthest(best, furthest state.Candidate) {
 func (c *chooser) chooseBehind(n, furthest state.Candidate, reason string) {
 	c.choose(n.Node, reason)
 	if furthest.IsAheadOf(n) {
-		c.decision.PossibleLoss = fmt.Sprintf("WAL of %s after %s, at most %s", furthest.Node, n.LSN, n.LSN.Behind(furthest.LSN).Human())
+		c.decision.PossibleLoss = fmt.Sprintf("WAL of node %s after %s, at most %s", furthest.Node, n.LSN, n.LSN.Behind(furthest.LSN).Human())
 	}
 }
 

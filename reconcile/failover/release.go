@@ -18,7 +18,7 @@ func whileReleasing(rec *state.Record, obs state.Observed, failure string, canRe
 		return NextAction{WaitingFor: failure + "; " + promoteByHand(rec, obs)}
 	}
 	if other := otherPrimary(rec, obs); other != "" {
-		return NextAction{WaitingFor: fmt.Sprintf("%s; %s: if it is to be the primary again, run ramctrl restart %s", failure, other, rec.Primary)}
+		return NextAction{WaitingFor: fmt.Sprintf("%s; %s: to make it the primary again, run ramctrl restart %s", failure, other, rec.Primary)}
 	}
 	return NextAction{Restart: restartPrimary(rec)}
 }
@@ -28,10 +28,10 @@ func whileReleasing(rec *state.Record, obs state.Observed, failure string, canRe
 // an operator has promoted another server.
 func RestartDuringRelease(rec *state.Record, obs state.Observed, nodes []string) (change *state.StateChange, whyNot string) {
 	if assigned := rec.Assignments[rec.Primary]; assigned.Role != state.RolePrimary || assigned.Release != nil && obs.Nodes[rec.Primary].Report.ReleasedTo != "" {
-		return nil, "the servers are no longer ram's: restart them as their hosts do"
+		return nil, "the servers are no longer managed by ram: restart them on their hosts"
 	}
 	if _, dead := detectFailure(rec, obs); !dead || !hasIntactData(rec, obs) || len(nodes) != 1 || nodes[0] != rec.Primary {
-		return nil, fmt.Sprintf("ram releases the servers, and restarts each of them for that: ramctrl restart %[1]s starts PostgreSQL on %[1]s if it has ended, and does nothing else", rec.Primary)
+		return nil, fmt.Sprintf("ram is releasing the servers, which restarts each of them: the only permitted restart is ramctrl restart %[1]s, if PostgreSQL on node %[1]s has stopped", rec.Primary)
 	}
 	return restartPrimary(rec), ""
 }
@@ -43,9 +43,9 @@ func otherPrimary(rec *state.Record, obs state.Observed) string {
 		switch {
 		case n.Name == rec.Primary:
 		case view.Reachable && view.Report.Data.State == pg.DirCluster && !view.Report.Data.Standby:
-			return fmt.Sprintf("it is not started, because PostgreSQL on %s is a primary now", n.Name)
+			return fmt.Sprintf("it is not started, because PostgreSQL on node %s is a primary now", n.Name)
 		case given && !view.Reachable:
-			return fmt.Sprintf("it is not started, because PostgreSQL on %s may be a primary now, and ramd there does not answer", n.Name)
+			return fmt.Sprintf("it is not started, because PostgreSQL on node %s may be a primary now, and its ramd does not respond", n.Name)
 		}
 	}
 	return ""
@@ -65,10 +65,10 @@ func PromotedDuringRelease(rec *state.Record, obs state.Observed) string {
 // promoteByHand says how an operator gets a primary while ram releases the servers.
 func promoteByHand(rec *state.Record, obs state.Observed) string {
 	if len(rec.ToRelease()) == 0 {
-		return "ram releases the servers, so there is no failover: to have failovers again, go back to the previous revision with ramctrl rollback"
+		return "ram is releasing the servers, so there is no failover: to enable failover again, return to the previous revision with ramctrl rollback"
 	}
 	if promoted := PromotedDuringRelease(rec, obs); promoted != "" {
-		return fmt.Sprintf("PostgreSQL on %s is a primary now, and ram releases the standbys that are left: have them replicate from it", promoted)
+		return fmt.Sprintf("PostgreSQL on node %s is a primary now, and ram is releasing the remaining standbys: configure them to replicate from it", promoted)
 	}
 	better := func(a, b string) bool {
 		x, y := obs.Nodes[a].Report.Server, obs.Nodes[b].Report.Server
@@ -82,11 +82,11 @@ func promoteByHand(rec *state.Record, obs state.Observed) string {
 		}
 	}
 	if best == "" {
-		return "ram releases the servers, so there is no failover, and no standby answers"
+		return "ram is releasing the servers, so there is no failover, and no standby responds"
 	}
-	how := fmt.Sprintf("ram releases the servers, so there is no failover: make sure that PostgreSQL on %s has ended, run ramctrl pause, and then pg_ctl promote on %s, which has the most WAL", rec.Primary, best)
+	how := fmt.Sprintf("ram is releasing the servers, so there is no failover: make sure that PostgreSQL on node %s has stopped, run ramctrl pause, and then pg_ctl promote on node %s, which has the most WAL", rec.Primary, best)
 	if rec.Assignments[best].Release == nil {
-		how += "; leave the cluster paused, because ram would end that server"
+		how += "; leave the cluster paused, because ram would otherwise stop that server"
 	}
 	return how
 }

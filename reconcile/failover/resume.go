@@ -55,12 +55,12 @@ func promotedByHand(rec *state.Record, obs state.Observed) (names []string) {
 func describeChoices(obs state.Observed, primary string, promoted []string) string {
 	var facts, choices strings.Builder
 	for _, name := range promoted {
-		fmt.Fprintf(&facts, "Node %s was promoted by hand, and the primary %s lacks its commits: %s.\n",
+		fmt.Fprintf(&facts, "Node %s was promoted manually, and primary %s lacks its commits: %s.\n",
 			name, primary, obs.Nodes[name].Report.PromotedByHand)
-		fmt.Fprintf(&choices, "  ramctrl resume --primary %[1]s   fail over to %[1]s; commits that only %[2]s has are lost, and their WAL is kept\n",
+		fmt.Fprintf(&choices, "  ramctrl resume --primary %[1]s   fail over to node %[1]s; commits that only node %[2]s has are lost, and their WAL is kept\n",
 			name, primary)
 	}
 	return fmt.Sprintf("the cluster stays paused.\n%[1]sChoose the data to continue with:\n%[2]s"+
-		"  ramctrl resume --primary %[3]s   continue with %[3]s, without those commits; stop %[4]s and keep the data there",
+		"  ramctrl resume --primary %[3]s   continue with node %[3]s, without those commits; stop %[4]s and keep the data there",
 		&facts, &choices, primary, strings.Join(promoted, ", "))
 }

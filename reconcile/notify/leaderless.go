@@ -26,8 +26,8 @@ const AlertInterval = time.Minute
 func Leaderless(rec *state.Record, n spec.Notify, node string, since time.Time) (m Message, ok bool) {
 	e := state.Event{
 		At: since.UTC(), Kind: state.EventLeader, Severity: state.Failure, Node: node,
-		Message: fmt.Sprintf("node %s has known no Raft leader for %s: there is no quorum, or this node is cut off", node, LeaderlessLimit),
-		Reason:  "without a quorum writes stop, and no other node can take over, until a majority of the voters runs and is connected",
+		Message: fmt.Sprintf("node %s has had no Raft leader for %s: there is no quorum, or this node is cut off", node, LeaderlessLimit),
+		Reason:  "without a quorum, writes stop and no failover is possible until a majority of the voters is running and connected",
 	}
 	return alone(rec, n, e, leaderlessID(rec)), e.Concerns(n)
 }
@@ -47,7 +47,7 @@ func LeaderKnown(before, rec *state.Record, n spec.Notify, node string, since ti
 	}
 	e := state.Event{
 		At: since.UTC(), Kind: state.EventLeader, Severity: state.Info, Node: node,
-		Message: fmt.Sprintf("node %s knows a Raft leader again", node),
+		Message: fmt.Sprintf("node %s has a Raft leader again", node),
 	}
 	m = alone(rec, n, e, leaderlessID(before)+"-ended")
 	m.Ends = leaderlessID(before)

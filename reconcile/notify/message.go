@@ -127,7 +127,7 @@ func (m Message) lines() (lines []string) {
 }
 
 func (m Message) leftOut() string {
-	return fmt.Sprintf("%s before this could not be delivered and left out; ramctrl events shows the latest 1000 events", state.Count(m.LeftOut, "event"))
+	return fmt.Sprintf("%s before this could not be delivered; ramctrl events shows the latest 1000 events", state.Count(m.LeftOut, "event"))
 }
 
 func oneLine(text string) string { return strings.Join(strings.Fields(text), " ") }

@@ -49,7 +49,7 @@ func ArchiveProblem(a *ArchiveReport) string {
 	waiting := fmt.Sprintf("waiting in pg_wal: %s (%s), the oldest for %s", Count(a.Backlog, "file"), a.Bytes.Human(), a.Oldest.Round(time.Second))
 	switch {
 	case a.Failing > archiveDelayLimit:
-		return fmt.Sprintf("%s; %s; the disk fills up until archiving works again", a.Failure, waiting)
+		return fmt.Sprintf("%s; %s; the disk will keep filling up until archiving succeeds", a.Failure, waiting)
 	case a.Oldest > archiveDelayLimit+time.Minute, a.Bytes > archiveBacklogLimit:
 		return "archiving is too slow; " + waiting
 	}

@@ -189,7 +189,7 @@ func (e edit) applyTo(v reflect.Value) (reflect.Value, error) {
 	case t.Kind() == reflect.Slice && e.List != nil:
 		return e.List.applyTo(v)
 	}
-	return v, fmt.Errorf("a change does not fit a %s", t)
+	return v, fmt.Errorf("change is not valid for type %s", t)
 }
 
 // decodeStrictly refuses fields that this version does not know: ignored, they would be lost here and
@@ -219,7 +219,7 @@ func (e edit) applyToStruct(v reflect.Value) (reflect.Value, error) {
 		next.Field(i).Set(value)
 	}
 	if known < len(e.Fields) {
-		return v, fmt.Errorf("a change has fields that a %s does not have", v.Type())
+		return v, fmt.Errorf("change has unknown fields for type %s", v.Type())
 	}
 	return next, nil
 }
@@ -250,13 +250,13 @@ func (e edit) applyToMap(v reflect.Value) (reflect.Value, error) {
 
 func (l listEdit) applyTo(v reflect.Value) (reflect.Value, error) {
 	if l.From < 0 || l.Keep < 0 || l.From+l.Keep > v.Len() {
-		return v, fmt.Errorf("a change keeps %d elements from %d on, of %d", l.Keep, l.From, v.Len())
+		return v, fmt.Errorf("change keeps %d elements from index %d of a list of length %d", l.Keep, l.From, v.Len())
 	}
 	next := reflect.MakeSlice(v.Type(), 0, l.Keep+len(l.Append))
 	next = reflect.AppendSlice(next, v.Slice(l.From, l.From+l.Keep))
 	for i, item := range l.Items {
 		if i < 0 || i >= l.Keep {
-			return v, fmt.Errorf("a change is about element %d of %d", i, l.Keep)
+			return v, fmt.Errorf("change refers to element %d of %d", i, l.Keep)
 		}
 		value, err := item.applyTo(next.Index(i))
 		if err != nil {

@@ -41,7 +41,7 @@ type entry struct {
 
 // ErrSuperseded says that an entry changes an earlier version of the record. The leader then computes it
 // again.
-var ErrSuperseded = errors.New("the cluster's record has changed in the meantime")
+var ErrSuperseded = errors.New("the cluster state was changed concurrently")
 
 // EncodeEntry applies a command to the leader's record, and returns the entry of Raft's log that makes
 // the same change on every member. Its errors are those of Transition.
@@ -67,7 +67,7 @@ func ApplyEntry(rec *Record, text []byte) (*Record, error) {
 		Format int `json:"format"`
 	}
 	if err := json.Unmarshal(text, &written); err != nil {
-		return rec, fmt.Errorf("decode a log entry: %w", err)
+		return rec, fmt.Errorf("could not decode log entry: %w", err)
 	}
 	if err := CheckFormat(written.Format); err != nil {
 		return rec, err

@@ -89,7 +89,7 @@ func (r *Record) beginFailover(at time.Time, by string, cmd BeginFailover) error
 	case r.Pause != nil:
 		return fmt.Errorf("%w: the cluster is paused", ErrStale)
 	case r.Releasing():
-		return fmt.Errorf("%w: the servers are no longer ram's", ErrStale)
+		return fmt.Errorf("%w: the servers are no longer managed by ram", ErrStale)
 	case r.FailoverBlocker() != nil:
 		return fmt.Errorf("%w: %w", ErrStale, r.FailoverBlocker().Conflict())
 	}
@@ -113,7 +113,7 @@ func (r *Record) beginFailover(at time.Time, by string, cmd BeginFailover) error
 	}
 	if next.Kind == KindSwitchover {
 		e.Severity, e.Planned = Info, true
-		e.Message = fmt.Sprintf("switchover in progress (term %d): node %s shuts down, then a standby takes over", r.Term, next.OldPrimary)
+		e.Message = fmt.Sprintf("switchover in progress (term %d): node %s shuts down, then a standby is promoted", r.Term, next.OldPrimary)
 	}
 	r.addEvent(at, e)
 	next.At, next.By = at, by
@@ -127,7 +127,7 @@ func (r *Record) reportDiverged(at time.Time, cmd BeginFailover) {
 		if a.Assignment.PromoteDiverged && !r.Assignments[a.Node].PromoteDiverged {
 			r.addEvent(at, Event{
 				Kind: EventFailover, Severity: Warning, Node: a.Node, Reason: cmd.Failover.Reason,
-				Message: fmt.Sprintf("node %s continues with the data that it wrote as a former primary", a.Node),
+				Message: fmt.Sprintf("node %s continues with the data that it wrote as a previous primary", a.Node),
 			})
 		}
 	}

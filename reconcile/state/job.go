@@ -238,7 +238,7 @@ func (r *Record) beginJob(at time.Time, cmd BeginJob) error {
 		r.LastScheduled = withEntry(r.LastScheduled, cmd.ScheduleName, cmd.Until)
 	}
 	r.addEvent(at, Event{
-		Kind: EventJob, Severity: Info, Node: job.Node, Message: fmt.Sprintf("job %d: %s on %s", job.ID, job.Title(), job.Node),
+		Kind: EventJob, Severity: Info, Node: job.Node, Message: fmt.Sprintf("job %d: %s on node %s", job.ID, job.Title(), job.Node),
 		Reason: job.eventReason(),
 	})
 	return nil

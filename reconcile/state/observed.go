@@ -443,9 +443,9 @@ func (v NodeView) Follows(a Assignment) bool {
 // DescribePromotedByHand says what a node has that was promoted by hand, and between what an operator
 // chooses.
 func DescribePromotedByHand(node, primary string, written pg.DivergedWAL) string {
-	return fmt.Sprintf("it was promoted by hand, and %[2]s lacks what was written to it since: %[3]s. "+
-		"To go on with these writes, and without those that %[2]s has taken since: ramctrl failover --to %[1]s --accept-data-loss. "+
-		"To go on with %[2]s, and keep the data directory of %[1]s aside: ramctrl reinit %[1]s", node, primary, written)
+	return fmt.Sprintf("it was promoted manually, and primary %[2]s lacks the writes made on it since: %[3]s. "+
+		"To keep these writes and discard those made on node %[2]s since: ramctrl failover --to %[1]s --accept-data-loss. "+
+		"To continue with node %[2]s and move the data directory of node %[1]s aside: ramctrl reinit %[1]s", node, primary, written)
 }
 
 // HasApplied reports whether a node's server runs with everything that its current

@@ -33,7 +33,7 @@ func (r *Record) moveMember(at time.Time, move MoveMember) {
 	}
 	m.Host, m.APIPort, m.RaftPort = move.To.Host, move.To.APIPort, move.To.RaftPort
 	r.Members = withEntry(r.Members, m.Name, m)
-	r.addEvent(at, Event{Kind: EventMember, Severity: Info, Node: m.Name, Message: fmt.Sprintf("the ramd of node %s is reached at %s now", m.Name, m.Host)})
+	r.addEvent(at, Event{Kind: EventMember, Severity: Info, Node: m.Name, Message: fmt.Sprintf("the ramd of node %s has moved to %s", m.Name, m.Host)})
 }
 
 func asPending(steps []RunStep) []RunStep {

@@ -20,7 +20,7 @@ func (r Remains) Describe(host string) string {
 	if len(r.Data) > 0 {
 		text = fmt.Sprintf("on host %s its data is kept in %s, and its ramd waits to be added again", host, r.Data[len(r.Data)-1])
 	}
-	return text + ": when nobody needs that any more, run there: " + r.RemoveCommand()
+	return text + ": when this is no longer needed, run on that host: " + r.RemoveCommand()
 }
 
 // RemoveCommand returns the shell command that ends ramd and deletes everything that it has left.

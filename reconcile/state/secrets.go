@@ -96,7 +96,7 @@ func (r *Record) beginRotation(next *Secrets) error {
 	case next == nil:
 		return nil
 	case r.Rotation.InProgress():
-		return fmt.Errorf("%w: the tokens and passwords are being replaced already", ErrStale)
+		return fmt.Errorf("%w: the tokens and passwords are already being rotated", ErrStale)
 	case next.AdminToken == "" || next.PeerToken == "" || next.Superuser == "" || next.Replication == "":
 		return errors.New("the command lacks new tokens or passwords")
 	}

@@ -94,7 +94,7 @@ func (a Assignment) MissingLogicalSlots(s pg.Server) []spec.Slot {
 
 func (r *Record) setReplication(at time.Time, by string, cmd SetReplication) error {
 	if _, known := r.Members[cmd.Node]; !known || cmd.Node == r.Primary {
-		return fmt.Errorf("%w: node %s is no standby", ErrStale, cmd.Node)
+		return fmt.Errorf("%w: node %s is not a standby", ErrStale, cmd.Node)
 	}
 	if _, stopped := r.StoppedReplication[cmd.Node]; stopped == cmd.Stopped {
 		return nil
@@ -102,7 +102,7 @@ func (r *Record) setReplication(at time.Time, by string, cmd SetReplication) err
 	message := "replication to node %s is started again"
 	r.forgetStopped(cmd.Node)
 	if cmd.Stopped {
-		message = "replication to node %s is stopped, until somebody starts it again"
+		message = "replication to node %s is stopped until an operator starts it again"
 		r.StoppedReplication = withEntry(r.StoppedReplication, cmd.Node, Pause{By: by, At: at})
 	}
 	r.addEvent(at, Event{Kind: EventPause, Severity: Warning, Node: cmd.Node, Message: fmt.Sprintf(message, cmd.Node), Reason: "requested by " + by})
@@ -118,7 +118,7 @@ func (r *Record) AwaitedReplication(node string) string {
 	if _, stopped := r.StoppedReplication[node]; !stopped {
 		return ""
 	}
-	return fmt.Sprintf("the replication to %s, which an operator has stopped: ramctrl replication start %[1]s starts it again", node)
+	return fmt.Sprintf("replication to node %s, which an operator has stopped: ramctrl replication start %[1]s starts it again", node)
 }
 
 // forgetStopped removes a node from StoppedReplication.

@@ -27,5 +27,5 @@ func (s ScheduledSwitchover) Describe() string {
 	if s.To == "" {
 		return "the switchover scheduled for " + s.TimeText()
 	}
-	return fmt.Sprintf("the switchover to %s scheduled for %s", s.To, s.TimeText())
+	return fmt.Sprintf("the switchover to node %s scheduled for %s", s.To, s.TimeText())
 }

@@ -111,7 +111,7 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 		return errors.New("the command contains no spec")
 	}
 	if cmd.Base != r.Revision {
-		return fmt.Errorf("%w: the spec was made from revision %d, and revision %d is in force", ErrStale, cmd.Base, r.Revision)
+		return fmt.Errorf("%w: the spec was made from revision %d, but the current revision is %d", ErrStale, cmd.Base, r.Revision)
 	}
 	if cmd.Spec.Name != r.Cluster {
 		return fmt.Errorf("the spec is for cluster %q, this is %q", cmd.Spec.Name, r.Cluster)
@@ -180,7 +180,7 @@ func (r *Record) addMember(at time.Time, cmd AddMember) error {
 	r.Members = withEntry(r.Members, m.Name, m)
 	message := fmt.Sprintf("node %s joined the cluster", m.Name)
 	if known && before.Incarnation != m.Incarnation {
-		message = fmt.Sprintf("node %s came back with an empty ramd data directory", m.Name)
+		message = fmt.Sprintf("node %s rejoined with an empty ramd data directory", m.Name)
 	}
 	r.addEvent(at, Event{Kind: EventMember, Severity: Info, Node: m.Name, Message: message})
 	return nil
@@ -189,7 +189,7 @@ func (r *Record) addMember(at time.Time, cmd AddMember) error {
 func (r *Record) beginStep(at time.Time, cmd BeginStep) error {
 	change := cmd.Change
 	if change.Revision != r.Revision {
-		return fmt.Errorf("%w: step %s was planned for revision %d, and revision %d is in force", ErrStale, cmd.Step, change.Revision, r.Revision)
+		return fmt.Errorf("%w: step %s was planned for revision %d, but the current revision is %d", ErrStale, cmd.Step, change.Revision, r.Revision)
 	}
 	if r.Pause != nil {
 		return fmt.Errorf("%w: the cluster is paused", ErrStale)
@@ -406,7 +406,7 @@ func (r *Record) requestAction(at time.Time, by string, cmd RequestAction) error
 			return fmt.Errorf("node %s is not a member", node)
 		}
 		if cmd.Trigger == TriggerReinit && node == r.Primary {
-			return fmt.Errorf("node %s is the primary, from which the other nodes are copied: name a standby, or run ramctrl switchover first", node)
+			return fmt.Errorf("node %s is the primary, from which the other nodes are cloned: name a standby, or run ramctrl switchover first", node)
 		}
 		if r.Spec != nil {
 			if n, there := r.Spec.Node(node); !there || n.Witness {

@@ -82,7 +82,7 @@ func unusableBackups(rec *state.Record, obs state.Observed, unauthenticated bool
 		}
 		for _, problem := range slices.Sorted(maps.Keys(nodes)) {
 			slices.Sort(nodes[problem])
-			advice := "If the key was changed, put the old one back behind the new one in the key file, or take a new backup with ramctrl backup create"
+			advice := "If the key was changed, add the old key after the new one in the key file, or take a new backup with ramctrl backup create"
 			if unauthenticated {
 				advice = "Take a new backup with ramctrl backup create"
 			}
@@ -147,12 +147,12 @@ func backupWarnings(rec *state.Record, obs state.Observed) []string {
 			}
 		}
 		if strange > 0 {
-			list = append(list, fmt.Sprintf("backups in repository %s that are not authentic, so that nothing is restored from them: %d. "+
-				"An earlier version of ram has made them, or somebody without the key, or the key file has another key; ramctrl backup list shows them", r.Name, strange))
+			list = append(list, fmt.Sprintf("backups in repository %s that are not authenticated and will not be restored: %d. "+
+				"They were taken by an earlier version of ram, without the key, or with a different key; ramctrl backup list shows them", r.Name, strange))
 		}
 	}
 	if p, restoring := restore.InProgress(rec); restoring {
-		list = append(list, fmt.Sprintf("THE CLUSTER IS BEING RESTORED to %s on %s, and accepts no writes until that is done", p.Source.Target, p.Node))
+		list = append(list, fmt.Sprintf("THE CLUSTER IS BEING RESTORED to %s on node %s, and accepts no writes until that is done", p.Source.Target, p.Node))
 	}
 	return list
 }

@@ -49,8 +49,8 @@ func balancerWarnings(obs state.Observed) (warnings []string) {
 		}
 	}
 	for _, address := range slices.Sorted(maps.Keys(intervals)) {
-		warnings = append(warnings, fmt.Sprintf("the load balancer at %s asks only every %s which node is the primary, so its clients wait for seconds when that changes: "+
-			"take the intervals that ramctrl example haproxy prints. If it is a monitoring system, have it ask for /health", address, intervals[address]))
+		warnings = append(warnings, fmt.Sprintf("the load balancer at %s checks only every %s which node is the primary, so its clients wait for seconds after a failover or switchover: "+
+			"use the intervals that ramctrl example haproxy prints. If it is a monitoring system, point it at /health", address, intervals[address]))
 	}
 	return warnings
 }

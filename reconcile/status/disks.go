@@ -62,7 +62,7 @@ func spaceTaken(f state.FileSystem, r state.Report) []string {
 		list = append(list, fmt.Sprintf("WAL takes %s%s", wal.Human(), whyWALIsKept(r, wal)))
 	}
 	if len(f.Copies) > 0 {
-		list = append(list, "former copies of the data directory are kept: "+strings.Join(f.Copies, ", "))
+		list = append(list, "old data directories are kept: "+strings.Join(f.Copies, ", "))
 	}
 	return list
 }

@@ -58,7 +58,7 @@ func Leaderless(rec *state.Record, obs state.Observed, led time.Duration) []stat
 	return []state.Event{{
 		Kind: state.EventLeader, Severity: state.Warning,
 		Message: fmt.Sprintf("there was no Raft leader from %s to %s (%s)", from.UTC().Format(time.RFC3339), to.UTC().Format(time.RFC3339), (since - led).Round(time.Second)),
-		Reason:  "no majority of the voters ran and could reach each other, so the cluster could neither fail over nor change",
+		Reason:  "no majority of the voters was running and connected, so the cluster could neither fail over nor change",
 	}}
 }
 
@@ -74,7 +74,7 @@ func WaitingWrites(rec *state.Record, obs state.Observed, waited time.Duration) 
 	why, reported := whyWritesWait(rec, obs), writesWaitReported(rec)
 	switch {
 	case why != "" && !reported && waited >= writesWaitLimit:
-		e := state.Event{Kind: state.EventSync, Severity: state.Failure, Message: writesWaitPrefix + why, Reason: "clients hang until enough of them do: start the others"}
+		e := state.Event{Kind: state.EventSync, Severity: state.Failure, Message: writesWaitPrefix + why, Reason: "commits block until enough standbys replicate: start the others"}
 		if stopped := replicationStopped(rec); stopped != "" {
 			e.Reason += "; an operator " + stopped
 		}
@@ -103,7 +103,7 @@ func lastSyncReport(rec *state.Record) state.Event {
 	return state.Event{}
 }
 
-const keptInfix = " has put aside "
+const keptInfix = " has moved aside "
 
 // filesKept returns an event for everything that a node has kept since the first event of the record.
 func filesKept(rec *state.Record, obs state.Observed) []state.Event {
@@ -177,15 +177,15 @@ type finding struct {
 }
 
 const (
-	serverPrefix  = "PostgreSQL on "
+	serverPrefix  = "PostgreSQL on node "
 	stuckSuffix   = " is stuck"
-	unstuckSuffix = " is not stuck any more"
+	unstuckSuffix = " is no longer stuck"
 	// PostgreSQL does not start with the assigned settings, or it did not and now does.
 	rejectedSuffix = " keeps the settings that last worked"
 	assignedSuffix = " has its assigned settings again"
 	// A standby was promoted by hand and has writes since, or an operator has made his choice.
-	byHandSuffix    = " was promoted by hand"
-	notByHandSuffix = " has no writes of its own any more"
+	byHandSuffix    = " was promoted manually"
+	notByHandSuffix = " no longer has diverged writes"
 	// A process of a running postmaster has crashed, or none has for some time.
 	crashSuffix   = " had a crash of a PostgreSQL process"
 	noCrashSuffix = " has had no further crash"
@@ -272,12 +272,12 @@ func findings(name string, v state.NodeView) []finding {
 	}
 	if !v.Reachable {
 		if v.Reported || v.SinceReport >= state.FirstReportLimit {
-			add(topicRamd, state.EventNode, state.Warning, fmt.Sprintf("node %s does not answer", name),
-				fmt.Sprintf("the Raft leader has had no report of its ramd for %s: check the host and ramd", v.SinceReport.Round(time.Second)))
+			add(topicRamd, state.EventNode, state.Warning, fmt.Sprintf("node %s does not respond", name),
+				fmt.Sprintf("the Raft leader has had no report from its ramd for %s: check the host and ramd", v.SinceReport.Round(time.Second)))
 		}
 		return list
 	}
-	add(topicRamd, state.EventNode, state.Info, fmt.Sprintf("node %s answers again", name), "")
+	add(topicRamd, state.EventNode, state.Info, fmt.Sprintf("node %s responds again", name), "")
 	r := v.Report
 	settled := r.AppliedSerial >= r.Serial // until then, trouble that is gone may come back
 	switch r.Server.State {
@@ -291,7 +291,7 @@ func findings(name string, v state.NodeView) []finding {
 	}
 	if n := r.Server.Crashes; n > 0 {
 		add(topicCrash, state.EventNode, state.Warning, "node "+name+crashSuffix,
-			fmt.Sprintf("PostgreSQL ended all sessions and began crash recovery (crash %d in a row); its log has the cause", n))
+			fmt.Sprintf("PostgreSQL terminated all sessions and began crash recovery (crash %d in a row); its log has the cause", n))
 	} else if r.Server.State == pg.ServerRunning {
 		add(topicCrash, state.EventNode, state.Info, "node "+name+noCrashSuffix, "")
 	}
@@ -306,14 +306,14 @@ func findings(name string, v state.NodeView) []finding {
 		add(topicSettings, state.EventNode, state.Info, "node "+name+assignedSuffix, "")
 	}
 	if r.PromotedByHand != nil {
-		add(topicByHand, state.EventNode, state.Failure, "node "+name+byHandSuffix, "the primary lacks what was written to it since: "+r.PromotedByHand.String())
+		add(topicByHand, state.EventNode, state.Failure, "node "+name+byHandSuffix, "the primary lacks the writes made on it since: "+r.PromotedByHand.String())
 	} else if settled {
 		add(topicByHand, state.EventNode, state.Info, "node "+name+notByHandSuffix, "")
 	}
 	if r.SpecFileProblem != "" {
 		add(topicSpecFile, state.EventSpecFile, state.Warning, fmt.Sprintf("the watched spec file on node %s is not applied", name), r.SpecFileProblem)
 	} else {
-		add(topicSpecFile, state.EventSpecFile, state.Info, fmt.Sprintf("the watched spec file on node %s is in order again", name), "")
+		add(topicSpecFile, state.EventSpecFile, state.Info, fmt.Sprintf("the watched spec file on node %s no longer has a problem", name), "")
 	}
 	if problem := state.ArchiveProblem(r.Archive); problem != "" {
 		add(topicArchive, state.EventArchive, state.Warning, "WAL of node "+name+" is not archived", problem)
@@ -321,17 +321,17 @@ func findings(name string, v state.NodeView) []finding {
 		add(topicArchive, state.EventArchive, state.Info, "WAL of node "+name+" is archived again", "")
 	}
 	if len(r.Drift) > 0 {
-		add(topicDrift, state.EventDrift, state.Warning, fmt.Sprintf("node %s was changed by hand", name), state.DescribeDrift(r.Drift))
+		add(topicDrift, state.EventDrift, state.Warning, fmt.Sprintf("node %s was changed manually", name), state.DescribeDrift(r.Drift))
 	} else if settled && r.Server.State == pg.ServerRunning {
-		add(topicDrift, state.EventDrift, state.Info, fmt.Sprintf("the changes by hand on node %s are corrected", name), "")
+		add(topicDrift, state.EventDrift, state.Info, fmt.Sprintf("the manual changes on node %s were reverted", name), "")
 	}
 	switch severity, reason := diskFinding(r); severity {
 	case state.Failure:
 		add(topicDisk, state.EventDisk, severity, "a disk of node "+name+" is full", reason)
 	case state.Warning:
-		add(topicDisk, state.EventDisk, severity, "a disk of node "+name+" fills up", reason)
+		add(topicDisk, state.EventDisk, severity, "a disk of node "+name+" is filling up", reason)
 	case state.Info:
-		add(topicDisk, state.EventDisk, severity, "the disks of node "+name+" have room again", "")
+		add(topicDisk, state.EventDisk, severity, "the disks of node "+name+" have enough free space again", "")
 	}
 	return list
 }

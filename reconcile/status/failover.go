@@ -71,7 +71,7 @@ func clusterWarnings(rec *state.Record, obs state.Observed, raft RaftStatus) []s
 		return list
 	}
 	if waiting := failover.Decide(rec, obs).WaitingFor; waiting != "" && raft.HasQuorum {
-		list = append(list, "THE PRIMARY HAS FAILED, and no standby takes over: "+waiting)
+		list = append(list, "THE PRIMARY HAS FAILED, and no standby is being promoted: "+waiting)
 	}
 	if off := syncQuorumReduced(rec); off != "" {
 		list = append(list, off)
@@ -165,5 +165,5 @@ func replicationStopped(rec *state.Record) string {
 	if len(stopped) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("has stopped the replication to %s, until ramctrl replication start %s", strings.Join(stopped, ", "), stopped[0])
+	return fmt.Sprintf("has stopped replication to %s, until ramctrl replication start %s", strings.Join(stopped, ", "), stopped[0])
 }

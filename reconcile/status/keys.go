@@ -40,7 +40,7 @@ func keyWarnings(rec *state.Record, obs state.Observed) []string {
 	case len(ids) == 0:
 		return nil
 	case len(without) > 0:
-		return []string{fmt.Sprintf("%s no cluster key: copy the file of another host, usually %s, to %s, and start ramd there again", have(without), file, theirHosts(without))}
+		return []string{fmt.Sprintf("%s no cluster key: copy the file of another host, usually %s, to %s, and restart ramd there", have(without), file, theirHosts(without))}
 	case len(ids) == 2 && len(behind) > 0:
 		return []string{fmt.Sprintf("%s the old cluster key: copy the latest file, usually %s, to %s", have(behind), file, theirHosts(behind))}
 	case len(ids) > 1:

@@ -18,26 +18,26 @@ func whyLacksWAL(node string, rec *state.Record, view, primary state.NodeView) s
 	case r.Server.DamagedUpTo != 0:
 		return fmt.Sprintf("its WAL is damaged after %s, and has to be received again: check its disk", r.Server.ReplayLSN)
 	case r.Server.ReplayPaused:
-		return fmt.Sprintf("it cannot connect to %s while replay is paused: run SELECT pg_wal_replay_resume() there", rec.Primary)
+		return fmt.Sprintf("it cannot connect to primary %s while replay is paused: run SELECT pg_wal_replay_resume() there", rec.Primary)
 	case r.Server.ReplayPending:
-		return fmt.Sprintf("it must replay %s of WAL before it connects to %s", r.Server.ReplayLSN.Behind(r.Server.LSN).Human(), rec.Primary)
+		return fmt.Sprintf("it must replay %s of WAL before it connects to primary %s", r.Server.ReplayLSN.Behind(r.Server.LSN).Human(), rec.Primary)
 	}
 	starting := r.Server.State == pg.ServerStarting
-	needs := fmt.Sprintf("it needs WAL that %s no longer has", rec.Primary)
+	needs := fmt.Sprintf("it needs WAL that primary %s no longer has", rec.Primary)
 	if r.Server.AwaitedWAL != 0 && r.Server.AwaitedWAL >= primary.Report.Server.OldestWAL {
-		needs = fmt.Sprintf("it needs WAL that %s does not send", rec.Primary)
+		needs = fmt.Sprintf("it needs WAL that primary %s does not send", rec.Primary)
 	}
 	switch missing := reconcile.MissingWAL(node, view, primary); {
 	case starting && r.SinceArchiveFetch > 0 && r.SinceArchiveFetch < r.NotStreamingFor:
 		return needs + ", and gets it from the archive"
 	case !missing && r.Server.AwaitedWAL != 0:
-		return fmt.Sprintf("it waits for WAL from %s, and accepts no connections before it has that", rec.Primary)
+		return fmt.Sprintf("it waits for WAL from primary %s, and accepts no connections until it arrives", rec.Primary)
 	case !missing && view.Running() && r.Server.Recovery && !r.Server.AllWALRead:
-		return "it replays the WAL that it has, and replicates afterwards"
+		return "it is replaying its local WAL, and will stream afterwards"
 	case !missing || r.Server.Timeline > primary.Report.Server.Timeline:
 		return ""
 	case rec.Spec == nil || rec.Spec.Archive == nil:
-		return needs + ", and there is no archive: ramd makes a new copy of its data"
+		return needs + ", and there is no archive: ramd will re-clone it"
 	}
-	return needs + ", and asks the archive for it; if that does not have it either, ramd makes a new copy of its data"
+	return needs + ", and requests it from the archive; if the archive lacks it too, ramd will re-clone it"
 }

@@ -20,7 +20,7 @@ func (s Status) ProblemReasons() state.Reasons {
 		reasons.Add(state.CodeNoSpec, "no spec has been applied yet")
 	}
 	if f := s.Failover; f != nil {
-		reasons.Add(state.CodeFailoverInProgress, "there is no primary: a %s from %s is in progress", f.Kind, f.OldPrimary)
+		reasons.Add(state.CodeFailoverInProgress, "there is no primary: a %s from node %s is in progress", f.Kind, f.OldPrimary)
 	}
 	if s.WritesWait != "" {
 		reasons.Add(state.CodeWritesBlocked, "%s%s", writesWaitPrefix, s.WritesWait)
@@ -38,7 +38,7 @@ func (s Status) ProblemReasons() state.Reasons {
 	for _, n := range s.Nodes {
 		for _, c := range n.Certificates {
 			if c.Expired {
-				reasons.Add(state.CodeCertificateExpired, "node %s: the certificate %s has expired on %s", n.Name, cmp.Or(c.File, "for "+string(c.Use)), c.NotAfter.Format(time.DateTime))
+				reasons.Add(state.CodeCertificateExpired, "node %s: the certificate %s expired on %s", n.Name, cmp.Or(c.File, "for "+string(c.Use)), c.NotAfter.Format(time.DateTime))
 			}
 		}
 	}

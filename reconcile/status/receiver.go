@@ -22,7 +22,7 @@ type Receiver struct {
 func ReceiverWarnings(receivers []Receiver) (warnings []string) {
 	for _, r := range receivers {
 		if r.Failure != "" {
-			warnings = append(warnings, fmt.Sprintf("notify %s has not been told of %s since %s: %s; ramctrl notify test %s tries it",
+			warnings = append(warnings, fmt.Sprintf("notify %s could not deliver %s since %s: %s; test it with ramctrl notify test %s",
 				r.Name, state.Count(r.Waiting, "event"), r.FailingSince.UTC().Format(time.RFC3339), r.Failure, r.Name))
 		}
 	}

@@ -257,13 +257,13 @@ func nodeStatus(n spec.Node, rec *state.Record, view, primary state.NodeView, ra
 	}
 	s.Reason = reasonOf(view, raft)
 	if r.PromotedByHand != nil && view.Reachable {
-		s.Reason = "it was promoted by hand, and has writes that the primary lacks" // what to do is in Status.Blocked
+		s.Reason = "it was promoted manually, and has writes that the primary lacks" // what to do is in Status.Blocked
 	}
 	if r.Server.CrashRecoveryFor > 0 && s.Reason == "" {
 		s.Reason = "PostgreSQL is recovering from the crash of one of its processes"
 	}
 	if s.State == NodeDemoted && s.Reason == "" {
-		s.Reason = "former primary, stopped; it rejoins as a standby when there is a new primary"
+		s.Reason = "old primary, stopped; it rejoins as a standby when there is a new primary"
 	}
 	switch s.Role {
 	case state.RolePrimary:
@@ -298,7 +298,7 @@ func whyOutdated(node NodeStatus, rec *state.Record, obs state.Observed) string 
 		return fmt.Sprintf("it has sent no heartbeat for %s", silence.Round(10*time.Millisecond))
 	case obs.Nodes[node.Name].Report.ReleasedTo != "": // it replicates under another name
 	case node.Role == state.RoleStandby && primary.Running() && primary.SinceReport < age && !primary.Report.Server.SendsTo(node.Name):
-		return fmt.Sprintf("%s sends it no WAL", rec.Primary)
+		return fmt.Sprintf("primary %s sends it no WAL", rec.Primary)
 	}
 	return ""
 }
@@ -323,12 +323,12 @@ func position(node string, view, primary state.NodeView) (lsn string, lag int64)
 func whyUnhealthy(role state.Role, assigned state.Assignment, sinceReport time.Duration) string {
 	switch {
 	case assigned.Role == "" && role != "":
-		return "it runs without ram, until ramctrl apply takes it over"
+		return "it is not managed by ram until ramctrl apply adopts it"
 	case role == state.RolePrimary && assigned.Detached():
 		return "it accepts writes until it has stopped for the failover"
 	case role == state.RolePrimary:
 		// The host of a former primary is often lost, and it counts as unreachable only later.
-		return fmt.Sprintf("it was the primary when it last reported, %s ago, and is to be a standby", sinceReport.Round(100*time.Millisecond))
+		return fmt.Sprintf("it was the primary when it last reported, %s ago, and is now assigned to be a standby", sinceReport.Round(100*time.Millisecond))
 	case assigned.StopReceiver:
 		return state.ReplicationStopped
 	case assigned.Detached():
@@ -336,7 +336,7 @@ func whyUnhealthy(role state.Role, assigned state.Assignment, sinceReport time.D
 	case assigned.Role == state.RolePrimary:
 		return "it is becoming the primary"
 	case assigned.Upstream != nil:
-		return "it does not replicate from " + assigned.Upstream.Node
+		return "it does not replicate from node " + assigned.Upstream.Node
 	}
 	return "it has no role in the cluster"
 }
@@ -348,7 +348,7 @@ func reasonOf(view state.NodeView, raft RaftStatus) string {
 	case !view.Reported:
 		return "its ramd has not reported yet"
 	case !view.Reachable:
-		return "its ramd does not answer"
+		return "its ramd does not respond"
 	case view.Report.Problem != nil:
 		return view.Report.Problem.Text
 	}
