@@ -1,5 +1,4 @@
-// Package access decides who may ask what of a cluster: the roles of operators and programs, and the tokens that have
-// these roles.
+// Package access implements role-based access control for a cluster's API: the roles, and the tokens that grant them.
 package access
 
 import (
@@ -7,42 +6,42 @@ import (
 	"strings"
 )
 
-// Role is what a client is allowed to do. Each role may do what the roles before it may do.
+// Role is a set of permissions. Each role includes the permissions of the roles before it.
 type Role string
 
 const (
-	// Viewer reads everything except credentials, and changes nothing.
+	// Viewer can read everything except credentials, and cannot change anything.
 	Viewer Role = "viewer"
-	// Operator also does what keeps a cluster running as its spec says: switchover and failover,
-	// restart, reload, reinit, pause, backups and their verification.
+	// Operator can also run routine operations: switchover, failover, restart, reload, reinit, pause, backups and their
+	// verification.
 	Operator Role = "operator"
-	// Admin also changes the spec, reads credentials and the audit log, restores, deletes, and makes tokens.
+	// Admin can also change the spec, read credentials and the audit log, restore, delete, and create tokens.
 	Admin Role = "admin"
 )
 
-// Roles lists all roles, beginning with the one that may do least.
+// Roles returns all roles, least privileged first.
 func Roles() []Role { return []Role{Viewer, Operator, Admin} }
 
-// Includes reports whether the role may do what needs another one. An unknown role may do nothing.
+// Includes reports whether r has the permissions of needed. It returns false if either role is unknown.
 func (r Role) Includes(needed Role) bool {
 	at, least := slices.Index(Roles(), r), slices.Index(Roles(), needed)
 	return at >= 0 && least >= 0 && at >= least
 }
 
-// Holder is who has shown a valid token.
+// Holder identifies a client by the token that it presented.
 type Holder struct {
 	// Token is the name of the token.
 	Token string
 	Role  Role
 }
 
-// AdminToken is the name of the token that every ramd writes to the file of this name. It is not one of Tokens, because
-// the cluster has to know it in clear text.
+// AdminToken is the name of the built-in token, which every ramd writes to a file of the same name. It is not one of
+// Tokens, because the cluster must store it in clear text.
 const AdminToken = "admin.token"
 
 const maxName = 63
 
-// validName reports whether a token can have the name. It appears in the audit log and in commands.
+// validName reports whether name is a valid token name. Names appear in the audit log and in commands.
 func validName(name string) bool {
 	const special = ".-_@"
 	return name != "" && len(name) <= maxName && name != AdminToken && !strings.ContainsAny(name[:1], special) &&

@@ -10,39 +10,39 @@ import (
 	"time"
 )
 
-// Secret is what the cluster keeps of the secret of a token.
+// Secret is the stored form of a token's secret.
 type Secret struct {
-	// Hash is HashOf the secret.
+	// Hash is the result of HashOf for the secret.
 	Hash string `json:"hash"`
-	// Authority is the ID of the certificate authority that is derived from Hash. It is the second part of the token. With
-	// a certificate of this authority a ramd proves to the client that it knows the token, before the client shows it.
-	// The authority of the members would not do: it changes when the cluster's secrets are replaced.
+	// Authority is the ID of the CA that is derived from Hash, and is the second part of the token. A ramd presents a
+	// certificate from this CA to authenticate itself before the client sends the token. The members' CA cannot serve
+	// this purpose, because it changes when the cluster's secrets are rotated.
 	Authority string `json:"authority"`
 }
 
-// HashOf returns the SHA-256 of a secret in hexadecimal. Slow hashes are for passwords, which can be guessed. The
-// secret of a token has 256 random bits: nobody finds it by trying, however fast the hash is.
+// HashOf returns the SHA-256 of a secret in hexadecimal. Unlike a password, a token's secret has 256 random bits and
+// cannot be guessed, so a slow hash is unnecessary.
 func HashOf(secret string) string {
 	sum := sha256.Sum256([]byte(secret))
 	return hex.EncodeToString(sum[:])
 }
 
-// Token is a token that an operator has made.
+// Token is an API token created by an operator.
 type Token struct {
 	Name   string `json:"name"`
 	Role   Role   `json:"role"`
 	Secret Secret `json:"secret"`
-	// CreatedAt and CreatedBy are about the token, IssuedAt is about its present secret.
+	// CreatedAt and CreatedBy refer to the token, IssuedAt to its current secret.
 	CreatedAt time.Time `json:"created_at"`
 	CreatedBy string    `json:"created_by,omitempty"`
 	IssuedAt  time.Time `json:"issued_at"`
-	// Expires is when the token becomes invalid; zero is never.
+	// Expires is the expiry time; zero means never.
 	Expires time.Time `json:"expires,omitzero"`
 	// Previous is the secret before the latest rotation. It is valid until PreviousUntil.
 	Previous      Secret    `json:"previous,omitzero"`
 	PreviousUntil time.Time `json:"previous_until,omitzero"`
-	// RevokedAt is when the token was revoked; zero if it was not. Revoked tokens are kept for a while, so that who
-	// still shows one is told what has become of it, and has a name in the audit log.
+	// RevokedAt is when the token was revoked; zero if it was not. Recently revoked tokens are kept, so that a client
+	// that presents one receives a specific error and is identified in the audit log.
 	RevokedAt time.Time `json:"revoked_at,omitzero"`
 }
 
@@ -52,8 +52,8 @@ func (t Token) Revoked() bool { return !t.RevokedAt.IsZero() }
 // Expired reports whether the token has expired.
 func (t Token) Expired(now time.Time) bool { return !t.Expires.IsZero() && !now.Before(t.Expires) }
 
-// Tokens are the tokens of a cluster: the valid ones in the order in which they were made, and revoked ones in the order in
-// which they were revoked. Methods that change them return a new list.
+// Tokens are the tokens of a cluster: valid ones in order of creation, and revoked ones in order of revocation. Its
+// methods never modify the list.
 type Tokens []Token
 
 const (
@@ -61,11 +61,11 @@ const (
 	maxRevoked = 50
 )
 
-// ErrUnknown says that a secret belongs to no token.
+// ErrUnknown indicates that a secret belongs to no token.
 var ErrUnknown = errors.New("there is no such token")
 
-// Holder returns who shows a secret. If the token is not valid any more, the holder has its name, and the error says why
-// it is not.
+// Holder authenticates a secret. It returns ErrUnknown if the secret belongs to no token. If the token was revoked or
+// replaced, or has expired, it returns an error together with a Holder that has the token's name but no role.
 func (ts Tokens) Holder(secret string, now time.Time) (Holder, error) {
 	hash := HashOf(secret)
 	matches := func(s Secret) bool { return subtle.ConstantTimeCompare([]byte(s.Hash), []byte(hash)) == 1 }
@@ -90,7 +90,7 @@ func (ts Tokens) Holder(secret string, now time.Time) (Holder, error) {
 
 func stamp(t time.Time) string { return t.UTC().Format("2006-01-02 15:04 UTC") }
 
-// SecretOf returns the secret whose authority has an ID, also if it is no longer valid; the zero Secret if there is none.
+// SecretOf returns the secret with the given CA ID, even if it is no longer valid, or the zero Secret if there is none.
 func (ts Tokens) SecretOf(authority string) Secret {
 	for _, t := range ts {
 		for _, s := range []Secret{t.Secret, t.Previous} {
@@ -102,7 +102,7 @@ func (ts Tokens) SecretOf(authority string) Secret {
 	return Secret{}
 }
 
-// Find returns the index of the token with a name; -1 if there is none that was not revoked.
+// Find returns the index of the unrevoked token with the given name, or -1.
 func (ts Tokens) Find(name string) int {
 	return slices.IndexFunc(ts, func(t Token) bool { return t.Name == name && !t.Revoked() })
 }
@@ -111,24 +111,24 @@ func (ts Tokens) Find(name string) int {
 type Change struct {
 	Create *Create `json:"create,omitempty"`
 	Rotate *Rotate `json:"rotate,omitempty"`
-	// Revoke names the token that becomes invalid.
+	// Revoke is the name of the token to revoke.
 	Revoke string `json:"revoke,omitempty"`
 }
 
-// Create makes a token.
+// Create creates a token.
 type Create struct {
 	Name   string `json:"name"`
 	Role   Role   `json:"role"`
 	Secret Secret `json:"secret"`
-	// ValidFor is how long the token is valid; zero is for ever.
+	// ValidFor is the lifetime of the token; zero means unlimited.
 	ValidFor time.Duration `json:"valid_for_ns,omitempty"`
 }
 
-// Rotate gives a token another secret. If the token expires, it is valid for as long again as it was at first.
+// Rotate replaces the secret of a token. A token with a limited lifetime is renewed for the same duration.
 type Rotate struct {
 	Name   string `json:"name"`
 	Secret Secret `json:"secret"`
-	// KeepOld is how long the old secret stays valid, unless it expires before.
+	// KeepOld is how long the old secret remains valid, unless it expires earlier.
 	KeepOld time.Duration `json:"keep_old_ns,omitempty"`
 }
 
@@ -139,7 +139,8 @@ var (
 	ErrInvalid = errors.New("invalid token")
 )
 
-// Changed returns the tokens after a change that somebody has asked for.
+// Changed returns the tokens with a change applied. The error wraps ErrNoToken if the named token does not exist,
+// ErrTaken if the name of a new token is in use, and ErrInvalid for invalid attributes or too many tokens.
 func (ts Tokens) Changed(c Change, at time.Time, by string) (Tokens, error) {
 	switch {
 	case c.Create != nil:
@@ -156,7 +157,7 @@ func (ts Tokens) Changed(c Change, at time.Time, by string) (Tokens, error) {
 	return append(slices.Delete(slices.Clone(ts), i, i+1), revoked).withoutOldRevoked(), nil
 }
 
-// withoutOldRevoked forgets the tokens that were revoked first, so that at most maxRevoked of them are left.
+// withoutOldRevoked drops the oldest revoked tokens, so that at most maxRevoked remain.
 func (ts Tokens) withoutOldRevoked() Tokens {
 	excess := -maxRevoked
 	for _, t := range ts {

@@ -7,9 +7,9 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// HasMadeWay reports whether the server of a primary that is taken over has stopped, and stays down for a standby to take its place. Its
-// agent has to say so until the cluster has a system identifier. After that it does not start the server without a permission, and may
-// have been restarted itself.
+// HasMadeWay reports whether an adopted primary has stopped and stays down so that a standby can replace it. Until the
+// cluster has a system identifier, its agent must confirm this. Afterwards the agent does not start the server without
+// a permit, and may itself have been restarted.
 func HasMadeWay(rec *state.Record, obs state.Observed) bool {
 	view, assigned := obs.Nodes[rec.Primary], rec.Assignments[rec.Primary]
 	r := view.Report
@@ -18,8 +18,9 @@ func HasMadeWay(rec *state.Record, obs state.Observed) bool {
 		r.Activity == nil && r.Server.State == pg.ServerStopped
 }
 
-// succeedAdopted begins the second half of a switchover: the primary of a cluster that ram has just taken over has made way. It does
-// nothing if the standby is not there that the spec names, or if the server was not shut down cleanly. Then it is started again.
+// succeedAdopted begins the second half of a switchover, once the primary of a newly adopted cluster has stepped down.
+// It does nothing if the standby named in the spec is not running, or if the primary was not shut down cleanly. The
+// primary is then restarted.
 func succeedAdopted(rec *state.Record, obs state.Observed) NextAction {
 	primary := rec.Primary
 	if assigned := rec.Assignments[primary]; assigned.MakesWay() && rec.SystemID != 0 {

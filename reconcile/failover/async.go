@@ -9,9 +9,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// chooseByLease chooses when synchronous replication was not in force: in async mode, or while a
-// sync set required no standby. The old primary may be the only node with an acknowledged write,
-// and may still accept more. So it must be fenced first, and max_lag limits what may be lost.
+// chooseByLease chooses when synchronous replication was not active: in async mode, or while a sync set required no
+// standby. The old primary may be the only node with an acknowledged write, and may still accept more. It must
+// therefore be fenced first, and max_lag bounds the loss.
 func (c *chooser) chooseByLease() {
 	old, mayCommit := c.in.OldPrimary, c.mayCommitWithoutLease()
 	strict := c.in.Mode == spec.ModeQuorum && c.in.WhenShort != spec.WhenShortDegrade && !c.in.AcceptLoss
@@ -47,8 +47,8 @@ func (c *chooser) chooseByLease() {
 	}
 }
 
-// awaitsSuccessor reports whether a switchover may soon have a standby with everything that the old primary wrote, or the one that was
-// asked for.
+// awaitsSuccessor reports whether a switchover should wait for a standby with all of the old primary's WAL, or for the
+// requested target.
 func (c *chooser) awaitsSuccessor() bool {
 	if c.in.Kind != state.KindSwitchover || !c.expectsPromises() {
 		return false
@@ -57,12 +57,12 @@ func (c *chooser) awaitsSuccessor() bool {
 	return !slices.ContainsFunc(c.promised, c.in.HasShutdownCheckpoint) || slices.ContainsFunc(c.in.Nodes, isAwaited)
 }
 
-// mayCommitWithoutLease says which standbys must disconnect before the old primary can surely commit no more. It
-// is empty if that is certain.
+// mayCommitWithoutLease describes the standbys that must disconnect before the old primary is certainly unable to
+// commit. It returns an empty string if that is already certain.
 //
-// If the ramd of a primary is stopped in an orderly way while every commit waits for standbys, PostgreSQL runs on
-// without a lease (see MayRunWithoutLease). The record may have gone on to a sync set without standbys, but only a
-// ramd can bring that into force. So the sets before it still count.
+// If a primary's ramd is stopped cleanly while every commit waits for standbys, PostgreSQL keeps running without a
+// lease (see MayRunWithoutLease). The cluster state may since have moved to a sync set without standbys, but only a
+// running ramd can apply it. The preceding sets therefore still count.
 func (c *chooser) mayCommitWithoutLease() string {
 	sets := c.in.SyncSets
 	if i := slices.IndexFunc(sets, func(s state.SyncSet) bool { return s.K == 0 }); i >= 0 {
@@ -74,8 +74,8 @@ func (c *chooser) mayCommitWithoutLease() string {
 	return c.missingFrom(sets, func(state.Candidate) bool { return true })
 }
 
-// mayLackLastWAL reports whether n may lack something that the old primary wrote before it
-// stopped. Without synchronous replication, that may have been acknowledged.
+// mayLackLastWAL reports whether n may lack WAL that the old primary wrote before it stopped. Without synchronous
+// replication, that WAL may contain acknowledged writes.
 func (c *chooser) mayLackLastWAL(n state.Candidate) bool {
 	old := c.in.OldPrimary
 	return !old.ShutDownCleanly || n.LSN <= old.LSN || old.EndTimeline != 0 && n.Timeline != old.EndTimeline
@@ -91,7 +91,7 @@ func (c *chooser) lag(n state.Candidate) pg.Bytes {
 	return received.Behind(old.LSN)
 }
 
-// exceedsMaxLag says why n may lack more than max_lag; it is empty if it does not.
+// exceedsMaxLag returns the reason why n may lag by more than max_lag, or an empty string.
 func (c *chooser) exceedsMaxLag(n state.Candidate) string {
 	switch {
 	case c.in.OldPrimary.LSN == 0:
@@ -102,8 +102,8 @@ func (c *chooser) exceedsMaxLag(n state.Candidate) string {
 	return ""
 }
 
-// chooseDespiteLoss chooses the best standby, or the one that an operator asked for and accepted
-// data loss for, and says what may be lost.
+// chooseDespiteLoss chooses the best standby, or the operator's target if data loss was accepted, and records the
+// possible loss.
 func (c *chooser) chooseDespiteLoss(circumstance string) {
 	switch {
 	case len(c.promised) > 0 && c.promised[0].CanBeChosen():

@@ -13,8 +13,8 @@ import (
 // shutdownTimeout is how long a switchover waits for the old primary to shut down.
 const shutdownTimeout = 20 * time.Second
 
-// BeginRequested returns the command for a failover or switchover that an operator asked for. If
-// one is in progress already, the command adds the target and the acceptance of data loss to it.
+// BeginRequested returns the command for a failover or switchover that an operator requested. If one is already in
+// progress, the command updates its target and its acceptance of data loss.
 func BeginRequested(rec *state.Record, kind state.FailoverKind, target string, acceptLoss bool) *state.BeginFailover {
 	if rec.Failover == nil {
 		return begin(rec, state.Failover{
@@ -62,7 +62,7 @@ func detachAssignments(rec *state.Record, term uint64, f state.Failover) []state
 			n, inSpec := rec.Spec.Node(name)
 			a.FinishReplay = inSpec && n.Promotable()
 		}
-		if f.Kind == "" { // a restore, which gives up the WAL of all nodes
+		if f.Kind == "" { // a restore, which discards the WAL of all nodes
 			a.FinishReplay, a.PromoteLSN = false, 0
 		}
 		list = append(list, state.NodeAssignment{Node: name, Assignment: a})
@@ -90,7 +90,7 @@ func awaitShutdown(rec *state.Record, obs state.Observed) NextAction {
 	return NextAction{Begin: &state.BeginFailover{Term: rec.Term, Failover: f, Assignments: list}}
 }
 
-// promoteDiverged lets a former primary take part in the failover with the data that it wrote.
+// promoteDiverged lets a previous primary take part in the failover with its own history.
 func promoteDiverged(rec *state.Record, decision state.Decision) *state.BeginFailover {
 	f, node := *rec.Failover, decision.PromoteDiverged
 	f.Reason = decision.Reason

@@ -9,29 +9,29 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// ChoosePrimary chooses the new primary of a failover or switchover. No other function does.
+// ChoosePrimary chooses the new primary of a failover or switchover. No other function makes this choice.
 //
-// Only standbys that have promised are considered. They are preferred in this order:
+// Only standbys that have promised are considered, in this order of preference:
 //
-//  1. a node that can be chosen: its priority is above 0, and it need not be rewound first
-//  2. a node whose WAL is not damaged; if writes may be lost anyway, this comes after the LSN
+//  1. an eligible node: its priority is above 0, and it need not be rewound first
+//  2. a node whose WAL is not damaged; if writes may be lost anyway, this ranks after the LSN
 //  3. the higher timeline
 //  4. the higher LSN
-//  5. the node that the operator asked for
+//  5. the node that the operator requested
 //  6. a node other than the old primary, which was chosen last time but was not promoted
 //  7. a node whose certificate the others accept, so that they can replicate from it
 //  8. a node without a storage fault, such as checksum failures
-//  9. a node whose disks have room
-//  10. the node that has replayed most
+//  9. a node with enough free disk space
+//  10. the node with the least WAL left to replay
 //  11. the higher priority
 //  12. a node that has logged no I/O or corruption error
 //  13. a node in the zone of the old primary
-//  14. the name that comes first in the alphabet
+//  14. the name that sorts first
 //
-// An operator can also go on with a server that was promoted by hand: see continuePromotedByHand.
+// An operator can also choose a manually promoted server: see continuePromotedByHand.
 //
-// Whether the first of them may be chosen at all depends on synchronous replication: see
-// chooseByPromises and chooseByLease. A standby is chosen only after it has replayed its WAL.
+// Whether the preferred node may be chosen at all depends on synchronous replication: see chooseByPromises and
+// chooseByLease. A standby is chosen only after it has replayed its WAL.
 func ChoosePrimary(in state.FailoverInput) state.Decision {
 	c := chooseIfIntact(in)
 	c.awaitReplay()
@@ -39,7 +39,7 @@ func ChoosePrimary(in state.FailoverInput) state.Decision {
 	return c.decision
 }
 
-// chooseIfIntact chooses on the assumption that all WAL that is not replayed yet is intact.
+// chooseIfIntact chooses on the assumption that all unreplayed WAL is intact.
 func chooseIfIntact(in state.FailoverInput) *chooser {
 	c := newChooser(in)
 	c.decision = state.Decision{Format: state.FailoverFormat, Term: in.Term}
@@ -117,14 +117,13 @@ func syncQuorumInForce(sets []state.SyncSet) bool {
 	return len(sets) > 0 && !slices.ContainsFunc(sets, func(s state.SyncSet) bool { return s.K == 0 })
 }
 
-// expectsPromises reports whether a node that answers may still promise within the time limit.
+// expectsPromises reports whether a reachable node may still promise before the timeout.
 func (c *chooser) expectsPromises() bool {
 	return c.in.WaitedFor < c.in.WaitLimit &&
 		slices.ContainsFunc(c.in.Nodes, func(n state.Candidate) bool { return n.Reachable && !n.Promised })
 }
 
-// promisedTarget returns the node that the operator asked for, if it has promised and can be
-// chosen.
+// promisedTarget returns the node that the operator requested, if it has promised and is eligible.
 func (c *chooser) promisedTarget() (state.Candidate, bool) {
 	i := slices.IndexFunc(c.promised, func(n state.Candidate) bool { return n.Node == c.in.Target && n.CanBeChosen() })
 	if i < 0 {
@@ -150,5 +149,5 @@ func (c *chooser) hasAllOfUnpromoted(n state.Candidate) bool {
 
 func (c *chooser) choose(node, reason string) { c.decision.Chosen, c.decision.Reason = node, reason }
 
-// wait chooses nobody; the reason says what has to happen first.
+// wait records that no node is chosen yet, and why.
 func (c *chooser) wait(format string, args ...any) { c.decision.Reason = fmt.Sprintf(format, args...) }

@@ -10,16 +10,15 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// complete returns the command that carries out a decision: the chosen node becomes the primary, and
-// the standbys that can follow it as they are do so at once. The planner deals with the others when
-// the new primary runs.
+// complete returns the command that carries out a decision: the chosen node becomes the primary, and the standbys that
+// can follow it unchanged do so immediately. The planner handles the others once the new primary is running.
 func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, decision state.Decision) *state.CompleteFailover {
 	node := decision.Chosen
 	cmd := &state.CompleteFailover{Term: rec.Term, Node: node, Decision: state.DecisionRecord{Input: in, Decision: decision}}
 	primary := rec.Assignments[node]
 	primary.Serial++
 	primary.StartPermit = primary.Serial
-	// If a newer copy of its data was asked for and has not been made, the present one is used.
+	// If a re-clone was assigned but has not happened, keep the existing data directory.
 	present := obs.Nodes[node].Report.Data.Generation
 	if present < primary.Generation && primary.MovedFrom != nil {
 		primary.Server.DataDir, primary.MovedFrom = *primary.MovedFrom, nil
@@ -37,9 +36,8 @@ func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, dec
 	if node != in.OldPrimary.Node {
 		cmd.Timeline = nextTimeline(rec, obs)
 		if chosen := candidateNamed(in, node); primary.PromoteDiverged || chosen.Damaged() || chosen.Timeline+1 != cmd.Timeline {
-			// The new timeline does not continue the one with the number before it. The planner
-			// suspects every standby that is more than one timeline behind of having diverged,
-			// so skipping a number makes it look at all of them.
+			// The new timeline is not a child of the preceding timeline ID. The planner checks every standby that is
+			// more than one timeline behind for divergence, so skipping an ID makes it check all of them.
 			cmd.Timeline++
 		}
 		primary.Timeline = cmd.Timeline
@@ -66,9 +64,8 @@ func candidateNamed(in state.FailoverInput, node string) state.Candidate {
 	return in.Nodes[slices.IndexFunc(in.Nodes, func(n state.Candidate) bool { return n.Node == node })]
 }
 
-// nextTimeline returns a timeline that no server of the cluster has ever been on. PostgreSQL itself
-// only knows the timelines that it has seen, and two servers that begin the same one would each take
-// the other's WAL for their own.
+// nextTimeline returns a timeline that no server of the cluster has ever used. PostgreSQL avoids only the timelines
+// that it has seen, and two servers that create the same one would each mistake the other's WAL for their own.
 func nextTimeline(rec *state.Record, obs state.Observed) pg.Timeline {
 	last := max(rec.Timeline, 1)
 	for _, view := range obs.Nodes {
@@ -79,12 +76,11 @@ func nextTimeline(rec *state.Record, obs state.Observed) pg.Timeline {
 
 // canFollow reports whether n can stream from the chosen node without being rewound.
 //
-// Nobody is ahead of the old primary, because it has everything that it sent. And if the chosen node
-// has the last WAL record of a clean shutdown, nobody can get ahead of it either, so that n follows
-// even if it has not promised.
+// No standby is ahead of the old primary, which has all the WAL that it sent. If the chosen node has the last WAL
+// record of a clean shutdown, no standby can get ahead of it either, so n can follow even if it has not promised.
 //
-// A node with damaged WAL is left to the planner, which repairs it. If the chosen node has damaged WAL,
-// nobody follows before its promotion, because it would send that WAL.
+// A node with damaged WAL is left to the planner, which repairs it. If the chosen node has damaged WAL, no standby
+// follows it before its promotion, because it would send that WAL.
 func canFollow(n state.Candidate, in state.FailoverInput, node string) bool {
 	old := in.OldPrimary
 	isDamagedChoice := func(c state.Candidate) bool { return c.Node == node && c.Damaged() }

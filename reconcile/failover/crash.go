@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// crashLoop is the number of recent crashes (pg.Server.Crashes) from which on recovery in place is not awaited.
+	// crashLoop is the number of recent crashes (pg.Server.Crashes) at which the leader stops waiting for recovery.
 	crashLoop = 3
 	// lossyRecoveryTimeout is how long crash recovery may take if a failover could lose acknowledged writes.
 	lossyRecoveryTimeout = time.Minute
@@ -21,8 +21,8 @@ const (
 // crashFailure returns the reason to replace a primary whose postmaster is recovering from the crash of a child
 // process, or an empty string if it is not recovering or should be given more time.
 //
-// With a sync quorum in force a failover loses nothing, and is faster unless the standbys have more WAL to replay than
-// the primary. Without one, only the recovery is sure to keep every acknowledged write.
+// With an active sync quorum a failover loses nothing, and is faster unless the standbys have more WAL to replay than
+// the primary. Without one, only crash recovery is sure to keep every acknowledged write.
 func crashFailure(rec *state.Record, obs state.Observed) string {
 	name := rec.Primary
 	server := obs.Nodes[name].Report.Server
@@ -45,8 +45,8 @@ func crashFailure(rec *state.Record, obs state.Observed) string {
 	return fmt.Sprintf("PostgreSQL on node %s has been in crash recovery for more than %s", name, timeout)
 }
 
-// recoveryIsFaster reports whether the primary has less WAL to replay than every standby that could take over. Crash
-// recovery begins at about the latest checkpoint, and a promotion at the standby's replay position.
+// recoveryIsFaster reports whether the primary has less WAL to replay than every promotable standby. Crash recovery
+// begins at about the latest checkpoint, and a promotion at the standby's replay position.
 func recoveryIsFaster(rec *state.Record, obs state.Observed) bool {
 	checkpoint := obs.Nodes[rec.Primary].Report.Data.Checkpoint
 	for _, n := range rec.Spec.Nodes {

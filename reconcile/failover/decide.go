@@ -10,17 +10,17 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// NextAction is what the leader does next to keep or get a working primary. At most one of Begin,
-// Complete, Evict and Restart is set. The zero NextAction does nothing.
+// NextAction is the leader's next action to keep or restore a working primary. At most one of Begin, Complete, Evict
+// and Restart is set. The zero NextAction does nothing.
 type NextAction struct {
 	// Begin begins a failover, or changes the one that is in progress.
 	Begin *state.BeginFailover
-	// Complete ends a failover: a new primary has been chosen.
+	// Complete completes a failover with the chosen primary.
 	Complete *state.CompleteFailover
-	// Evict begins a switchover from a primary that the spec no longer has, or whose disk is full. If it
-	// does not succeed, the leader tries again, less and less often.
+	// Evict begins a switchover from a primary that is no longer in the spec, or whose disk is full. If it fails, the
+	// leader retries with backoff.
 	Evict *state.BeginFailover
-	// Urgent is set if Evict cannot wait for transactions of clients.
+	// Urgent is set if Evict cannot wait for client transactions.
 	Urgent bool
 	// Restart makes the primary start its server again in the same term.
 	Restart *state.StateChange
@@ -28,7 +28,7 @@ type NextAction struct {
 	ProbePrimary bool
 	// RevokeLeases is set if the voters should stop renewing leases of earlier terms.
 	RevokeLeases bool
-	// WaitingFor says why there is no working primary and nothing can be done about it yet.
+	// WaitingFor is the reason why there is no working primary and no action is possible yet.
 	WaitingFor string
 }
 
@@ -61,8 +61,8 @@ func Decide(rec *state.Record, obs state.Observed) NextAction {
 	return NextAction{Complete: complete(rec, obs, in, decision)}
 }
 
-// checkPrimary decides what to do while there is a primary. If it has failed, a failover begins if
-// a standby could take over. Otherwise the primary is restarted, if its server has stopped.
+// checkPrimary decides the next action while there is a primary. If the primary has failed and a standby could be
+// promoted, a failover begins. Otherwise a stopped primary is restarted.
 func checkPrimary(rec *state.Record, obs state.Observed) NextAction {
 	assigned := rec.Assignments[rec.Primary]
 	if assigned.Role != state.RolePrimary || assigned.Release != nil && obs.Nodes[rec.Primary].Report.ReleasedTo != "" {
@@ -110,8 +110,8 @@ func hasIntactData(rec *state.Record, obs state.Observed) bool {
 	return data.State == pg.DirCluster && data.SystemID == rec.SystemID && !data.OfAnotherNode()
 }
 
-// evictRemovedPrimary begins a switchover from a primary that is no longer in the spec. Such a node
-// was promoted only because it had the most WAL. Nil until another standby has caught up.
+// evictRemovedPrimary begins a switchover from a primary that is no longer in the spec. Such a node was promoted only
+// because it had the most WAL. It returns nil until another standby has caught up.
 func evictRemovedPrimary(rec *state.Record, obs state.Observed) *state.BeginFailover {
 	primary := obs.Nodes[rec.Primary]
 	if _, inSpec := rec.Spec.Node(rec.Primary); inSpec || !rec.Spec.Failover.Automatic || !primary.Running() || primary.Report.Server.Recovery {
@@ -130,12 +130,11 @@ func evictRemovedPrimary(rec *state.Record, obs state.Observed) *state.BeginFail
 	})
 }
 
-// whyNoSuccessor says why a failover would probably find no new primary; it is empty if it would.
-// A failed primary may recover, which is better than none. Every standby that answers is expected
-// to promise.
+// whyNoSuccessor returns the reason why a failover would probably find no new primary, or an empty string. In that case
+// it is better to keep the failed primary, which may recover. Every reachable standby is expected to promise.
 func whyNoSuccessor(rec *state.Record, obs state.Observed) string {
 	if cannotBePromoted(rec, obs) {
-		return "" // it will never work, and its own promise may be needed
+		return "" // it will never recover, and its own promise may be needed
 	}
 	in := state.FailoverInput{
 		SyncSets: rec.Sync.OfThisTerm(), PreviousSyncSets: rec.Sync.Previous, MaxLag: pg.Bytes(rec.Spec.Replication.MaxLag),
@@ -193,14 +192,14 @@ func dataNodes(rec *state.Record) []spec.Node {
 	return nodes
 }
 
-// awaitingFirstReport reports whether the leader is new and has not heard from a member yet.
+// awaitingFirstReport reports whether the leader is new and has not yet received a report from a member.
 func awaitingFirstReport(rec *state.Record, obs state.Observed, node string) bool {
 	_, member := rec.Members[node]
 	view := obs.Nodes[node]
 	return member && !view.Reported && view.SinceReport < state.FirstReportLimit
 }
 
-// restartPrimary gives the primary a new permit to start its server.
+// restartPrimary issues a new start permit to the primary.
 func restartPrimary(rec *state.Record) *state.StateChange {
 	a := rec.Assignments[rec.Primary]
 	a.Serial++

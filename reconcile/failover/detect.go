@@ -8,8 +8,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// maxStartAttempts is how often an agent tries to start or promote the primary's server before the
-// primary counts as failed.
+// maxStartAttempts is the number of failed attempts to start or promote the primary's server after which the primary is
+// considered failed.
 const maxStartAttempts = 3
 
 // detectFailure returns the reason to consider the primary failed, or an empty string. Dead is set
@@ -24,15 +24,15 @@ const maxStartAttempts = 3
 //	PostgreSQL cannot be started or promoted                         maxStartAttempts   3
 //	the chosen standby cannot replay up to Assignment.PromoteLSN     none
 //	PostgreSQL recovers from the crash of one of its processes       see crashFailure
-//	new sessions get no answer                                       failover.lease     5s
+//	new sessions get no response                                     failover.lease     5s
 //	the agent cannot determine the state of PostgreSQL               failover.lease     5s
-//	PostgreSQL is still starting (only with a sync quorum in force)  failover.lease     5s
+//	PostgreSQL is still starting (only with an active sync quorum)   failover.lease     5s
 //	no heartbeat, and no other node can reach the primary            failover.detect    1s
 //	no heartbeat since the primary was chosen, and no promotion      failover.lease     5s
 //
 // The agent's reports count only if it has the latest assignment. A stopped server counts only if
 // the permit to start it was used: otherwise the agent is about to start it. During a planned
-// restart, a server that is slow or does not answer is no evidence, but a missing heartbeat is.
+// restart, a server that is slow or unresponsive is no evidence, but a missing heartbeat is.
 func detectFailure(rec *state.Record, obs state.Observed) (reason string, dead bool) {
 	name, limits := rec.Primary, rec.Spec.Failover
 	view, assigned := obs.Nodes[name], rec.Assignments[name]
@@ -83,8 +83,8 @@ func inPlannedRestart(a state.Assignment, r state.Report) bool {
 		(r.Activity.Step == state.StepRestart || r.Activity.Step == state.StepStart)
 }
 
-// promotionUnseen reports whether other nodes run, and none of them has seen the timeline that the
-// primary was to begin. Its server may still answer, as a standby that nobody promotes.
+// promotionUnseen reports whether other nodes are running and none of them is on the timeline that the primary was to
+// create. Its server may still respond, as a standby that is never promoted.
 func promotionUnseen(rec *state.Record, obs state.Observed) bool {
 	othersRun := false
 	for name, view := range obs.Nodes {
@@ -99,8 +99,7 @@ func promotionUnseen(rec *state.Record, obs state.Observed) bool {
 	return othersRun
 }
 
-// shouldProbe reports whether the primary has been silent for so long that other nodes should
-// probe its PostgreSQL.
+// shouldProbe reports whether the primary's heartbeat is overdue, so that other nodes should probe its PostgreSQL.
 func shouldProbe(rec *state.Record, obs state.Observed) bool {
 	return obs.Primary.SinceContact > ProbeAfter(rec.Spec.Failover.Detect.Std())
 }
@@ -109,6 +108,6 @@ func shouldProbe(rec *state.Record, obs state.Observed) bool {
 // PostgreSQL.
 func ProbeAfter(detect time.Duration) time.Duration { return detect / 3 }
 
-// ProbeTimeout returns how long a probe waits for an answer. Together with ProbeAfter it is shorter
-// than detect, so that a node may begin its probe a little late.
+// ProbeTimeout returns the timeout of a probe. Its sum with ProbeAfter is less than detect, so that a node may start
+// its probe slightly late.
 func ProbeTimeout(detect time.Duration) time.Duration { return detect / 2 }

@@ -7,7 +7,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// explain adds to the decision why each node was chosen or not.
+// explain records in the decision why each node was or was not chosen.
 func (c *chooser) explain() {
 	isOld := func(n state.Candidate) bool { return n.Node == c.in.OldPrimary.Node }
 	for _, n := range c.in.Nodes {

@@ -13,8 +13,8 @@ func (c *chooser) canRestartOldPrimary() bool {
 	return c.in.OldPrimary.Dead && c.in.OldPrimary.DataIntact
 }
 
-// restartOldOrAskForLoss restarts the old primary, if possible. Otherwise it tells the operator
-// that a standby can take over if he accepts data loss.
+// restartOldOrAskForLoss restarts the old primary if possible. Otherwise it reports that promoting a standby requires
+// accepting data loss.
 func (c *chooser) restartOldOrAskForLoss(problem string) {
 	if c.canRestartOldPrimary() {
 		c.choose(c.in.OldPrimary.Node, problem)
@@ -23,9 +23,8 @@ func (c *chooser) restartOldOrAskForLoss(problem string) {
 	c.wait("%s; start node %s, or accept data loss (ramctrl failover --accept-data-loss)", problem, c.in.OldPrimary.Node)
 }
 
-// restartOldOrPromoteFormer restarts the old primary, if possible. Otherwise an earlier primary
-// can continue with its own data. An operator has to name it, because everything that was written
-// since it was the primary is lost.
+// restartOldOrPromoteFormer restarts the old primary if possible. Otherwise an earlier primary can continue with its
+// own data. An operator must name it, because all writes made since it was the primary are lost.
 func (c *chooser) restartOldOrPromoteFormer(problem string) {
 	former, old := c.intactFormerPrimary(), c.in.OldPrimary.Node
 	switch {
@@ -47,16 +46,16 @@ func (c *chooser) restartOldOrPromoteFormer(problem string) {
 	}
 }
 
-// wantsPromotedByHand reports whether an operator wants to go on with a node that was promoted by hand, and
-// accepts the loss of what was written elsewhere since.
+// wantsPromotedByHand reports whether an operator has chosen a manually promoted node, and accepted the loss of the
+// writes made elsewhere since.
 func (c *chooser) wantsPromotedByHand() bool {
 	return c.in.AcceptLoss && c.in.Kind == state.KindFailover && slices.ContainsFunc(c.promised, func(n state.Candidate) bool {
 		return n.Node == c.in.Target && n.PromotedByHand && n.IntactOldPrimary && n.Priority > 0
 	})
 }
 
-// continuePromotedByHand has such a node take part with the history that it wrote, once the old primary can
-// commit no more (S1).
+// continuePromotedByHand lets such a node take part with its own history, once the old primary can no longer commit
+// (S1).
 func (c *chooser) continuePromotedByHand() {
 	old, target := c.in.OldPrimary.Node, c.in.Target
 	switch {
@@ -70,8 +69,8 @@ func (c *chooser) continuePromotedByHand() {
 	}
 }
 
-// intactFormerPrimary returns a former primary with intact data: the one that the operator asked
-// for, or the one with the highest timeline. It is empty if there is none.
+// intactFormerPrimary returns a previous primary with intact data: the operator's target, or else the one with the
+// highest timeline. It returns an empty string if there is none.
 func (c *chooser) intactFormerPrimary() string {
 	var latest state.Candidate
 	for _, n := range c.promised {

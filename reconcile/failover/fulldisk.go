@@ -7,10 +7,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// leaveFullDisk begins a switchover from a primary that is about to have no disk space, before
-// PostgreSQL stops. It returns nil unless the next primary has room, and so many of the standbys
-// that commits wait for have room as well. A node that was left does not come back before it has
-// room, so the primary never goes round in circles.
+// leaveFullDisk begins a switchover from a primary that is about to run out of disk space, before PostgreSQL stops. It
+// returns nil unless the next primary and enough synchronous standbys have free space. A node does not become the
+// primary again until it has free space, so switchovers cannot loop.
 func leaveFullDisk(rec *state.Record, obs state.Observed) *state.BeginFailover {
 	disk, full := obs.Nodes[rec.Primary].Report.FullDisk()
 	if !full || disk.Reserve > 0 || !rec.Spec.Failover.Automatic { // PostgreSQL needs the reserve to shut down
@@ -30,8 +29,8 @@ func hasRoom(view state.NodeView) bool {
 	return view.Reachable && len(view.Report.FileSystems) > 0 && !view.Report.ShortOfSpace()
 }
 
-// commitsContinue reports whether commits on a new primary would not wait for a standby without disk
-// space. Then writes would stop there just as they do now.
+// commitsContinue reports whether a new primary would have enough synchronous standbys with free disk space. Otherwise
+// writes would block there too.
 func commitsContinue(rec *state.Record, obs state.Observed, primary string) bool {
 	r := rec.Spec.Replication
 	if r.Mode != spec.ModeQuorum || r.WhenShort == spec.WhenShortDegrade {
@@ -47,8 +46,9 @@ func commitsContinue(rec *state.Record, obs state.Observed, primary string) bool
 	return standbys >= r.SyncStandbys
 }
 
-// whyAwaitBetterStorage names the standby that a switchover waits for, because the best of those that have promised
-// is short of disk space or has a storage fault. It is empty if there is none, or after the time limit.
+// whyAwaitBetterStorage returns the reason why a switchover waits for another standby: the best one that has promised
+// is low on disk space or has a storage fault. It returns an empty string if there is no better one, or after the
+// timeout.
 func (c *chooser) whyAwaitBetterStorage() string {
 	if c.in.Kind != state.KindSwitchover || c.in.Target != "" || c.in.WaitedFor >= c.in.WaitLimit || len(c.promised) == 0 {
 		return ""

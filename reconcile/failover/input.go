@@ -9,7 +9,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// promiseTimeout is how long a failover waits for the promises of standbys that answer.
+// promiseTimeout is how long a failover waits for the promises of reachable standbys.
 const promiseTimeout = 5 * time.Second
 
 // GatherInput collects everything that ChoosePrimary depends on. A failover must be in progress.
@@ -86,21 +86,21 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 	return c
 }
 
-// certificateRefused reports whether the others would not connect to the server of a node.
+// certificateRefused reports whether other nodes would reject the certificate of a node's server.
 func certificateRefused(assigned state.Assignment, r state.Report) bool {
 	return assigned.TLS >= state.TLSVerified && r.TLSProblem != ""
 }
 
-// needsRewind reports whether a node that answers is a stopped former primary. It can no longer
-// acknowledge writes, so its promise counts, but it must be rewound before it can be promoted.
+// needsRewind reports whether a reachable node is a stopped previous primary. It can no longer acknowledge writes, so
+// its promise counts, but it must be rewound before it can be promoted.
 func needsRewind(rec *state.Record, view state.NodeView) bool {
 	d := view.Report.Data
 	return view.Reachable && view.Report.Server.State == pg.ServerStopped && d.State == pg.DirCluster &&
 		d.SystemID == rec.SystemID && (d.WasPrimary() && !d.Copied || d.Rewinding)
 }
 
-// isPutThere reports whether somebody has put another data directory in the place of a node's. It may lack what the node has
-// acknowledged.
+// isPutThere reports whether a node's data directory has been replaced with a pre-seeded one, which may lack writes
+// that the node has acknowledged.
 func isPutThere(r state.Report) bool {
 	return r.Data.Copied && !r.Data.Rewinding && r.Server.State == pg.ServerStopped
 }

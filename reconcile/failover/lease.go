@@ -9,33 +9,32 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// LeaseRequest is the heartbeat of the primary: its agent asks every voter to renew the lease,
-// several times within failover.detect.
+// LeaseRequest is the primary's heartbeat. Its agent sends one to every voter, several times within failover.detect, to
+// renew the lease.
 type LeaseRequest struct {
 	Node        string `json:"node"`
 	Incarnation string `json:"incarnation"`
-	// Receiver is the incarnation of the voter that is asked. It is empty in requests of earlier versions.
+	// Receiver is the incarnation of the addressed voter. It is empty in requests from earlier versions.
 	Receiver string `json:"receiver,omitempty"`
 	Term     uint64 `json:"term"`
 	// LSN is the primary's last known WAL position.
 	LSN pg.LSN `json:"lsn,omitempty"`
 }
 
-// LeaseReply is a voter's answer to a LeaseRequest.
+// LeaseReply is a voter's response to a LeaseRequest.
 type LeaseReply struct {
-	// Term is the highest term that the voter knows.
+	// Term is the highest term that the voter has observed.
 	Term uint64 `json:"term"`
-	// Voter is set if this voter renews the lease. Leader is set if it does so as the Raft
-	// leader, to which a majority has answered recently.
+	// Voter is set if this voter renews the lease. Leader is set if it does so as a Raft leader that has recently been
+	// in contact with a majority.
 	Voter  bool `json:"voter,omitempty"`
 	Leader bool `json:"leader,omitempty"`
-	// Age is the time since a majority last answered the leader, at most.
+	// Age is an upper bound on the time since the leader's last contact with a majority.
 	Age time.Duration `json:"age_ns,omitempty"`
 }
 
-// LeaseGranted reports whether the replies renew a lease. That takes a majority of the voters, or
-// the leader alone, because the leader knows every term that a majority has agreed to. The lease
-// counts from age before the request was sent.
+// LeaseGranted reports whether the replies renew a lease. This requires a majority of the voters, or the leader alone,
+// because the leader has every term that a majority has committed. The lease starts age before the request was sent.
 func LeaseGranted(replies []LeaseReply, voters int) (granted bool, age time.Duration) {
 	renewing := 0
 	for _, r := range replies {
@@ -52,17 +51,16 @@ func LeaseGranted(replies []LeaseReply, voters int) (granted bool, age time.Dura
 	return granted, age
 }
 
-// CampaignDelay says when a voter starts a Raft election because the leader is silent, without
-// waiting for Raft's own timeout. If the Raft leader and the PostgreSQL primary are on the same
-// failed host, a new leader then exists before the failover must begin. Each voter has a delay of
-// its own, because of two elections at once neither would get a majority.
+// CampaignDelay determines when a voter that has lost contact with the leader starts a Raft election, ahead of Raft's
+// own timeout. If the Raft leader and the PostgreSQL primary are on the same failed host, a new leader is then elected
+// before the failover must begin. Each voter has a different delay, to avoid split votes. See section 5.2 of
+// https://raft.github.io/raft.pdf.
 type CampaignDelay struct {
-	First time.Duration // from the last sign of the leader to the first election
+	First time.Duration // from the last contact with the leader to the first election
 	Retry time.Duration // from one election to the next
 }
 
-// CampaignDelayOf returns the delay of the voter called own. It is false for the leader and for
-// nodes without a vote.
+// CampaignDelayOf returns the delay of the voter named own. It returns false for the leader and for non-voters.
 func CampaignDelayOf(voters []string, own, leader string, detect time.Duration) (CampaignDelay, bool) {
 	if own == leader || !slices.Contains(voters, own) {
 		return CampaignDelay{}, false
@@ -77,15 +75,14 @@ func CampaignDelayOf(voters []string, own, leader string, detect time.Duration) 
 	return delay, true
 }
 
-// SurelyExpiredAfter returns how long to wait until a lease has surely expired. It is 5 % longer than the
-// lease, because the clocks of two hosts may run at slightly different rates.
+// SurelyExpiredAfter returns how long to wait until a lease has certainly expired. It adds 5% to the lease, to allow
+// for clock drift between hosts.
 func SurelyExpiredAfter(lease time.Duration) time.Duration { return lease + lease/20 }
 
-// MayRunWithoutLease reports whether PostgreSQL on a node may go on without a lease while its ramd is
-// stopped, judged by the record that this ramd knows last. In quorum mode it may: no standby is promoted
-// before enough of them have stopped replicating from it. In async mode only the lease prevents two
-// primaries, so ramd has to be back before it ends. The only ramd of a cluster is an exception: nobody else
-// can promote a standby.
+// MayRunWithoutLease reports whether PostgreSQL on a node may keep running without a lease while its ramd is stopped,
+// according to that ramd's latest cluster state. In quorum mode it may: no standby is promoted until enough standbys
+// have stopped replicating from it. In async mode only the lease prevents two primaries, so ramd must be back before
+// the lease expires. A single-member cluster is an exception, because no other ramd can promote a standby.
 func MayRunWithoutLease(rec *state.Record, node string) bool {
 	if rec.Spec == nil || rec.Primary != node || rec.Failover != nil {
 		return false

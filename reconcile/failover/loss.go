@@ -6,9 +6,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// MayHaveLost reports whether a node may have acknowledged writes that the present primary lacks. Since the
-// node was last chosen as the primary, each choice of another one must have rested on the promises of a
-// sync quorum otherwise.
+// MayHaveLost reports whether a node may have acknowledged writes that the current primary lacks. It returns false only
+// if every choice of a primary since the node was last the primary was based on the promises of a sync quorum.
 func MayHaveLost(rec *state.Record, node string) bool {
 	for _, d := range slices.Backward(rec.Decisions) {
 		switch in, decision := d.Input, d.Decision; {

@@ -8,21 +8,21 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// NotSurviving is something of a running primary that a restart of its server ends, or a change of the
-// primary. Acknowledged writes to logged tables are never among it.
+// NotSurviving is state on a running primary that is lost in a restart or a change of primary. It never includes
+// acknowledged writes to logged tables.
 type NotSurviving struct {
 	Kind NotSurvivingKind `json:"kind"`
-	// Database is empty for what belongs to the whole server.
+	// Database is empty for server-wide state.
 	Database string `json:"database,omitempty"`
-	// Name is that of a table or a slot. Otherwise Count says how many there are.
+	// Name is the name of a table or slot. If it is empty, Count is the number of objects or sessions.
 	Name  string `json:"name,omitempty"`
 	Count int    `json:"count,omitempty"`
-	// Size is that of tables, without indexes; zero if it is not known.
+	// Size is the size of the tables, excluding indexes; zero if unknown.
 	Size pg.Bytes `json:"size,omitempty"`
 	Text string   `json:"text"`
 }
 
-// NotSurvivingKind says what does not survive.
+// NotSurvivingKind is the category of a NotSurviving.
 type NotSurvivingKind string
 
 const (
@@ -31,14 +31,14 @@ const (
 	ListeningSessions NotSurvivingKind = "listening_sessions"
 	AdvisoryLocks     NotSurvivingKind = "advisory_locks"
 	LogicalSlot       NotSurvivingKind = "logical_slot"
-	// NotKnown stands for what could not be found out, in a database or on the whole server.
+	// NotKnown indicates that a database, or the whole server, could not be inspected.
 	NotKnown NotSurvivingKind = "not_known"
 )
 
-// maxUnloggedTables is how many unlogged tables of a database are named.
+// maxUnloggedTables limits the unlogged tables that are listed by name for each database.
 const maxUnloggedTables = 10
 
-// LostWithPrimary returns what does not survive when another node becomes the primary.
+// LostWithPrimary returns the state that is lost when another node becomes the primary.
 func LostWithPrimary(found pg.PrimaryOnly) []NotSurviving {
 	var lost []NotSurviving
 	for _, d := range found.Databases {
@@ -51,7 +51,7 @@ func LostWithPrimary(found pg.PrimaryOnly) []NotSurviving {
 	return lost
 }
 
-// lostTables returns the largest unlogged tables of a database, and the others together.
+// lostTables returns one entry for each of the largest unlogged tables of a database, and one for all the others.
 func lostTables(d pg.PrimaryOnlyObjects) (lost []NotSurviving) {
 	named := d.UnloggedTables[:min(len(d.UnloggedTables), maxUnloggedTables)]
 	for _, t := range named {
@@ -81,10 +81,11 @@ func sized(b pg.Bytes) string {
 	return " (" + b.Human() + ")"
 }
 
-// maxUnknownDatabases is how many databases that did not answer are named. Of hundreds, most are not asked in time.
+// maxUnknownDatabases limits the uninspected databases that are listed by name. With hundreds of databases, most are
+// not queried before the timeout.
 const maxUnknownDatabases = 3
 
-// LostByRestart returns what does not survive a clean restart of the primary's server.
+// LostByRestart returns the state that is lost in a clean restart of the primary.
 func LostByRestart(found pg.PrimaryOnly) []NotSurviving {
 	var lost []NotSurviving
 	if found.Problem != "" {

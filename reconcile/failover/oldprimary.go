@@ -8,7 +8,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// oldPrimaryOf returns what is known of the old primary of the failover in progress.
+// oldPrimaryOf returns the state of the old primary of the failover in progress.
 func oldPrimaryOf(rec *state.Record, obs state.Observed) state.OldPrimary {
 	name := rec.Failover.OldPrimary
 	n, _ := rec.Spec.Node(name)
@@ -22,7 +22,7 @@ func oldPrimaryOf(rec *state.Record, obs state.Observed) state.OldPrimary {
 	case neverPromoted(rec, obs):
 		return old // it is one of the candidates
 	case data.OfAnotherNode():
-		return old // what the old primary had is not known
+		return old // the state of the old primary's data is unknown
 	}
 	old.DataIntact = old.Dead && data.State == pg.DirCluster && data.SystemID == rec.SystemID && !data.Rewinding && rec.Members[name].Name != ""
 	if (old.Dead || shutDown(rec, obs)) && data.ControlState == "shut down" {
@@ -39,9 +39,8 @@ func lastKnown(rec *state.Record, obs state.Observed, node string) state.OldPrim
 	}
 }
 
-// switchPoint returns where the timeline of a primary branched off: at the end of the WAL that the
-// node had when it was chosen. It is zero for the first primary, and if the decision is no longer in
-// the record.
+// switchPoint returns where a primary's timeline branched off: the end of the node's WAL when it was chosen. It returns
+// zero for the first primary, and if the decision is no longer stored.
 func switchPoint(rec *state.Record, node string) pg.LSN {
 	for _, d := range slices.Backward(rec.Decisions) {
 		i := slices.IndexFunc(d.Input.Nodes, func(n state.Candidate) bool { return n.Node == node })
@@ -72,9 +71,8 @@ func longestLease(rec *state.Record) time.Duration {
 	return longest.Std()
 }
 
-// shutDown reports whether the old primary is shutting down as it was told to. PostgreSQL marks its
-// control file as shut down when all client sessions have ended and the last WAL record is on disk,
-// while some of its processes still send WAL.
+// shutDown reports whether the old primary is shutting down as assigned. PostgreSQL marks its control file as shut down
+// once all client sessions have exited and the last WAL record is on disk, while walsenders may still be running.
 func shutDown(rec *state.Record, obs state.Observed) bool {
 	view, assigned := obs.Nodes[rec.Failover.OldPrimary], rec.Assignments[rec.Failover.OldPrimary]
 	return view.Reachable && assigned.ShutDownCleanly && assigned.Term == rec.Term && view.Report.Serial == assigned.Serial &&
@@ -90,17 +88,17 @@ func neverPromoted(rec *state.Record, obs state.Observed) bool {
 		r.Data.State == pg.DirCluster && r.Data.Standby && !r.Data.WasPrimary() && (r.Server.State == pg.ServerStopped || r.Server.Recovery)
 }
 
-// promotionNotStarted reports whether a node was chosen as the primary, but its agent has not told
-// the server to promote yet. No write was acknowledged in that term.
+// promotionNotStarted reports whether a node was chosen as the primary, but its agent has not started the promotion
+// yet. No write was acknowledged in that term.
 func promotionNotStarted(rec *state.Record, obs state.Observed, node string) bool {
 	view, assigned := obs.Nodes[node], rec.Assignments[node]
 	return view.Reachable && view.Report.Serial == assigned.Serial && view.Report.UsedStartPermit < assigned.StartPermit &&
 		view.Running() && view.Report.Server.Recovery && view.Report.Data.Standby && !view.Report.Data.WasPrimary()
 }
 
-// undoUnusedGrant restores in the input the sync sets and the timeline of before the given term. The
-// standby that was chosen in that term was never promoted, so its own sync set never took effect. It
-// returns false, and changes nothing, if the record does not show what was in force before.
+// undoUnusedGrant resets the sync sets and the timeline in the input to their values before the given term. The standby
+// chosen in that term was never promoted, so its own sync set never took effect. It returns false and changes nothing
+// if the earlier values are not stored.
 func undoUnusedGrant(rec *state.Record, term uint64, in *state.FailoverInput) bool {
 	if len(rec.Decisions) == 0 {
 		return false

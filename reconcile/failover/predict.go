@@ -12,7 +12,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// predict lets ChoosePrimary choose among the nodes that could promise now.
+// predict runs the logic of ChoosePrimary on the nodes that could promise now.
 func (p *previewer) predict() {
 	in := p.expectedInput()
 	c := chooseIfIntact(in)
@@ -56,7 +56,7 @@ func (p *previewer) predict() {
 	}
 }
 
-// expectedInput returns the input of ChoosePrimary once every node that answers has done its part.
+// expectedInput returns the input that ChoosePrimary will have once every reachable node has promised.
 func (p *previewer) expectedInput() state.FailoverInput {
 	next := *p.rec
 	next.Failover = &BeginRequested(p.rec, p.Kind, p.target, p.acceptLoss).Failover
@@ -91,8 +91,8 @@ func (p *previewer) expectedInput() state.FailoverInput {
 		in.Nodes[i] = n
 	}
 	if p.Kind == state.KindSwitchover {
-		// The old primary stops only when its standbys have everything that it wrote, including
-		// its last record. What they lack now depends on when each of them has reported.
+		// The old primary stops only when its standbys have all of its WAL, including the last record. Their current
+		// lag merely reflects when each of them reported.
 		for i := range in.Nodes {
 			if in.Nodes[i].Promised {
 				in.Nodes[i].LSN = end
@@ -124,7 +124,7 @@ func noteOf(decision state.Decision, node string) string {
 	return ""
 }
 
-// ifLossAccepted says what --accept-data-loss would lead to.
+// ifLossAccepted describes the outcome with --accept-data-loss.
 func (p *previewer) ifLossAccepted() string {
 	if p.acceptLoss || p.Kind == state.KindSwitchover {
 		return ""
@@ -136,8 +136,8 @@ func (p *previewer) ifLossAccepted() string {
 	return fmt.Sprintf("; with --accept-data-loss, node %s would become the primary, and this may be lost: %s", other.To, other.Loss.Text)
 }
 
-// whyOldPrimaryAgain says why the old primary would be chosen. The decision may say that its server
-// has stopped, which is true only in this prediction.
+// whyOldPrimaryAgain returns the reason why the old primary would be chosen. The decision's own reason may assume that
+// its server has stopped, which is true only in this prediction.
 func whyOldPrimaryAgain(in state.FailoverInput, decision state.Decision) string {
 	if c := newChooser(in); c.syncQuorumInForce() {
 		return cmp.Or(c.missingPromises(), decision.Reason)
@@ -145,14 +145,14 @@ func whyOldPrimaryAgain(in state.FailoverInput, decision state.Decision) string 
 	return decision.Reason
 }
 
-// enoughPromises reports whether so many nodes have promised that no acknowledged write is lost and
-// the old primary can commit no more.
+// enoughPromises reports whether enough nodes have promised that no acknowledged write is lost and the old primary can
+// no longer commit.
 func enoughPromises(in state.FailoverInput) bool {
 	c := newChooser(in)
 	return c.syncQuorumInForce() && c.missingPromises() == ""
 }
 
-// possibleLoss puts the possible data loss of a decision into bytes.
+// possibleLoss quantifies the possible data loss of a decision in bytes.
 func (p *previewer) possibleLoss(in state.FailoverInput, decision state.Decision) *Loss {
 	if decision.PossibleLoss == "" {
 		return nil
@@ -189,9 +189,9 @@ func (p *previewer) possibleLoss(in state.FailoverInput, decision state.Decision
 	return loss
 }
 
-// checkOldPrimary refuses a failover after which the old primary may go on accepting writes, unless the
-// operator vouches for it. That can happen if too few standbys have promised: a ramd that was stopped in
-// an orderly way leaves its server without a lease in quorum mode.
+// checkOldPrimary rejects a failover after which the old primary may still accept writes, unless the operator confirms
+// that it has stopped. This can happen if too few standbys have promised: in quorum mode, a ramd that was stopped
+// cleanly leaves its server running without a lease.
 func (p *previewer) checkOldPrimary(in state.FailoverInput) {
 	c := newChooser(in)
 	mayCommit := c.syncQuorumInForce() && !enoughPromises(in) || c.mayCommitWithoutLease() != ""
@@ -250,7 +250,7 @@ func (p *previewer) checkSyncStandbys(primary string) {
 	p.warn("sync_standbys is %d, but %s would replicate from node %s: %s", r.SyncStandbys, available, primary, effect)
 }
 
-// checkOngoingWork warns of work on the primary that its shutdown ends or leaves undone.
+// checkOngoingWork warns of work on the primary that its shutdown would abort or leave unfinished.
 func (p *previewer) checkOngoingWork() {
 	primary := p.obs.Nodes[p.Primary]
 	if p.InProgress || p.Refused() || !primary.Running() {
@@ -271,11 +271,13 @@ func (p *previewer) checkOngoingWork() {
 	}
 }
 
-// usualArchiveDelay is how long a file may wait for an archive_command that works.
+// usualArchiveDelay is how long a file may wait for a working archive_command.
 const usualArchiveDelay = 5 * time.Second
 
-// leavesGap reports whether WAL waits that only the primary would archive. With archive_mode = on, a standby takes all that it has
-// received for archived, and a former primary archives nothing any more.
+// leavesGap reports whether WAL is waiting that only the current primary would archive. With archive_mode = on, a
+// standby treats all received WAL as archived, and a demoted primary stops archiving.
+//
+// See https://www.postgresql.org/docs/current/warm-standby.html#CONTINUOUS-ARCHIVING-IN-STANDBY.
 func (p *previewer) leavesGap(archive *state.ArchiveReport) bool {
 	mode := p.rec.Assignments[p.Primary].Settings["archive_mode"]
 	return archive != nil && archive.Oldest > usualArchiveDelay && mode != "" && !strings.EqualFold(mode, "always")

@@ -14,15 +14,14 @@ import (
 // PreviewFormat is the version of Preview's JSON form.
 const PreviewFormat = 1
 
-// maxSwitchoverLag is how far behind a standby may be that takes over in a switchover: clients wait
-// until it has caught up.
+// maxSwitchoverLag is the maximum lag of a switchover target. Clients wait until the target has caught up.
 const maxSwitchoverLag = 16 * pg.MB
 
-// LongTransaction is the age from which a transaction that would be rolled back is worth a warning.
-// Applications do not simply repeat such a transaction.
+// LongTransaction is the age at which a transaction that would be rolled back causes a warning. Applications are
+// unlikely to simply retry such a transaction.
 const LongTransaction = time.Minute
 
-// Preview is what a failover or a switchover would do if it began now.
+// Preview is the result of a dry run of a failover or switchover.
 type Preview struct {
 	Format int                `json:"format"`
 	Kind   state.FailoverKind `json:"kind"`
@@ -37,20 +36,20 @@ type Preview struct {
 	To      string `json:"to"`
 	// Reason is the reason for choosing To.
 	Reason string `json:"reason,omitempty"`
-	// Clients says what clients would notice.
+	// Clients describes the effect on clients.
 	Clients string        `json:"clients,omitempty"`
 	Nodes   []PreviewNode `json:"nodes"`
 	// Refusals are the reasons not to begin, each with the next action.
 	Refusals state.Reasons `json:"refusals"`
 	Warnings []string      `json:"warnings"`
-	// Loss says which acknowledged writes may be lost; nil for none.
+	// Loss describes the acknowledged writes that may be lost; nil for none.
 	Loss *Loss `json:"loss,omitempty"`
-	// NotSurviving is what else only the old primary has. PreviewOf leaves it out, because the primary has to
-	// be asked for it.
+	// NotSurviving lists other state that only the old primary has. PreviewOf omits it, because it requires querying
+	// the primary.
 	NotSurviving []NotSurviving `json:"does_not_survive,omitempty"`
 }
 
-// Refused reports whether the failover or switchover would not begin.
+// Refused reports whether the failover or switchover would be rejected.
 func (p Preview) Refused() bool { return len(p.Refusals) > 0 }
 
 // PreviewNode is one data node other than the primary.
@@ -60,7 +59,7 @@ type PreviewNode struct {
 	// Lag is the WAL, in bytes, between this node and the last known position of the primary.
 	Lag    int64 `json:"lag_bytes"`
 	Chosen bool  `json:"chosen,omitempty"`
-	// Note is why the node would be chosen or not.
+	// Note is the reason why the node would or would not be chosen.
 	Note string `json:"note"`
 }
 
@@ -68,24 +67,23 @@ type PreviewNode struct {
 type Loss struct {
 	// Bytes is the WAL that other servers are known to have and the new primary lacks.
 	Bytes int64 `json:"bytes"`
-	// AtMost is set if no more than Bytes can be lost. Unknown is set if the last WAL position of
-	// the old primary is not known, so that Bytes says nothing.
+	// AtMost is set if no more than Bytes can be lost. Unknown is set if the old primary's last WAL position is
+	// unknown, in which case Bytes is meaningless.
 	AtMost  bool   `json:"at_most"`
 	Unknown bool   `json:"unknown,omitempty"`
 	Text    string `json:"text"`
 }
 
-// Consent is what an operator accepts, or vouches for, with a failover.
+// Consent holds the risks that an operator accepts for a failover.
 type Consent struct {
 	// Loss accepts that acknowledged writes may be lost.
 	Loss bool
-	// OldPrimaryStopped vouches that PostgreSQL of the old primary does not run, where the cluster cannot
-	// know it.
+	// OldPrimaryStopped asserts that PostgreSQL on the old primary is stopped, for when the cluster cannot verify it.
 	OldPrimaryStopped bool
 }
 
-// PreviewOf says what BeginRequested would lead to. It refuses what would leave the cluster without
-// a primary or with two, and what an operator cannot want. An empty target stands for the best node.
+// PreviewOf predicts the outcome of BeginRequested. It rejects requests that are invalid, or that would leave the
+// cluster with no primary or with two. An empty target selects the best candidate.
 func PreviewOf(rec *state.Record, obs state.Observed, kind state.FailoverKind, target string, consent Consent) Preview {
 	p := previewer{rec: rec, obs: obs, target: target, acceptLoss: consent.Loss, oldPrimaryStopped: consent.OldPrimaryStopped, Preview: Preview{
 		Format: PreviewFormat, Kind: kind, Term: rec.Term, InProgress: rec.Failover != nil, Primary: rec.Primary,
@@ -104,7 +102,7 @@ func PreviewOf(rec *state.Record, obs state.Observed, kind state.FailoverKind, t
 	return p.Preview
 }
 
-// previewer makes one Preview.
+// previewer holds the state of one call of PreviewOf.
 type previewer struct {
 	Preview
 
@@ -132,7 +130,7 @@ func (p *previewer) checkCluster() {
 	}
 }
 
-// checkKind checks whether this is the right time for a failover, or for a switchover.
+// checkKind checks whether the state of the cluster permits the requested kind of change.
 func (p *previewer) checkKind() {
 	current, primary := p.rec.Failover, p.obs.Nodes[p.Primary]
 	switch switchover := p.Kind == state.KindSwitchover; {
@@ -169,7 +167,7 @@ func (p *previewer) changes(current state.Failover) bool {
 	return p.target != "" && p.target != current.Target || p.acceptLoss && !current.AcceptLoss || current.Kind == state.KindSwitchover
 }
 
-// checkTarget checks the node that the operator asked for.
+// checkTarget checks the node that the operator requested.
 func (p *previewer) checkTarget() {
 	if p.target == "" {
 		return
@@ -182,13 +180,13 @@ func (p *previewer) checkTarget() {
 	}
 }
 
-// isUsableFormerPrimary reports whether a node is a former primary that can continue with its own
-// data, because the operator accepts the loss of later writes.
+// isUsableFormerPrimary reports whether a node is a previous primary that can continue with its own data, because the
+// operator accepts the loss of later writes.
 func (p *previewer) isUsableFormerPrimary(view state.NodeView) bool {
 	return p.acceptLoss && p.Kind == state.KindFailover && willNeedRewind(p.rec, view) && !view.Report.Data.Rewinding
 }
 
-// willNeedRewind is needsRewind for a server that was promoted by hand, and may still have to stop.
+// willNeedRewind is like needsRewind, but includes a manually promoted server that may not have stopped yet.
 func willNeedRewind(rec *state.Record, view state.NodeView) bool {
 	return needsRewind(rec, view) || view.Reachable && view.Report.PromotedByHand != nil
 }
@@ -198,8 +196,8 @@ func WrongTarget(rec *state.Record, target string) string {
 	return (&previewer{rec: rec, target: target, Preview: Preview{Primary: rec.Primary}}).wrongTarget()
 }
 
-// wrongTarget says why the operator cannot want the target, whatever state it is in. It is empty if
-// he can, and if there is no target.
+// wrongTarget returns the reason why the target is invalid regardless of its server's state. It returns an empty string
+// if the target is valid or unset.
 func (p *previewer) wrongTarget() string {
 	if p.target == "" || p.rec.Spec == nil {
 		return ""
@@ -233,7 +231,7 @@ func (p *previewer) possibleTargets() []string {
 	return names
 }
 
-// whyCannotPromise says why a node could not take part now; it is empty if it could.
+// whyCannotPromise returns the reason why a node could not take part now, or an empty string.
 func (p *previewer) whyCannotPromise(view state.NodeView, assigned state.Assignment) string {
 	r := view.Report
 	switch {

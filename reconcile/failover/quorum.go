@@ -8,14 +8,15 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// chooseByPromises chooses when synchronous replication was in force. No acknowledged write is
-// lost, and no clock is involved.
+// chooseByPromises chooses when synchronous replication was active. No acknowledged write is lost, and no clock is
+// involved.
 //
-// Of each sync set that counts, n - k + 1 of its n members must have promised. The old primary
-// can then no longer commit, because fewer than k members are left to acknowledge. And at least
-// one of the k members that acknowledged a write is among those that promised, so the one with
-// the most WAL has every acknowledged write. The old primary has them too: it is restarted if it
-// is dead and its data is intact.
+// In each applicable sync set, n - k + 1 of the n members must have promised. The old primary can then no longer
+// commit, because fewer than k members remain to acknowledge. Also, at least one of the k members that acknowledged a
+// write is among those that promised, so the one with the most WAL has every acknowledged write. The old primary has
+// them too: it is restarted if it is dead and its data is intact.
+//
+// See https://www.postgresql.org/docs/current/warm-standby.html#SYNCHRONOUS-REPLICATION.
 func (c *chooser) chooseByPromises() {
 	missing := c.missingPromises()
 	old := c.in.OldPrimary.Node
@@ -35,19 +36,18 @@ func (c *chooser) chooseByPromises() {
 	}
 }
 
-// missingPromises says which sync set has too few promises; it is empty if all have enough.
+// missingPromises describes a sync set with too few promises, or returns an empty string if all have enough.
 //
-// If the node chosen last time was never promoted and has promised again, it still has every
-// acknowledged write: the standbys that promised then have taken WAL from no other node. So no
-// other promise is needed. Nodes that answer are still waited for, because promoting that node
-// may fail again.
+// If the node chosen last time was never promoted and has promised again, it still has every acknowledged write: the
+// standbys that promised then have received WAL from no other node. No other promise is therefore needed. Reachable
+// nodes are still awaited, because promoting that node may fail again.
 func (c *chooser) missingPromises() string {
 	if !c.expectsPromises() && len(c.promised) > 0 && c.hasAllOfUnpromoted(c.promised[0]) {
 		return ""
 	}
 	missing := c.missingFrom(c.in.SyncSets, c.hasAcknowledged)
 	if missing == "" && !c.reachedOldTimeline() {
-		// A former primary may be the only node with a write that an earlier term acknowledged.
+		// A previous primary may be the only node with a write that was acknowledged in an earlier term.
 		missing = c.missingFrom(c.in.PreviousSyncSets, func(n state.Candidate) bool {
 			return !n.NeedsRewind && c.hasAcknowledged(n)
 		})
@@ -55,7 +55,7 @@ func (c *chooser) missingPromises() string {
 	return missing
 }
 
-// missingFrom says which of the sets has too few promises of nodes for which counts is true.
+// missingFrom describes the first set with too few promises from nodes for which counts is true.
 func (c *chooser) missingFrom(sets []state.SyncSet, counts func(state.Candidate) bool) string {
 	for _, s := range sets {
 		need, have := len(s.Members)-s.K+1, 0
@@ -63,7 +63,7 @@ func (c *chooser) missingFrom(sets []state.SyncSet, counts func(state.Candidate)
 		var damaged state.Candidate
 		for _, member := range s.Members {
 			i := slices.IndexFunc(c.promised, func(n state.Candidate) bool { return n.Node == member })
-			// A standby that was promoted by hand may be the only one with a write that it acknowledged before.
+			// A manually promoted standby may be the only one with a write that it acknowledged earlier.
 			if i >= 0 && !c.promised[i].CatchingUp && !c.promised[i].PromotedByHand && counts(c.promised[i]) {
 				have++
 				continue
@@ -99,8 +99,8 @@ func (c *chooser) reachedOldTimeline() bool {
 		c.promised[0].CanBeChosen() && !c.promised[0].Damaged() && c.promised[0].Timeline >= c.in.OldPrimary.Timeline
 }
 
-// chooseBest chooses the first standby in the order of preference, unless another node has WAL
-// that it lacks, or the operator asked for a node that may still catch up.
+// chooseBest chooses the first standby in the order of preference, unless another node has WAL that it lacks, or the
+// operator requested a node that may still catch up.
 func (c *chooser) chooseBest() {
 	best, old := c.promised[0], c.in.OldPrimary
 	furthest := c.furthestMember()

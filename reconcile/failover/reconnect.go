@@ -48,7 +48,7 @@ func restartPending(rec *state.Record, obs state.Observed, node string) bool {
 // alone may predate a restart of the primary.
 func replicates(rec *state.Record, obs state.Observed, node string) bool {
 	assigned := rec.Assignments[node]
-	// An adopted standby keeps its former application_name until it reconnects.
+	// An adopted standby keeps its original application_name until it reconnects.
 	sent := assigned.Adoption != nil || obs.Nodes[rec.Primary].Report.Server.SendsTo(node)
 	return sent && obs.Nodes[node].StreamingFrom(assigned.Upstream)
 }

@@ -8,8 +8,9 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// whileReleasing decides what to do while ram releases the servers. Nobody takes the place of a failed primary but by an operator's
-// hand. So the primary is started again only if no other server may have been promoted: there are no leases between them.
+// whileReleasing decides the next action during a release, when automatic failover is disabled and an operator may
+// promote a server manually. No lease fences released servers, so the primary is restarted only if no other server can
+// have been promoted.
 func whileReleasing(rec *state.Record, obs state.Observed, failure string, canRestart bool) NextAction {
 	switch {
 	case failure == "":
@@ -23,9 +24,9 @@ func whileReleasing(rec *state.Record, obs state.Observed, failure string, canRe
 	return NextAction{Restart: restartPrimary(rec)}
 }
 
-// RestartDuringRelease returns the change that starts a primary again which has ended while ram releases the servers, because an
-// operator wants that. Otherwise whyNot says what is in the way. The request is not kept: the primary could start because of it after
-// an operator has promoted another server.
+// RestartDuringRelease returns the change that restarts a stopped primary on an operator's request during a release, or
+// the reason why that is not possible. The request is not stored, because it could otherwise start the primary after an
+// operator has promoted another server.
 func RestartDuringRelease(rec *state.Record, obs state.Observed, nodes []string) (change *state.StateChange, whyNot string) {
 	if assigned := rec.Assignments[rec.Primary]; assigned.Role != state.RolePrimary || assigned.Release != nil && obs.Nodes[rec.Primary].Report.ReleasedTo != "" {
 		return nil, "the servers are no longer managed by ram: restart them on their hosts"
@@ -36,7 +37,8 @@ func RestartDuringRelease(rec *state.Record, obs state.Observed, nodes []string)
 	return restartPrimary(rec), ""
 }
 
-// otherPrimary says which server besides the primary's accepts writes, or may do so. It is empty if there is none.
+// otherPrimary describes a server other than the primary that accepts writes, or may do so. It returns an empty string
+// if there is none.
 func otherPrimary(rec *state.Record, obs state.Observed) string {
 	for _, n := range dataNodes(rec) {
 		view, given := obs.Nodes[n.Name], rec.Assignments[n.Name].Release != nil
@@ -51,8 +53,8 @@ func otherPrimary(rec *state.Record, obs state.Observed) string {
 	return ""
 }
 
-// PromotedDuringRelease returns the server that was released as a standby, and that an operator has promoted since. It is empty if
-// there is none.
+// PromotedDuringRelease returns the node that was released as a standby and has since been promoted manually, or an
+// empty string.
 func PromotedDuringRelease(rec *state.Record, obs state.Observed) string {
 	for _, n := range dataNodes(rec) {
 		if r := obs.Nodes[n.Name].Report; n.Name != rec.Primary && r.ReleasedTo != "" && r.Data.State == pg.DirCluster && !r.Data.Standby {
@@ -62,7 +64,7 @@ func PromotedDuringRelease(rec *state.Record, obs state.Observed) string {
 	return ""
 }
 
-// promoteByHand says how an operator gets a primary while ram releases the servers.
+// promoteByHand returns instructions for obtaining a primary during a release.
 func promoteByHand(rec *state.Record, obs state.Observed) string {
 	if len(rec.ToRelease()) == 0 {
 		return "ram is releasing the servers, so there is no failover: to enable failover again, return to the previous revision with ramctrl rollback"

@@ -39,7 +39,7 @@ func Resume(rec *state.Record, obs state.Observed, keep string, oldPrimaryStoppe
 	return &state.SetPause{Failover: BeginRequested(&resumed, state.KindFailover, keep, true)}, nil
 }
 
-// promotedByHand returns the standbys with commits from a manual promotion that no operator has given up. The last
+// promotedByHand returns the standbys with commits from a manual promotion that no operator has discarded. The last
 // report of an unreachable node counts too.
 func promotedByHand(rec *state.Record, obs state.Observed) (names []string) {
 	for _, n := range dataNodes(rec) {

@@ -8,9 +8,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// AllSyncCandidates returns the sync set of all nodes that may replace the given primary. Standbys
-// always run the set that they would need as the primary, so that the first commit after a promotion
-// waits for it.
+// AllSyncCandidates returns the sync set of all nodes that may replace the given primary. Standbys are always
+// configured with the set that they would need as the primary, so that it applies to the first commit after a
+// promotion.
 func AllSyncCandidates(c *spec.Cluster, primary string) state.SyncSet {
 	if c.Replication.Mode != spec.ModeQuorum || c.Replication.SyncStandbys == 0 {
 		return state.SyncSet{}
@@ -25,30 +25,31 @@ func AllSyncCandidates(c *spec.Cluster, primary string) state.SyncSet {
 	return set
 }
 
-// firstSyncSet returns the sync set with which a new primary begins: those of its future standbys that cannot have
-// diverged from it. Each other one enters the set when it streams on the new timeline. Until then there may be fewer
-// members than a commit needs.
+// firstSyncSet returns the initial sync set of a new primary: those of its future standbys that cannot have diverged
+// from it. The others join the set once they stream on the new timeline. Until then there may be fewer members than a
+// commit needs.
 //
-// The reason is that a standby reports all that it has replayed as flushed when it connects, even if the primary
-// does not have that WAL. So one that has diverged would confirm commits that it can never receive.
-// findings/diverged-standby-confirms-commits.sh shows it.
+// When a standby connects, it reports all replayed WAL as flushed, even if the primary does not have that WAL. A
+// diverged standby would therefore confirm commits that it can never receive.
+// findings/diverged-standby-confirms-commits.sh demonstrates this.
 func firstSyncSet(c *spec.Cluster, in state.FailoverInput, primary string) state.SyncSet {
 	set := AllSyncCandidates(c, primary)
 	set.Members = slices.DeleteFunc(set.Members, func(name string) bool { return mayHaveDiverged(in, primary, name) })
 	if set.K > 0 && len(set.Members) == 0 {
-		// PostgreSQL needs a name. Nobody can confirm a commit until the first standby has entered the set.
+		// PostgreSQL requires a name. This set blocks all commits until the first standby has joined it.
 		return state.SyncSet{K: 2, Members: []string{primary}}
 	}
 	return set
 }
 
-// mayHaveDiverged reports whether a node may have WAL that the new primary lacks when it connects to it. It has none if it
-// has stopped replicating and is not ahead, if it is a former primary, which is always rewound first, or if the new primary has
-// all that it wrote before its clean shutdown.
+// mayHaveDiverged reports whether a node may have WAL that the new primary lacks when it connects. It cannot if it has
+// stopped replicating and is not ahead, if it is a previous primary, which is always rewound first, or if the new
+// primary has all the WAL that it wrote before its clean shutdown.
 func mayHaveDiverged(in state.FailoverInput, primary, node string) bool {
 	i := slices.IndexFunc(in.Nodes, func(n state.Candidate) bool { return n.Node == node })
 	if i < 0 {
-		// It is the old primary. Unless its own sync set was seen to be in force alone, it may never have been promoted.
+		// This is the old primary. Unless its own sync set was observed to be the only active one, it may never have
+		// been promoted.
 		if in.HasShutdownCheckpoint(candidateNamed(in, primary)) {
 			return false
 		}

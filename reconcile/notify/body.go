@@ -12,11 +12,11 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Body returns the message in one of the formats of a notify block.
+// Body encodes the message as JSON in the given format of a notify block.
 func (m Message) Body(format string) ([]byte, error) {
 	switch format {
 	case spec.NotifySlack:
-		// Slack's own markup begins with one of these. A message of PostgreSQL's must not call a whole channel.
+		// Escape Slack's control characters, so that a PostgreSQL message cannot mention a whole channel.
 		text := strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;").Replace(m.Text)
 		return json.Marshal(map[string]string{"text": text})
 	case spec.NotifyAlertmanager:
@@ -25,7 +25,7 @@ func (m Message) Body(format string) ([]byte, error) {
 	return json.Marshal(m)
 }
 
-// alert is an alert as Alertmanager's API takes it. Without EndsAt, it ends by itself after Alertmanager's resolve_timeout.
+// alert is an alert in Alertmanager's API. Without EndsAt, it resolves after Alertmanager's resolve_timeout.
 type alert struct {
 	Labels      map[string]string `json:"labels"`
 	Annotations map[string]string `json:"annotations"`
@@ -50,7 +50,7 @@ func (m Message) alerts() []alert {
 		if i >= len(active) {
 			from, to = time.Time{}, m.ResolvedAt // e.At may be later, by the clock of an earlier leader
 		}
-		if m.Ends != "" { // the labels have to be those of the alert that ends
+		if m.Ends != "" { // the labels must match those of the alert being resolved
 			e.Severity, from, to = state.Failure, time.Time{}, e.At
 		}
 		severity := map[state.Severity]string{state.Failure: "critical"}[e.Severity]
@@ -58,7 +58,7 @@ func (m Message) alerts() []alert {
 			severity = string(e.Severity)
 		}
 		a := alert{Labels: label("RamdEvent", severity), Annotations: map[string]string{"summary": e.Message}, StartsAt: from, EndsAt: to}
-		// Alertmanager takes alerts with the same labels for one.
+		// Alertmanager deduplicates alerts with identical labels.
 		a.Labels["event"], a.Labels["kind"] = cmp.Or(m.Ends, m.ID, strconv.FormatUint(e.Seq, 10)), string(e.Kind)
 		if e.Node != "" && m.ID == "" {
 			a.Labels["node"] = e.Node

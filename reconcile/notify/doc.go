@@ -1,5 +1,6 @@
-// Package notify decides what the receivers of the spec's notify blocks are told, and in which words.
+// Package notify selects and formats the notifications for the receivers in the spec's notify blocks.
 //
-// The record says how far each receiver has been told of the events (state.Notified). So the next leader goes on where the last one
-// has stopped, and no event is lost. A receiver may get an event twice: a leader records that it was told only after that.
+// The cluster state holds each receiver's delivery position (state.Notified), so a new leader resumes where the
+// previous one stopped. Delivery is at least once: the leader records the position only after the receiver has accepted
+// a message.
 package notify

@@ -11,18 +11,19 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// LeaderlessLimit is for how long a voter has known no Raft leader when it tells the receivers itself. An election takes a second or
-// two, and a primary stops when it has been without a majority for failover.lease, which is 5 s by default.
+// LeaderlessLimit is how long a voter waits without a Raft leader before it notifies the receivers itself. An election
+// takes a second or two, and a primary stops after failover.lease (5 s by default) without a majority.
 const LeaderlessLimit = 10 * time.Second
 
-// AlertInterval is the time between two messages to Alertmanager while a problem lasts. Alertmanager ends an alert that
-// is not repeated, by default after five minutes.
+// AlertInterval is the time between messages to Alertmanager while a problem is open. Alertmanager resolves an alert
+// that is not repeated, by default after five minutes.
 const AlertInterval = time.Minute
 
-// Leaderless returns what a voter tells a receiver that has known no Raft leader since a moment. Without a leader, there is no event in
-// the record, and nobody else tells anything. It returns false if the receiver does not want to know.
+// Leaderless returns the message sent by a voter that has had no Raft leader since the given time. Without a leader, no
+// events are logged and no other notifications are sent. It returns false if the receiver does not subscribe to the
+// event.
 //
-// Every voter that still runs says so. Their messages have the same ID, because no event has been added to the record since.
+// Every running voter sends this message. All use the same ID, because no event has been logged in the meantime.
 func Leaderless(rec *state.Record, n spec.Notify, node string, since time.Time) (m Message, ok bool) {
 	e := state.Event{
 		At: since.UTC(), Kind: state.EventLeader, Severity: state.Failure, Node: node,
@@ -32,11 +33,12 @@ func Leaderless(rec *state.Record, n spec.Notify, node string, since time.Time) 
 	return alone(rec, n, e, leaderlessID(rec)), e.Concerns(n)
 }
 
-// LeaderKnown returns what a voter tells a receiver of Leaderless when it knows a Raft leader again since a moment. The record before is
-// that with which Leaderless was called.
+// LeaderKnown returns the follow-up to Leaderless, for a voter that has had a Raft leader again since the given time.
+// The argument before is the cluster state that was passed to Leaderless.
 //
-// It returns false if the receiver is not in the spec any more, or hears it from the leader: after the loss of a majority, the next
-// leader adds an event about that time. Only Alertmanager is always told, because this ends the alert.
+// It returns false if the receiver is no longer in the spec, or will be notified by the leader: after the loss of a
+// majority, the next leader logs an event about the outage. Alertmanager always receives the message, which resolves
+// its alert.
 func LeaderKnown(before, rec *state.Record, n spec.Notify, node string, since time.Time) (m Message, ok bool) {
 	if rec.Spec == nil || !slices.ContainsFunc(rec.Spec.Notify, func(other spec.Notify) bool { return reflect.DeepEqual(n, other) }) {
 		return m, false
@@ -58,7 +60,7 @@ func leaderlessID(rec *state.Record) string {
 	return fmt.Sprintf("%s-leaderless-after-%d", rec.Cluster, rec.LastEvent)
 }
 
-// alone returns a message of a node that does not lead.
+// alone returns a message sent by a node that is not the leader.
 func alone(rec *state.Record, n spec.Notify, e state.Event, id string) Message {
 	m := Message{Format: messageFormat, Cluster: rec.Cluster, Notify: n.Name, Events: []state.Event{e}, From: e.Node, ID: id}
 	m.Text = strings.Join(m.lines(), "\n")

@@ -11,27 +11,27 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Message is what one receiver is told at once. Its JSON form is part of ram's interface: receivers rely on it.
+// Message is one notification to one receiver. Its JSON form is part of ram's public interface.
 type Message struct {
 	Format  int    `json:"format"`
 	Cluster string `json:"cluster"`
 	// Notify is the name of the block in the spec.
 	Notify string `json:"notify"`
-	// Text says all of it in words.
+	// Text is the human-readable form of the message.
 	Text string `json:"text"`
-	// Test is set if somebody tries whether messages arrive. There are no events then.
+	// Test is set for a test message, which has no events.
 	Test bool `json:"test,omitempty"`
-	// LeftOut is how many events before these were left out, because the receiver has taken none for long.
+	// LeftOut is the number of earlier events that were dropped because too many were undelivered.
 	LeftOut int           `json:"left_out,omitempty"`
 	Events  []state.Event `json:"events"`
-	// From and ID are set if a node tells on its own whether there is a Raft leader. Its event has no number then. Other nodes may send the
-	// same with the same ID.
+	// From and ID are set if a node itself reports the loss or return of a Raft leader. The event then has no sequence
+	// number. Other nodes may send duplicates with the same ID.
 	From string `json:"from,omitempty"`
 	ID   string `json:"id,omitempty"`
-	// Ends is the ID of an earlier message if the node tells that it knows a leader again.
+	// Ends is the ID of the earlier message that this one resolves, when the node has a leader again.
 	Ends string `json:"ends,omitempty"`
 
-	// Firing are the events of problems that last, and Resolved those of problems that were found to be over at
+	// Firing are the events of open problems, and Resolved those of problems that were found to be resolved at
 	// ResolvedAt. Only the Alertmanager format has them; see WithAlerts.
 	Firing, Resolved []state.Event `json:"-"`
 	ResolvedAt       time.Time     `json:"-"`
@@ -42,14 +42,14 @@ type Message struct {
 const (
 	// messageFormat is the Format of messages.
 	messageFormat = 1
-	// maxEvents is how many events a message has at most. The receiver gets the latest.
+	// maxEvents limits the events in a message. The latest ones are kept.
 	maxEvents = 50
-	// maxReason is how many characters of a reason the text has. PostgreSQL's messages can be long.
+	// maxReason limits the characters of each reason in Text. PostgreSQL's messages can be long.
 	maxReason = 300
 )
 
-// Next returns the next message for a receiver, which knows the events as far as told says, and what to record when it has taken the
-// message (see state.SetNotified). It returns false if there is nothing to tell.
+// Next returns the next message for a receiver at the given delivery position, and the position to record once the
+// receiver has accepted it (see state.SetNotified). It returns false if there is nothing to deliver.
 func Next(rec *state.Record, n spec.Notify, told state.Notified) (m Message, after state.Notified, ok bool) {
 	from, _ := slices.BinarySearchFunc(rec.Events, told.Event+1, func(e state.Event, seq uint64) int { return int(int64(e.Seq) - int64(seq)) })
 	var events []state.Event
@@ -70,8 +70,8 @@ func Next(rec *state.Record, n spec.Notify, told state.Notified) (m Message, aft
 	return m, state.Notified{Event: rec.LastEvent, LeftOut: told.LeftOut}, true
 }
 
-// WithAlerts returns a message that also repeats the alerts of open problems, and ends those of fired whose problem is
-// over. Fired is the Firing of the last message that the receiver accepted. For other formats it returns m.
+// WithAlerts returns a message that also repeats the alerts of open problems, and resolves those in fired that are no
+// longer open. Fired is the Firing of the last message that the receiver accepted. For other formats it returns m.
 //
 // Alertmanager resolves an alert that is not sent again within its resolve_timeout, so such a message is due every
 // AlertInterval. See https://prometheus.io/docs/alerting/latest/alerts_api/.
@@ -92,7 +92,8 @@ func without(events, others []state.Event) []state.Event {
 	})
 }
 
-// Ahead returns how far a receiver knows the events, if it has taken messages that are not in the record yet. These are in unsaved.
+// Ahead returns a receiver's effective delivery position, given the recorded position and the deliveries that have not
+// been recorded yet.
 func Ahead(recorded, unsaved state.Notified) state.Notified {
 	if unsaved.Event <= recorded.Event {
 		return recorded
@@ -100,7 +101,7 @@ func Ahead(recorded, unsaved state.Notified) state.Notified {
 	return state.Notified{Event: unsaved.Event, LeftOut: max(0, recorded.LeftOut-unsaved.LeftOut)}
 }
 
-// Test returns the message with which an operator tries a receiver.
+// Test returns the message with which an operator tests a receiver.
 func Test(cluster string, n spec.Notify, by string) Message {
 	return Message{
 		Format: messageFormat, Cluster: cluster, Notify: n.Name, Test: true, Events: []state.Event{},
@@ -139,7 +140,7 @@ func shorten(text string, limit int) string {
 	return text
 }
 
-// RetryDelay returns how long to wait after so many failures in a row.
+// RetryDelay returns the backoff after the given number of consecutive failures, from one second up to one minute.
 func RetryDelay(failures int) time.Duration {
 	return backoff.Delay(time.Second, time.Minute, failures-1)
 }

@@ -8,18 +8,15 @@ import (
 )
 
 const (
-	// archiveDelayLimit is how long archiving may fail, or a file may wait, before operators are
-	// told.
+	// archiveDelayLimit is how long archiving may fail, or a file may wait, before a warning is raised.
 	archiveDelayLimit = 2 * time.Minute
-	// archiveBacklogLimit is how much WAL may wait before operators are told, long before a disk is
-	// full.
+	// archiveBacklogLimit is how much WAL may wait before a warning is raised, well before a disk fills up.
 	archiveBacklogLimit = 2 * pg.GB
 )
 
-// ArchiveReport says how far a server has archived its WAL.
+// ArchiveReport is the state of WAL archiving on a server.
 type ArchiveReport struct {
-	// Backlog is the number of files that wait, Bytes their total size, and Oldest how long the first
-	// of them has waited.
+	// Backlog is the number of files waiting to be archived, Bytes their total size, and Oldest the age of the first.
 	Backlog int           `json:"backlog"`
 	Bytes   pg.Bytes      `json:"bytes"`
 	Oldest  time.Duration `json:"oldest_ns"`
@@ -32,7 +29,7 @@ type ArchiveReport struct {
 	Failing time.Duration `json:"failing_ns,omitempty"`
 }
 
-// BacklogReport returns the report for WAL that another program archives. ramd only sees what waits for that one.
+// BacklogReport returns the report for WAL that an external archiver handles. ramd can observe only its backlog.
 func BacklogReport(files int, size pg.Bytes, oldest time.Duration) *ArchiveReport {
 	a := &ArchiveReport{Backlog: files, Bytes: size, Oldest: oldest}
 	if oldest > archiveDelayLimit {

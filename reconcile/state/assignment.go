@@ -7,7 +7,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Role is the role that a node should have, or was seen to have.
+// Role is the assigned or observed role of a node.
 type Role string
 
 const (
@@ -20,12 +20,12 @@ const (
 	RoleRetired Role = "retired"
 )
 
-// Assignment is the desired state of one node. The leader issues it, and the node's agent works
-// towards it; the leader never sends single commands. The zero Assignment asks for nothing.
+// Assignment is the desired state of one node. The leader issues it, and the node's agent converges on it; the leader
+// never sends individual commands. The zero Assignment requests nothing.
 type Assignment struct {
-	// Serial is the version of this node's assignment. The leader also issues an unchanged assignment
-	// with a new serial, to have manual changes reverted. The agent writes the serial into
-	// PostgreSQL's configuration, so that a running server shows which version it has loaded.
+	// Serial is the version of this node's assignment. The leader also reissues an unchanged assignment with a new
+	// serial to revert manual changes. The agent writes the serial into the PostgreSQL configuration, so that a running
+	// server shows which version it has loaded.
 	Serial uint64 `json:"serial" compare:"-"`
 	// Node is the name of the node that this assignment is for.
 	Node string `json:"node" compare:"-"`
@@ -35,13 +35,12 @@ type Assignment struct {
 	// SystemID is the system identifier that the data directory must have. It is zero only before the
 	// first node has been initialised.
 	SystemID pg.SystemID `json:"system_id,omitempty"`
-	// Generation is the number of the data directory's copy that is wanted. A copy with a lower
-	// number is replaced.
+	// Generation is the required generation of the data directory. A data directory with a lower one is replaced.
 	Generation uint64 `json:"generation,omitempty"`
-	// Upstream is the server from which a standby is cloned and replicates. A standby without an
-	// upstream is detached: it has promised to take no more WAL from any earlier primary.
+	// Upstream is the server from which a standby is cloned and replicates. A standby without an upstream is detached:
+	// it must accept no more WAL from any earlier primary.
 	Upstream *Upstream `json:"upstream,omitempty"`
-	// StopReceiver is set for a standby that receives no WAL from its upstream, because an operator has stopped that.
+	// StopReceiver is set for a standby whose replication an operator has stopped.
 	StopReceiver bool `json:"stop_receiver,omitempty"`
 	// ShutDownCleanly is set for an old primary that shuts down with a shutdown checkpoint, so that
 	// its standbys receive everything that it wrote.
@@ -58,58 +57,56 @@ type Assignment struct {
 	PromoteLSN pg.LSN `json:"promote_lsn,omitempty" compare:"-"`
 	// Rewind is set for a standby that has WAL beyond the point where its upstream's timeline began.
 	Rewind bool `json:"rewind,omitempty"`
-	// PromoteDiverged is set for a former primary that an operator chose to continue with, although
-	// writes that other nodes made since are lost. It first starts as a standby without an upstream,
-	// at the end of its own WAL, and is promoted from there.
+	// PromoteDiverged is set for a previous primary that an operator has chosen, at the cost of the writes made on
+	// other nodes since. It starts as a detached standby at the end of its own WAL, and is promoted from there.
 	PromoteDiverged bool `json:"promote_diverged,omitempty"`
-	// Timeline is the timeline that a promotion must begin. A number is never used twice in a
-	// cluster, even if the server that was to begin it was never heard from again.
+	// Timeline is the timeline that a promotion must create. A timeline ID is never used twice in a cluster, even if
+	// the server that was to create it never reported again.
 	Timeline pg.Timeline `json:"timeline,omitempty" compare:"-"`
-	// StartPermit is the Serial at which the leader last allowed the server to start or be promoted
-	// as the primary. Each permit is good for one start: an agent never starts a primary again
-	// because of what it remembers.
+	// StartPermit is the Serial at which the leader last permitted the server to start or be promoted as the primary.
+	// Each permit is valid for one start: an agent never restarts a primary based on remembered state.
 	StartPermit uint64 `json:"start_permit,omitempty" compare:"-"`
-	// RestartedInPlace is set for a primary that was told to start its stopped server again.
+	// RestartedInPlace is set for a primary that is assigned to restart its stopped server.
 	RestartedInPlace bool `json:"restarted_in_place,omitempty" compare:"-"`
-	// Restore is the backup from which the data directory is made. A primary is recovered up to a
-	// target; a standby continues from the backup by following its upstream.
+	// Restore is the backup from which the data directory is created. A primary is recovered up to a target; a standby
+	// continues from the backup by following its upstream.
 	Restore *RestoreSource `json:"restore,omitempty"`
-	// CatchingUp is set for a standby that was restored from a backup or had damaged WAL, until it has
-	// everything that the primary has: see Candidate.CatchingUp.
+	// CatchingUp is set for a standby that was restored from a backup or had damaged WAL, until it has caught up with
+	// the primary. See Candidate.CatchingUp.
 	CatchingUp bool `json:"catching_up,omitempty"`
-	// KeepOldCopy is set if the replaced data directory is kept for good.
+	// KeepOldCopy is set if the replaced data directory is kept permanently.
 	KeepOldCopy bool `json:"keep_old_copy,omitempty"`
-	// ReplacesCopy is set if the new copy may replace a data directory that somebody else has put there (DataDirectory.Copied).
+	// ReplacesCopy is set if the clone may replace a pre-seeded data directory (DataDirectory.Copied).
 	ReplacesCopy bool `json:"replaces_copy,omitempty"`
-	// Adoption is set for a node whose data directory somebody else has made, with a server that runs there. It is nil for all
-	// others, and once the node has another copy.
+	// Adoption is set for a node with an existing server that was created outside ram. It is nil for all other nodes,
+	// and once the node has been re-cloned.
 	Adoption *Adoption `json:"adoption,omitempty"`
-	// Release is set for a node whose server ram releases. It is nil for all others.
+	// Release is set for a node whose server is being released; nil otherwise.
 	Release *Release `json:"release,omitempty"`
-	// MovedFrom is the data directory that the node had before Server.DataDir, and may be the default, an
-	// empty string. It is removed once the copy in the new place works. Nil if the data has not moved.
+	// MovedFrom is the data directory that the node used before Server.DataDir; an empty string denotes the default
+	// location. It is removed once the clone in the new location works. MovedFrom is nil if the data has not moved.
 	MovedFrom *string `json:"moved_from,omitempty"`
 
 	Server Server `json:"server"`
-	// Settings are the parameters of postgresql.conf, except for paths that only the host knows.
+	// Settings are the parameters of postgresql.conf, except for host-specific paths.
 	Settings map[string]string `json:"settings,omitempty"`
 	HBA      []string          `json:"hba,omitempty"`
 	// Ident are the lines of pg_ident.conf that come from the spec.
 	Ident []string `json:"ident,omitempty"`
 	// DriftPolicy selects the manual changes that are kept when the files are written; nil keeps none.
 	DriftPolicy *spec.Drift `json:"drift_policy,omitempty"`
-	// TLS says how the server and its connections to other nodes use TLS.
+	// TLS determines how the server and its connections to other nodes use TLS.
 	TLS TLSPhase `json:"tls,omitempty"`
-	// TLSCAFile has the authorities of the servers' certificates. It is empty if ramd makes the certificates.
+	// TLSCAFile contains the CAs of the server certificates. It is empty if ramd issues the certificates.
 	TLSCAFile string `json:"tls_ca_file,omitempty"`
 	// Slots are the physical replication slots that the node keeps, sorted: one for each other node, and
 	// those that the spec declares.
 	Slots []string `json:"slots,omitempty"`
-	// LogicalSlots are the logical replication slots that the spec declares. The primary has them, and
-	// from PostgreSQL 17 on the standbys have copies, which PostgreSQL makes.
+	// LogicalSlots are the logical replication slots that the spec declares. They are created on the primary;
+	// PostgreSQL 17 and later synchronize them to the standbys.
 	LogicalSlots []spec.Slot `json:"logical_slots,omitempty"`
-	// DropSlots are slots that the spec no longer declares, sorted. They are removed from this list when the
-	// node does not have them any more.
+	// DropSlots are slots that the spec no longer declares, sorted. Each stays in the list until the node has dropped
+	// it.
 	DropSlots []string `json:"drop_slots,omitempty"`
 	// AbsentSlots are physical slots of the spec that were dropped on the primary, and that the drift policy does not
 	// create again. They are not in Slots. Every node has the list, so that it survives a failover.
@@ -121,52 +118,54 @@ type Assignment struct {
 	Restart uint64 `json:"restart,omitempty"`
 }
 
-// Adoption says which server ram takes over: it is restarted in place, on its own data.
+// Adoption identifies an existing server to adopt. The server is restarted in place, on its own data directory.
 type Adoption struct {
 	SystemID pg.SystemID `json:"system_id"`
-	// Superuser is a role as which PostgreSQL's system user logs in there without a password.
+	// Superuser is a role as which PostgreSQL's operating system user can connect without a password.
 	Superuser string `json:"superuser"`
-	// FormerSlot is the replication slot that a standby had before, if it had one. The primary drops it when the standby uses its
-	// own.
+	// FormerSlot is the replication slot that a standby used before the adoption, if any. The primary drops it once the
+	// standby uses its new slot.
 	FormerSlot string `json:"former_slot,omitempty"`
-	// FollowsAsBefore is the term in which a standby goes on with its former primary_conninfo and slot, because its primary does not
-	// belong to ram yet, or has just come to. Zero stands for none.
+	// FollowsAsBefore is the term in which a standby keeps its original primary_conninfo and slot, because its primary
+	// has not been adopted yet, or only just has. Zero means none.
 	FollowsAsBefore uint64 `json:"follows_as_before,omitempty"`
-	// SyncStandbys is set for a primary that was synchronous: so many standbys, of whatever name, acknowledge each commit until the
-	// first sync set, which needs ram's names.
+	// SyncStandbys is set for a primary that used synchronous replication. That many standbys, of any name, must
+	// acknowledge each commit until the first sync set, which requires ram's application names, takes effect.
 	SyncStandbys int `json:"sync_standbys,omitempty"`
-	// SwitchoverTo is the standby that takes the place of a primary, which stops instead of being restarted. It is empty if the
-	// primary stays one.
+	// SwitchoverTo is the standby that replaces a primary, which then stops instead of restarting. It is empty if the
+	// primary keeps its role.
 	SwitchoverTo string `json:"switchover_to,omitempty"`
-	// Run is the last run that had begun when this was assigned. A server that did not start is taken over again in a later one.
+	// Run is the latest run that had started when this was assigned. If the server fails to start, a later run retries
+	// the adoption.
 	Run uint64 `json:"run,omitempty"`
 }
 
-// Release says how ram releases a server: it is restarted in place, without a guard and with a configuration that needs no ramd.
-// From then on ramd only looks at it.
+// Release describes the release of a server: it is restarted in place, without a guard and with a configuration that
+// does not depend on ramd. From then on ramd only observes it.
 type Release struct {
-	// Superuser is the role with which PostgreSQL's system user logs in on the Unix socket. It is not ram's.
+	// Superuser is the role as which PostgreSQL's operating system user connects on the Unix socket. It is not one of
+	// ram's own roles.
 	Superuser string `json:"superuser"`
-	// Run is the last run of ramctrl release that had begun when this was assigned. A release that has failed is repeated in a later
-	// one.
+	// Run is the latest run of ramctrl release that had started when this was assigned. A later run retries a failed
+	// release.
 	Run uint64 `json:"run,omitempty"`
 }
 
-// StandbyRole is the role with which standbys replicate that are no longer ram's.
+// StandbyRole is the database role with which released standbys replicate.
 const StandbyRole = "standby_replication"
 
-// FollowsAsBefore reports whether a standby that was taken over replicates with the primary_conninfo and the slot that it had.
+// FollowsAsBefore reports whether an adopted standby replicates with its original primary_conninfo and slot.
 func (a Assignment) FollowsAsBefore() bool {
 	return a.Adoption != nil && a.Adoption.FollowsAsBefore == a.Term && a.Upstream != nil
 }
 
-// MakesWay reports whether a primary that is taken over stops and stays down, because a standby is to take its place. If none can,
-// the leader permits it to start.
+// MakesWay reports whether an adopted primary must stop and stay down so that a standby can replace it. If no standby
+// can, the leader permits it to start.
 func (a Assignment) MakesWay() bool {
 	return a.Role == RolePrimary && a.Adoption != nil && a.Adoption.SwitchoverTo != "" && a.StartPermit == 0
 }
 
-// ExistingData returns what the spec says of data that exist already, or nil if ram makes them.
+// ExistingData returns the existing cluster that the spec adopts, or nil if ram creates the data.
 func ExistingData(c *spec.Cluster) *Adoption {
 	if c == nil || c.Bootstrap == nil || c.Bootstrap.Existing == nil {
 		return nil
@@ -174,12 +173,12 @@ func ExistingData(c *spec.Cluster) *Adoption {
 	existing := c.Bootstrap.Existing
 	id, err := pg.ParseSystemID(existing.SystemIdentifier)
 	if err != nil {
-		return nil // the rules of the spec refuse it
+		return nil // rejected by spec validation
 	}
 	return &Adoption{SystemID: id, Superuser: existing.Superuser}
 }
 
-// VerifiesServers reports whether all servers have certificates by which others can know them.
+// VerifiesServers reports whether there are data nodes, and all of them have reached TLSVerified.
 func (r *Record) VerifiesServers() bool {
 	verifies := false
 	for _, a := range r.Assignments {
@@ -193,7 +192,7 @@ func (r *Record) VerifiesServers() bool {
 	return verifies
 }
 
-// Server says where PostgreSQL and its data are.
+// Server locates a node's PostgreSQL installation, data directory and port.
 type Server struct {
 	Version int    `json:"version"`
 	BinDir  string `json:"bin_dir,omitempty"`
@@ -203,7 +202,7 @@ type Server struct {
 	Port    int    `json:"port"`
 }
 
-// ServerOf returns the server of a node, as the spec wants it.
+// ServerOf returns the Server that the spec defines for a node.
 func ServerOf(c *spec.Cluster, n spec.Node) Server {
 	return Server{
 		Version: c.Postgres.Version, BinDir: c.Postgres.BinDir, User: c.Postgres.User,
@@ -250,13 +249,14 @@ func (a Assignment) KeepsOwnHistory() bool {
 	return a.PromoteDiverged && (a.Detached() || a.Role == RolePrimary)
 }
 
-// NeedsRewind reports whether a stopped data directory must be rewound before it can be started as a
-// standby. That is so if it ran as a primary, because it may have writes that no other node has, and
-// if it received more than the new primary did. A former primary that continues with its own history
-// is not rewound.
+// NeedsRewind reports whether a stopped data directory must be rewound before it can start as a standby. This is the
+// case if it ran as a primary, and so may have writes that no other node has, or if it received more WAL than the new
+// primary did. A previous primary that continues with its own history is not rewound.
 //
 // A rewind is always tried before a clone, because it copies only the changed blocks. The planner clones the node only
 // after the rewind was interrupted or has failed with Problem.Impossible; see cloneReason in package reconcile.
+//
+// See https://www.postgresql.org/docs/current/app-pgrewind.html.
 func NeedsRewind(a Assignment, d pg.DataDirectory) bool {
 	return (d.WasPrimary() || a.Rewind) && d.RewoundForTerm != a.Term && !a.KeepsOwnHistory()
 }
@@ -268,8 +268,8 @@ var equalAssignments = newEqual[Assignment]()
 // new assignment.
 func (a Assignment) Equal(b Assignment) bool { return equalAssignments(&a, &b) }
 
-// Intern returns like if both lists are equal, and list otherwise. Nodes thereby share the memory of
-// what they have in common, and EqualLists compares it quickly.
+// Intern returns like if the two lists are equal, and list otherwise. Nodes thereby share the memory of equal lists,
+// which also makes EqualLists fast.
 func Intern(list, like []string) []string {
 	if EqualLists(list, like) {
 		return like

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Code identifies the kind of an error, obstacle, problem or refusal for programs. Unlike the message beside it, a code
+// Code is the machine-readable kind of an error, blocker, problem or rejection. Unlike the accompanying message, a code
 // never changes its value or meaning. New codes may be added, so clients must tolerate unknown ones.
 type Code string
 

@@ -9,8 +9,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Command is one change of the record. Exactly one of its pointers is set. Times and random values
-// are part of the command: Transition depends on nothing but the command and the record.
+// Command is one change of the cluster state. Exactly one of its pointers is set. Times and random values are part of
+// the command, so that Transition depends only on its arguments.
 type Command struct {
 	At time.Time `json:"at"`
 	By string    `json:"by,omitempty"`
@@ -42,7 +42,7 @@ type Command struct {
 	Notified     *SetNotified   `json:"notified,omitempty"`
 }
 
-// Bootstrap creates the record of a new cluster.
+// Bootstrap creates the state of a new cluster.
 type Bootstrap struct {
 	Cluster   string   `json:"cluster"`
 	ClusterID string   `json:"cluster_id"`
@@ -50,7 +50,7 @@ type Bootstrap struct {
 	Members   []Member `json:"members"`
 }
 
-// AcceptSpec puts a spec in force and begins a run.
+// AcceptSpec makes a spec current and begins a run.
 type AcceptSpec struct {
 	Spec    *spec.Cluster `json:"spec"`
 	Source  string        `json:"source,omitempty"`
@@ -67,7 +67,7 @@ type AcceptSpec struct {
 	Steps []RunStep `json:"steps,omitempty"`
 }
 
-// HoldSpec keeps a changed spec file that needs an operator's approval. A nil Proposal forgets it.
+// HoldSpec holds a changed spec file for an operator's approval. A nil Proposal discards it.
 type HoldSpec struct {
 	Proposal *ProposedSpec `json:"proposal,omitempty"`
 }
@@ -77,36 +77,35 @@ type AddMember struct {
 	Member Member `json:"member"`
 }
 
-// BeginStep begins a step of the plan and makes its changes to the record.
+// BeginStep begins a step of the plan and applies its changes to the cluster state.
 type BeginStep struct {
 	Step   string      `json:"step"`
 	Change StateChange `json:"change"`
 }
 
-// StateChange is what one step changes in the record.
+// StateChange holds the changes that one step makes to the cluster state.
 type StateChange struct {
 	// Revision is the revision for which the step was planned.
 	Revision uint64 `json:"revision"`
-	// Assignments replace those of some nodes. Each has the next Serial after the one that it
-	// replaces. The first one of a node may have any Serial, because its agent may remember an
-	// earlier cluster.
+	// Assignments replace the assignments of some nodes. Each Serial must be one higher than the one it replaces. A
+	// node's first assignment may have any Serial, because its agent may have state from an earlier cluster.
 	Assignments []NodeAssignment `json:"assignments,omitempty"`
 	// GrantPrimary names the primary of the next term.
 	GrantPrimary *GrantPrimary `json:"grant_primary,omitempty"`
 	// SystemID records the system identifier of the new cluster.
 	SystemID pg.SystemID `json:"system_id,omitempty"`
-	// Sync is the next sync set. If SyncActivated is set, the next sync set has been seen to be in
-	// force; Sync must then be that set.
+	// Sync is the next sync set. SyncActivated records that the next sync set has been observed to be active; Sync must
+	// then be that set.
 	Sync          *SyncSet `json:"sync,omitempty"`
 	SyncActivated bool     `json:"sync_activated,omitempty"`
-	// Voter and Nonvoter change a member's vote in Raft. RemoveMember removes a member from Raft and
-	// from the record.
+	// Voter and Nonvoter change a member's voting status in Raft. RemoveMember removes a member from Raft and from the
+	// cluster state.
 	Voter        string `json:"voter,omitempty"`
 	Nonvoter     string `json:"nonvoter,omitempty"`
 	RemoveMember string `json:"remove_member,omitempty"`
 	// MoveMember changes the address of a member.
 	MoveMember *MoveMember `json:"move_member,omitempty"`
-	// Remains says what a removed member leaves on its host, and how to remove that.
+	// Remains describes the files that a removed member leaves on its host, and how to delete them.
 	Remains string `json:"remains,omitempty"`
 	// BeginJob begins a backup job.
 	BeginJob *BeginJob `json:"begin_job,omitempty"`
@@ -121,13 +120,13 @@ type StateChange struct {
 	WithdrawRestart []string `json:"withdraw_restart,omitempty"`
 	// BeginFailover begins a switchover or a failover.
 	BeginFailover *BeginFailover `json:"begin_failover,omitempty"`
-	// Reset begins a term with other data, and Restored records the history that a restore has abandoned.
+	// Reset begins a term with different data, and Restored records the history that a restore has abandoned.
 	Reset    *ResetCluster `json:"reset,omitempty"`
 	Restored *Restored     `json:"restored,omitempty"`
 	// NextSecrets begins a rotation of the secrets.
 	NextSecrets *Secrets `json:"next_secrets,omitempty"`
-	// SecretsVersion is the version that all nodes have of secrets that are being replaced. The next
-	// change of the secrets follows.
+	// SecretsVersion is the version of the secrets that all nodes have loaded during a rotation. It advances the
+	// rotation to its next phase.
 	SecretsVersion uint64 `json:"secrets_version,omitempty"`
 }
 
@@ -147,7 +146,7 @@ type NodeAssignment struct {
 	Reverts []Drift `json:"reverts,omitempty"`
 }
 
-// MoveMember says that a member's ramd is reached at another address.
+// MoveMember changes the address of a member's ramd.
 type MoveMember struct {
 	Node string      `json:"node"`
 	To   RamdAddress `json:"to"`
@@ -159,7 +158,7 @@ type GrantPrimary struct {
 	Term uint64 `json:"term"`
 }
 
-// Progress records what became of steps, and other events. If Run is zero, no run is changed.
+// Progress records changes in the state of steps, and other events. If Run is zero, no run is changed.
 type Progress struct {
 	Run uint64 `json:"run,omitempty"`
 	// BeginRun begins a new run if none is in progress.
@@ -200,9 +199,9 @@ type SetReplication struct {
 // RequestAction is an operator's request to restart, reload or reinitialise nodes.
 type RequestAction struct {
 	Trigger Trigger `json:"trigger"`
-	// Nodes are in the order in which they take their turns.
+	// Nodes are listed in the order in which they are processed.
 	Nodes []string `json:"nodes"`
-	// Restore is the backup from which nodes are reinitialised; nil copies the primary.
+	// Restore is the backup from which nodes are reinitialised; nil clones the primary.
 	Restore *RestoreSource `json:"restore,omitempty"`
 	Steps   []RunStep      `json:"steps,omitempty"`
 }

@@ -11,14 +11,14 @@ import (
 // FailoverFormat is the version of the JSON form of FailoverInput and Decision.
 const FailoverFormat = 1
 
-// FailoverInput is everything that the choice of a new primary depends on. The record keeps it with
-// the decision, so that the decision can be explained, and made again, later.
+// FailoverInput is the complete input for choosing a new primary. It is stored with the decision, so that the decision
+// can be explained and reproduced later.
 type FailoverInput struct {
 	Format int `json:"format"`
 	// Term is the term that needs a primary.
 	Term uint64       `json:"term"`
 	Kind FailoverKind `json:"kind"`
-	// Target is the node that an operator asked for; empty for the best one.
+	// Target is the node that an operator requested; empty to choose the best candidate.
 	Target string `json:"target,omitempty"`
 	// AcceptLoss is set if an operator accepts that acknowledged writes may be lost.
 	AcceptLoss bool `json:"accept_data_loss,omitempty"`
@@ -26,42 +26,41 @@ type FailoverInput struct {
 	Mode      spec.Mode      `json:"mode"`
 	WhenShort spec.WhenShort `json:"on_standby_loss"`
 	MaxLag    pg.Bytes       `json:"max_lag"`
-	// SyncSets are the sync sets of the old primary's term that count.
+	// SyncSets are the sync sets that apply to the old primary's term.
 	SyncSets []SyncSet `json:"sync_sets"`
-	// PreviousSyncSets are sync sets of earlier terms. They count unless a standby has reached the
-	// timeline that the old primary began, because the old primary had every write that they
-	// acknowledged.
+	// PreviousSyncSets are the sync sets of earlier terms. They apply unless a standby has reached the timeline that
+	// the old primary created, because the old primary had every write that they acknowledged.
 	PreviousSyncSets []SyncSet `json:"previous_sync_sets,omitempty"`
 
 	OldPrimary OldPrimary `json:"old_primary"`
-	// WaitedFor is how long nodes have been asked to disconnect from the old primary. WaitLimit is
-	// how long the choice waits for those that answer but have not done so.
+	// WaitedFor is the time since nodes were assigned to disconnect from the old primary. WaitLimit is how long to wait
+	// for reachable nodes that have not done so.
 	WaitedFor time.Duration `json:"waited_for_ns"`
 	WaitLimit time.Duration `json:"wait_limit_ns"`
 	// Nodes are the data nodes, by ID. The old primary is among them only if it was never promoted.
 	Nodes []Candidate `json:"nodes"`
 }
 
-// HasShutdownCheckpoint reports whether n has the shutdown checkpoint of the old primary. That is the
-// last record it wrote, so n has everything.
+// HasShutdownCheckpoint reports whether n has the old primary's shutdown checkpoint. That is the last record that the
+// old primary wrote, so n has all of its WAL.
 func (in FailoverInput) HasShutdownCheckpoint(n Candidate) bool {
 	old := in.OldPrimary
 	return old.Dead && old.ShutDownCleanly && n.CanBeChosen() && n.Timeline == old.EndTimeline && n.LSN > old.LSN
 }
 
-// OldPrimary is the primary of the term before.
+// OldPrimary describes the primary of the previous term.
 type OldPrimary struct {
 	Node string `json:"node"`
 	Zone string `json:"zone,omitempty"`
-	// Dead is set if its agent, which knows of the new term, has confirmed that no process of its
-	// server is left. DataIntact is set if its data directory can then be started again.
+	// Dead is set if its agent has received the new term and confirmed that no server process remains. DataIntact is
+	// set if its data directory can then be started again.
 	Dead       bool `json:"dead"`
 	DataIntact bool `json:"data_intact"`
 	// LeaseExpired is set if its lease has certainly expired.
 	LeaseExpired bool `json:"lease_expired"`
 	// Timeline is the timeline that it began as the primary; zero if it began none.
 	Timeline pg.Timeline `json:"timeline,omitempty"`
-	// SwitchPoint is where that timeline branched off from the one before; zero if unknown.
+	// SwitchPoint is where that timeline branched off from its parent; zero if unknown.
 	SwitchPoint pg.LSN `json:"switch_point,omitempty"`
 	// LSN is its last known WAL position; zero if unknown.
 	LSN pg.LSN `json:"lsn,omitempty"`
@@ -69,8 +68,8 @@ type OldPrimary struct {
 	// WAL begins, on EndTimeline.
 	ShutDownCleanly bool        `json:"shut_down_cleanly,omitempty"`
 	EndTimeline     pg.Timeline `json:"end_timeline,omitempty"`
-	// PromotionNotStarted is set if its server was never told to promote. SyncSets and Timeline are
-	// then those of the term before.
+	// PromotionNotStarted is set if its promotion was never started. SyncSets and Timeline are then those of the
+	// preceding term.
 	PromotionNotStarted bool `json:"promotion_not_started,omitempty"`
 	// RestartedBefore is set if it was also restarted at the beginning of its own term.
 	RestartedBefore bool `json:"restarted_before,omitempty"`
@@ -84,10 +83,9 @@ type Candidate struct {
 	// Removed is set for a node that is no longer in the spec. Its promise counts, but it is chosen
 	// only if it may have writes that the others lack.
 	Removed bool `json:"removed,omitempty"`
-	// Reachable is set if its ramd answers and its server runs or starts.
+	// Reachable is set if its ramd responds and its server is running or starting.
 	Reachable bool `json:"reachable"`
-	// Promised is set if it has disconnected from every earlier primary for this term, and has said
-	// where its WAL ends.
+	// Promised is set if, in this term, it has disconnected from every earlier primary and reported the end of its WAL.
 	Promised bool        `json:"promised"`
 	Timeline pg.Timeline `json:"timeline,omitempty"`
 	LSN      pg.LSN      `json:"lsn,omitempty"`
@@ -96,12 +94,12 @@ type Candidate struct {
 	// DamagedUpTo is set if its WAL is damaged. LSN is then the end of the intact part, and it may have acknowledged
 	// writes up to this position.
 	DamagedUpTo pg.LSN `json:"damaged_up_to,omitempty"`
-	// NeedsRewind is set for a stopped former primary. It has promised, because it can no longer
+	// NeedsRewind is set for a stopped previous primary. It counts as having promised, because it can no longer
 	// acknowledge writes, but it cannot be chosen.
 	NeedsRewind bool `json:"needs_rewind,omitempty"`
-	// IntactOldPrimary is set if NeedsRewind is, and an operator could continue with its data.
+	// IntactOldPrimary is set if NeedsRewind is set and an operator could continue with the node's data.
 	IntactOldPrimary bool `json:"intact_old_primary,omitempty"`
-	// PromotedByHand is set if NeedsRewind is, and the node has writes since somebody promoted it by hand.
+	// PromotedByHand is set if NeedsRewind is set and the node has writes from a manual promotion.
 	PromotedByHand bool `json:"promoted_by_hand,omitempty"`
 	// CatchingUp is set if its data was restored from a backup or had damaged WAL, and has not caught
 	// up. It may lack writes that it acknowledged before, so its promise does not count for a sync set.
@@ -115,7 +113,7 @@ type Candidate struct {
 	SuspectedFault string `json:"suspected_fault,omitempty"`
 	// ShortOfSpace is set if a disk of the node is almost full. Another node is preferred.
 	ShortOfSpace bool `json:"short_of_space,omitempty"`
-	// NotPromisedReason says why it has not promised.
+	// NotPromisedReason is the reason why it has not promised.
 	NotPromisedReason string `json:"not_promised_reason,omitempty"`
 }
 
@@ -125,7 +123,7 @@ func (n Candidate) CanBeChosen() bool { return n.Priority > 0 && !n.NeedsRewind 
 // Damaged reports whether the node cannot replay all WAL that it has received.
 func (n Candidate) Damaged() bool { return n.DamagedUpTo != 0 }
 
-// WhyNeverChosen says why a node of priority 0 is never chosen.
+// WhyNeverChosen returns the reason why a node with priority 0 is never chosen.
 func (n Candidate) WhyNeverChosen() string {
 	if n.Removed {
 		return "it is no longer in the spec"
@@ -145,19 +143,19 @@ type Decision struct {
 	Term   uint64 `json:"term"`
 	// Chosen is the new primary; empty if none can be chosen yet.
 	Chosen string `json:"chosen,omitempty"`
-	// PromoteDiverged is a former primary that should take part with the history that it wrote. No
-	// other node is left, and an operator accepts the loss of later writes.
+	// PromoteDiverged is a previous primary that should take part with its own history. No other node remains, and an
+	// operator has accepted the loss of later writes.
 	PromoteDiverged string `json:"promote_diverged,omitempty"`
 	// AwaitReplay is the standby that will be chosen if it can replay the rest of its WAL.
 	AwaitReplay string `json:"await_replay,omitempty"`
 	Reason      string `json:"reason"`
-	// PossibleLoss says which acknowledged writes may be lost; empty for none.
+	// PossibleLoss describes the acknowledged writes that may be lost; empty for none.
 	PossibleLoss string `json:"possible_loss,omitempty"`
-	// Nodes say why each node was chosen or not.
+	// Nodes explains the outcome for each node.
 	Nodes []NodeDecision `json:"nodes"`
 }
 
-// NodeDecision says why a node was chosen or not.
+// NodeDecision explains why a node was or was not chosen.
 type NodeDecision struct {
 	Node   string `json:"node"`
 	Chosen bool   `json:"chosen,omitempty"`

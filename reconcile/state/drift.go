@@ -23,7 +23,7 @@ type Drift struct {
 	Want string `json:"want"`
 }
 
-// DescribeDrift names what was changed manually, and where.
+// DescribeDrift lists the name and location of each manual change.
 func DescribeDrift(drift []Drift) string {
 	names := make([]string, len(drift))
 	for i, x := range drift {

@@ -9,9 +9,8 @@ import (
 	"strings"
 )
 
-// edit is the difference between two values of a type, in JSON. It names fields and map entries by
-// their JSON names, so that it can be applied without the code that computed it. The zero edit changes
-// nothing.
+// edit is the JSON-encoded difference between two values of a type. It identifies fields and map entries by their JSON
+// names, so that it can be applied without the code that computed it. The zero edit changes nothing.
 type edit struct {
 	// Value replaces the whole value.
 	Value json.RawMessage `json:"value,omitempty"`
@@ -22,10 +21,10 @@ type edit struct {
 	List    *listEdit `json:"list,omitempty"`
 }
 
-// listEdit is the difference between two lists. Most lists of the record lose elements at the front
-// and get new ones at the end.
+// listEdit is the difference between two lists. Most lists in the cluster state drop elements at the front and append
+// new ones at the end.
 type listEdit struct {
-	// Keep elements from index From on stay. Of these, Items have changed; they are counted from From.
+	// The Keep elements starting at index From are retained. Items holds their changes, indexed relative to From.
 	From  int          `json:"from,omitempty"`
 	Keep  int          `json:"keep,omitempty"`
 	Items map[int]edit `json:"items,omitempty"`
@@ -37,7 +36,7 @@ func (e edit) empty() bool {
 	return e.Value == nil && len(e.Fields) == 0 && len(e.Removed) == 0 && e.List == nil
 }
 
-// difference returns the edit that makes after from before. Both have the same type.
+// difference returns the edit that transforms before into after. Both must have the same type.
 func difference(before, after reflect.Value) (edit, error) {
 	if same(before, after) {
 		return edit{}, nil
@@ -57,8 +56,8 @@ func difference(before, after reflect.Value) (edit, error) {
 	return edit{Value: value}, err
 }
 
-// same reports whether two values of a type are equal. Most elements of the long lists can be compared
-// without a copy of each.
+// same reports whether two values of a type are equal. It avoids copying comparable values, which most elements of the
+// long lists are.
 func same(a, b reflect.Value) bool {
 	if a.Type().Comparable() && a.Kind() != reflect.Pointer && a.Kind() != reflect.Interface {
 		return a.Equal(b)
@@ -66,7 +65,7 @@ func same(a, b reflect.Value) bool {
 	return reflect.DeepEqual(a.Interface(), b.Interface())
 }
 
-// encodesItself reports whether a type has a JSON form of its own.
+// encodesItself reports whether a type has a custom JSON or text marshaler.
 func encodesItself(t reflect.Type) bool {
 	for _, form := range []reflect.Type{reflect.TypeFor[json.Marshaler](), reflect.TypeFor[encoding.TextMarshaler]()} {
 		if t.Implements(form) || reflect.PointerTo(t).Implements(form) {
@@ -166,7 +165,7 @@ func firstKept(before, after reflect.Value) int {
 	return 0
 }
 
-// applyTo returns v with the edit made. It does not change v, and shares with it what stays the same.
+// applyTo returns v with the edit applied. It does not modify v; the result shares the unchanged parts.
 func (e edit) applyTo(v reflect.Value) (reflect.Value, error) {
 	t := v.Type()
 	switch {
@@ -192,8 +191,7 @@ func (e edit) applyTo(v reflect.Value) (reflect.Value, error) {
 	return v, fmt.Errorf("change is not valid for type %s", t)
 }
 
-// decodeStrictly refuses fields that this version does not know: ignored, they would be lost here and
-// not on other nodes.
+// decodeStrictly rejects unknown fields. Ignoring them would make this node's state differ from that of other nodes.
 func decodeStrictly(text []byte, t reflect.Type) (reflect.Value, error) {
 	v := reflect.New(t)
 	decoder := json.NewDecoder(bytes.NewReader(text))

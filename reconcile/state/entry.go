@@ -7,15 +7,15 @@ import (
 	"reflect"
 )
 
-// RecordFormat is the format of the record and of the Raft log entries that this version of ramd reads and writes.
-// Formats 1 and 2 belong to builds that were never released, and are rejected.
+// RecordFormat is the format of the cluster state and of the Raft log entries that this version of ramd reads and
+// writes. Formats 1 and 2 belong to builds that were never released, and are rejected.
 //
 // The log contains the changes that the leader computed, not commands, so members of different versions have identical
-// records. Fields can be added to a format until it is released. The first field after that needs a new format, which
+// states. Fields can be added to a format until it is released. The first field after that needs a new format, which
 // the leader may write only when every member reports it (Report.RecordFormat).
 const RecordFormat = 3
 
-// ErrUnknownFormat is wrapped by errors for a record or log entry that this version of ramd cannot read.
+// ErrUnknownFormat is wrapped by errors for a cluster state or log entry that this version of ramd cannot read.
 var ErrUnknownFormat = errors.New("unsupported cluster state format")
 
 // CheckFormat returns an error that wraps ErrUnknownFormat unless this version of ramd reads the format.
@@ -32,19 +32,19 @@ func CheckFormat(format int) error {
 
 // entry is one entry of the Raft log.
 type entry struct {
-	// Format is the format of the record after the entry.
+	// Format is the format of the cluster state after the entry.
 	Format int `json:"format"`
-	// Base is the Version of the record that the entry changes.
+	// Base is the Record.Version to which the entry applies.
 	Base    uint64 `json:"base,omitempty"`
 	Changes edit   `json:"changes,omitzero"`
 }
 
-// ErrSuperseded says that an entry changes an earlier version of the record. The leader then computes it
-// again.
+// ErrSuperseded indicates that an entry applies to an earlier version of the cluster state. The leader then recomputes
+// it.
 var ErrSuperseded = errors.New("the cluster state was changed concurrently")
 
-// EncodeEntry applies a command to the leader's record, and returns the entry of Raft's log that makes
-// the same change on every member. Its errors are those of Transition.
+// EncodeEntry applies a command to the leader's state, and returns the Raft log entry that makes the same change on
+// every member. Its errors are those of Transition.
 func EncodeEntry(rec *Record, cmd Command) ([]byte, error) {
 	next, err := Transition(rec, cmd)
 	if err != nil {
@@ -59,9 +59,9 @@ func EncodeEntry(rec *Record, cmd Command) ([]byte, error) {
 	return json.Marshal(e)
 }
 
-// ApplyEntry applies an entry of the Raft log to a record and returns the new one. It never changes rec. After an error
-// that wraps ErrUnknownFormat, the caller must apply no later entry. With any other error the entry has no effect, on
-// all members alike.
+// ApplyEntry applies a Raft log entry to the cluster state and returns the new state. It never modifies rec. After an
+// error that wraps ErrUnknownFormat, the caller must not apply later entries. With any other error, such as
+// ErrSuperseded, the entry has no effect on any member.
 func ApplyEntry(rec *Record, text []byte) (*Record, error) {
 	var written struct {
 		Format int `json:"format"`

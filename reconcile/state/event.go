@@ -8,7 +8,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// EventKind says what an event is about.
+// EventKind is the category of an event.
 type EventKind string
 
 const (
@@ -36,7 +36,7 @@ const (
 	EventLeader    EventKind = "leader"
 )
 
-// Event is one thing that happened, with its reason.
+// Event is an entry in the cluster's event log.
 type Event struct {
 	Seq      uint64    `json:"seq"`
 	At       time.Time `json:"at"`
@@ -46,7 +46,7 @@ type Event struct {
 	Run      uint64    `json:"run,omitempty"`
 	Message  string    `json:"message"`
 	Reason   string    `json:"reason,omitempty"`
-	// Planned is set if the primary changes because somebody wanted it, and not because it has failed.
+	// Planned is set if a change of primary is intentional rather than caused by a failure.
 	Planned bool `json:"planned,omitempty"`
 	// Commit is the ID of the Git commit whose CommitState the event reports.
 	Commit      string      `json:"commit,omitempty"`
@@ -62,7 +62,7 @@ const (
 	Failure Severity = "error"
 )
 
-// addEvent appends an event to the record.
+// addEvent numbers an event and appends it to the log.
 func (r *Record) addEvent(at time.Time, e Event) {
 	r.LastEvent++
 	e.Seq, e.At = r.LastEvent, at
@@ -85,10 +85,11 @@ func (r *Record) lastEvent(kind EventKind) (Event, bool) {
 	return Event{}, false
 }
 
-// EnoughStandbys is the reason of events after which commits wait for as many standbys as they should again, or no longer wait in vain.
+// EnoughStandbys is the Reason of the event that reports that synchronous replication is back at full strength, or that
+// commits no longer block.
 const EnoughStandbys = "enough standbys are back"
 
-// Concerns reports whether a notify block is for the event.
+// Concerns reports whether a notify block subscribes to the event.
 func (e Event) Concerns(n spec.Notify) bool {
 	if n.SetsCommitStatus() {
 		return e.CommitState != ""
@@ -96,7 +97,7 @@ func (e Event) Concerns(n spec.Notify) bool {
 	return slices.Contains(n.Events, spec.NotifyAll) || slices.Contains(n.Events, e.notifyName())
 }
 
-// notifyName returns by which of the names in a notify block the event is asked for; empty if only by spec.NotifyAll.
+// notifyName returns the name by which a notify block subscribes to the event; empty if only spec.NotifyAll matches.
 func (e Event) notifyName() string {
 	switch e.Kind {
 	case EventFailover, EventPrimary:
@@ -130,15 +131,15 @@ func (e Event) notifyName() string {
 	return ""
 }
 
-// Notified is how far one receiver has been told of the events.
+// Notified is the delivery position of one receiver.
 type Notified struct {
-	// Event is the number of the last event that the receiver knows, or that was not for it.
+	// Event is the number of the last event that was delivered, or that the receiver does not subscribe to.
 	Event uint64 `json:"event"`
-	// LeftOut counts the later events that were for the receiver, and that the record has forgotten since.
+	// LeftOut counts the later events for the receiver that were dropped from the log before delivery.
 	LeftOut int `json:"left_out,omitempty"`
 }
 
-// SetNotified records that receivers were told of events, by the names of their blocks.
+// SetNotified records delivered events, by the name of the notify block.
 type SetNotified struct {
 	Receivers map[string]Notified `json:"receivers"`
 }
@@ -152,8 +153,8 @@ func (r *Record) setNotified(cmd SetNotified) {
 	}
 }
 
-// passOverOthers notes for each notify block that the events up to the next one that it waits for were not for it. The next spec may
-// have the same block ask for more, which then is about what happens from now on.
+// passOverOthers advances each notify block to just before its next undelivered event. If the next spec subscribes the
+// block to more kinds of events, it then does not receive old events of those kinds.
 func (r *Record) passOverOthers() {
 	if r.Spec == nil {
 		return
@@ -173,7 +174,7 @@ func (r *Record) passOverOthers() {
 	}
 }
 
-// beginNotified begins with the next event for the notify blocks that are new in the spec.
+// beginNotified starts new notify blocks at the next event, and drops the positions of removed blocks.
 func (r *Record) beginNotified() {
 	var next map[string]Notified
 	for _, n := range r.Spec.Notify {
@@ -186,7 +187,7 @@ func (r *Record) beginNotified() {
 	r.Notified = next
 }
 
-// countForgotten counts an event that the record forgets before all receivers were told.
+// countForgotten counts an event that is dropped from the log for each subscriber that has not received it.
 func (r *Record) countForgotten(e Event) {
 	if r.Spec == nil {
 		return

@@ -10,26 +10,26 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// FailoverKind tells failovers from switchovers.
+// FailoverKind distinguishes failovers from switchovers.
 type FailoverKind string
 
 const (
-	// KindFailover replaces a primary that has failed, or that an operator gives up.
+	// KindFailover replaces a primary that has failed, or that an operator abandons.
 	KindFailover FailoverKind = "failover"
 	// KindSwitchover replaces a healthy primary, which first shuts down cleanly.
 	KindSwitchover FailoverKind = "switchover"
 )
 
-// Failover is a failover or switchover in progress. While it lasts, the term has no primary, and no
-// assignment allows a server to be one. CompleteFailover ends it.
+// Failover is a failover or switchover in progress. Until CompleteFailover is applied, the term has no primary and no
+// assignment permits a server to be one.
 type Failover struct {
 	Kind FailoverKind `json:"kind"`
-	// OldPrimary was the primary of the term before.
+	// OldPrimary is the primary of the previous term.
 	OldPrimary string    `json:"old_primary"`
 	Reason     string    `json:"reason"`
 	By         string    `json:"by,omitempty"`
 	At         time.Time `json:"at"`
-	// Target is the node that an operator asked for; empty for the best one.
+	// Target is the node that an operator requested; empty to choose the best candidate.
 	Target string `json:"target,omitempty"`
 	// AcceptLoss is set if an operator accepts that acknowledged writes may be lost.
 	AcceptLoss bool `json:"accept_data_loss,omitempty"`
@@ -38,29 +38,29 @@ type Failover struct {
 	StoppingOldPrimary bool `json:"stopping_old_primary,omitempty"`
 }
 
-// BeginFailover begins a failover in the next term. If one is in progress, it changes that one: the
-// old primary has stopped, or an operator names a target or accepts data loss.
+// BeginFailover begins a failover in the next term. If one is already in progress, the command updates it, for example
+// when the old primary has stopped, or when an operator names a target or accepts data loss.
 type BeginFailover struct {
-	// Term is the record's term when this was decided.
+	// Term is the term in which the command was computed.
 	Term        uint64           `json:"term"`
 	Failover    Failover         `json:"failover"`
 	Assignments []NodeAssignment `json:"assignments,omitempty"`
 }
 
-// CompleteFailover ends a failover: Node becomes the primary of Term.
+// CompleteFailover completes a failover: Node becomes the primary of Term.
 type CompleteFailover struct {
 	Term        uint64           `json:"term"`
 	Node        string           `json:"node"`
 	Assignments []NodeAssignment `json:"assignments,omitempty"`
-	// Sync is the sync set that the new primary runs from its first write on. The previous sets also
-	// count until this one has been seen to be in force.
+	// Sync is the sync set that the new primary uses from its first write. The previous sets also apply until this one
+	// is observed to be active.
 	Sync *SyncSet `json:"sync,omitempty"`
 	// Timeline is the timeline that the new primary begins; zero if it continues its own.
 	Timeline pg.Timeline    `json:"timeline,omitempty"`
 	Decision DecisionRecord `json:"decision"`
 }
 
-// DecisionRecord is a decision with everything that it was made from.
+// DecisionRecord is a decision together with its input.
 type DecisionRecord struct {
 	// Event is the number of the event that reports the decision.
 	Event    uint64        `json:"event"`
@@ -69,8 +69,8 @@ type DecisionRecord struct {
 	Decision Decision      `json:"decision"`
 }
 
-// checkRelease refuses a spec that releases the servers during a failover, and one that wants back what was released. The plan that
-// an operator has seen may be from before either began.
+// checkRelease rejects a spec that starts a release during a failover, or that changes a release that has begun. The
+// plan that the operator reviewed may predate either.
 func (r *Record) checkRelease(next *spec.Cluster) error {
 	given := r.ToRelease()
 	switch {
@@ -121,7 +121,7 @@ func (r *Record) beginFailover(at time.Time, by string, cmd BeginFailover) error
 	return r.assignAll(cmd.Assignments)
 }
 
-// reportDiverged adds an event for each former primary that now takes part in the failover.
+// reportDiverged adds an event for each previous primary that now takes part in the failover.
 func (r *Record) reportDiverged(at time.Time, cmd BeginFailover) {
 	for _, a := range cmd.Assignments {
 		if a.Assignment.PromoteDiverged && !r.Assignments[a.Node].PromoteDiverged {
@@ -202,8 +202,8 @@ func (r *Record) cancelStep(at time.Time, kind StepKind, summary string) {
 	r.updateRun(at, p)
 }
 
-// replaceSyncSets puts the sync set of the new primary in force. The previous sets go on counting
-// beside it until enough of its members have everything that earlier terms acknowledged.
+// replaceSyncSets makes the new primary's sync set current. The previous sets continue to apply until enough of its
+// members have every write acknowledged in earlier terms.
 func (r *Record) replaceSyncSets(cmd CompleteFailover, oldPrimary string) {
 	if cmd.Node == oldPrimary || cmd.Sync == nil {
 		return // the primary and its sync set stay the same

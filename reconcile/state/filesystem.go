@@ -8,7 +8,7 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// DiskUse is a part of a node that takes disk space.
+// DiskUse is a category of files that a node stores.
 type DiskUse string
 
 const (
@@ -19,31 +19,30 @@ const (
 	UseRamd        DiskUse = "ramd"    // ramd's own directory, with the Raft log
 )
 
-// FileSystem is the space of one file system that a node uses.
+// FileSystem is the space usage of one file system that a node uses.
 type FileSystem struct {
-	// Holds is what the node has on it, in the order of the constants.
+	// Holds lists the categories of files on it, in the order of the DiskUse constants.
 	Holds []DiskUse `json:"holds"`
-	// Size is the space that users other than root can have. Free is what is left of it, with Reserve.
+	// Size is the capacity available to users other than root. Free is the unused part, including Reserve.
 	Size pg.Bytes `json:"size"`
 	Free pg.Bytes `json:"free"`
 	// Reserve is the size of a file that ramd deletes when PostgreSQL needs the space.
 	Reserve pg.Bytes `json:"reserve,omitempty"`
-	// MinFree is the free space below which the spec wants a warning; zero for the default.
+	// MinFree is the spec's warning threshold for free space; zero for the default.
 	MinFree pg.Bytes `json:"min_free,omitempty"`
 	// ReadOnly is set if a directory of PostgreSQL on it is mounted read-only, and NoInodes if no file can be created.
 	ReadOnly bool `json:"read_only,omitempty"`
 	NoInodes bool `json:"no_inodes,omitempty"`
-	// Copies are former copies of the data directory, which ramd keeps beside it. They are listed only
-	// while space is short.
+	// Copies are old data directories that ramd keeps next to the current one. They are listed only while space is low.
 	Copies []string `json:"copies,omitempty"`
 }
 
-// Limits of the space that IsFull, HasRoom and WantedReserve are about: a hundredth of the file system,
-// but at least four WAL segments, which PostgreSQL needs to recover.
+// Bounds of the reserve size, on which IsFull, HasRoom and WantedReserve are based. The size is 1% of the file system,
+// but at least the four WAL segments that PostgreSQL needs to recover.
 const (
 	minReserve = 64 * pg.MB
 	maxReserve = pg.GB
-	// smallestPart keeps a small file system from being full of reserve.
+	// smallestPart is the divisor that caps the reserve on a small file system.
 	smallestPart = 16
 )
 
@@ -51,17 +50,17 @@ func (f FileSystem) reserveSize() pg.Bytes {
 	return min(max(f.Size/100, minReserve), maxReserve, f.Size/smallestPart)
 }
 
-// IsFull reports whether PostgreSQL is about to have no space. The reserve is given up then.
+// IsFull reports whether PostgreSQL is about to run out of space. The reserve is then deleted.
 func (f FileSystem) IsFull() bool { return f.Size > 0 && f.Free < 2*f.reserveSize() }
 
-// HasNoSpace reports whether there is less than PostgreSQL needs to start: one WAL segment, or a few.
+// HasNoSpace reports whether there is less free space than PostgreSQL needs to start: one or a few WAL segments.
 func (f FileSystem) HasNoSpace() bool { return f.Size > 0 && f.Free < f.reserveSize()/4 }
 
-// HasRoom reports whether a primary could go on here for a good while.
+// HasRoom reports whether there is enough free space to run a primary: at least five times the reserve size.
 func (f FileSystem) HasRoom() bool { return f.Size > 0 && f.Free >= 5*f.reserveSize() }
 
-// WarnBelow returns the free space below which operators are warned: what the spec says, or else 15 % of
-// the file system, but not more than 20 GB.
+// WarnBelow returns the warning threshold for free space: MinFree if it is set, and otherwise 15% of the file system,
+// up to 20 GB. The threshold is never below that of IsFull or, by default, that of HasRoom.
 func (f FileSystem) WarnBelow() pg.Bytes {
 	if f.MinFree > 0 {
 		return max(f.MinFree, 2*f.reserveSize())
@@ -71,8 +70,8 @@ func (f FileSystem) WarnBelow() pg.Bytes {
 
 func defaultWarnBelow(size pg.Bytes) pg.Bytes { return min(size/100*15, 20*pg.GB) }
 
-// WantedReserve returns the size that the reserve should have now. It is made when space gets short, and
-// given up when the file system is full. There is none on a small one.
+// WantedReserve returns the size that the reserve file should have. The file is created when space runs low, and
+// deleted when the file system is full. A small file system has none.
 func (f FileSystem) WantedReserve() pg.Bytes {
 	size := f.reserveSize()
 	switch {
@@ -93,7 +92,7 @@ func (f FileSystem) ForPostgres() bool {
 	})
 }
 
-// Uses lists what the file system holds, separated by commas.
+// Uses returns Holds as a comma-separated list.
 func (f FileSystem) Uses() string {
 	holds := make([]string, len(f.Holds))
 	for i, use := range f.Holds {
@@ -102,10 +101,10 @@ func (f FileSystem) Uses() string {
 	return strings.Join(holds, ", ")
 }
 
-// Name names the file system by what it holds.
+// Name identifies the file system by its contents, for messages.
 func (f FileSystem) Name() string { return "the disk with " + f.Uses() }
 
-// String says how much of the file system is free, and what it holds.
+// String describes the free space, size and contents of the file system.
 func (f FileSystem) String() string {
 	return fmt.Sprintf("%s free of %s on %s", f.Free.Human(), f.Size.Human(), f.Name())
 }
@@ -124,8 +123,7 @@ func hasFullDisk(r Report) bool {
 	return full
 }
 
-// ShortOfSpace reports whether a file system of the node's PostgreSQL has so little space that a
-// primary should rather be elsewhere.
+// ShortOfSpace reports whether a file system of the node's PostgreSQL has too little free space to run a primary.
 func (r Report) ShortOfSpace() bool {
 	return slices.ContainsFunc(r.FileSystems, func(f FileSystem) bool { return f.ForPostgres() && !f.HasRoom() })
 }

@@ -2,40 +2,39 @@ package state
 
 import "github.com/ramhq/ram/pg"
 
-// HostCheck is what the ramd of one node found when it tried on its host what a spec asks for. The
-// zero HostCheck found nothing.
+// HostCheck is the result of checking a spec against one host. The zero HostCheck has no findings.
 type HostCheck struct {
-	// DataDir is the data directory that the spec gives the node. Data is what is there, and FreeSpace
-	// what is free in its file system.
+	// DataDir is the node's data directory according to the spec. Data describes its contents, and FreeSpace is the
+	// free space in its file system.
 	DataDir   string           `json:"data_dir,omitempty"`
 	Data      pg.DataDirectory `json:"data,omitzero"`
 	FreeSpace pg.Bytes         `json:"free_space,omitempty"`
-	// Findings are what cannot work on this host.
+	// Findings are the parts of the spec that cannot work on this host.
 	Findings []HostFinding `json:"findings,omitempty"`
-	// Keys has, by repository, a fingerprint of each key in the key file. The first key encrypts.
+	// Keys holds, by repository, a fingerprint of each key in the key file. The first key is used for encryption.
 	Keys map[string][]string `json:"keys,omitempty"`
-	// Existing is the running server that the spec says exists already; nil if there is none, or if it is ram's by now.
+	// Existing is the running server that the spec adopts; nil if there is none, or if it has already been adopted.
 	Existing *pg.ExistingServer `json:"existing,omitempty"`
-	// PgBouncer is the one that the spec's pooler block would run; nil if it runs none.
+	// PgBouncer is the installation that the spec's pooler block would run; nil if it runs none.
 	PgBouncer *InstalledPooler `json:"pgbouncer,omitempty"`
-	// Unchecked is why the host was not tried; empty if it was.
+	// Unchecked is the reason why the host was not checked; empty if it was.
 	Unchecked string `json:"unchecked,omitempty"`
 }
 
-// InstalledPooler is what a host has of PgBouncer.
+// InstalledPooler describes the PgBouncer installation on a host.
 type InstalledPooler struct {
-	// Problem says why it cannot run; empty if it can.
+	// Problem is the reason why it cannot run; empty if it can.
 	Problem string `json:"problem,omitempty"`
 	// KeepsPreparedStatements is set if clients can use prepared statements in transaction mode.
 	KeepsPreparedStatements bool `json:"keeps_prepared_statements,omitempty"`
 }
 
-// HostFinding is something in a spec that cannot work on a host.
+// HostFinding is a part of a spec that cannot work on a host.
 type HostFinding struct {
-	// Object and Attributes say which part of the spec is wrong, with the names that a plan gives them,
-	// such as "repository main" and "encryption.key_file".
+	// Object and Attributes identify that part by the names used in plans, such as "repository main" and
+	// "encryption.key_file".
 	Object     string   `json:"object"`
 	Attributes []string `json:"attributes"`
-	// Text says what is wrong and what to do.
+	// Text describes the problem and the remedy.
 	Text string `json:"text"`
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// JobKind is a kind of work on backups. Jobs are not part of the plan, because they take long.
+// JobKind is the kind of a backup job. Jobs are not part of the plan, because they are long-running.
 type JobKind string
 
 const (
@@ -20,7 +20,7 @@ const (
 	JobRestorePoint JobKind = "point"  // write a named restore point into the WAL
 )
 
-// JobState is how far a job has come.
+// JobState is the state of a job.
 type JobState string
 
 const (
@@ -30,32 +30,31 @@ const (
 	JobCancelled JobState = "cancelled"
 )
 
-// Job is one piece of work on backups, done by one node. Only one job runs at a time, so that no two
-// use a repository at once.
+// Job is one backup task, carried out by one node. Only one job runs at a time, so a repository is never used by two.
 type Job struct {
 	ID   uint64  `json:"id"`
 	Kind JobKind `json:"kind"`
 	// Schedule is the backup block whose schedule began the job; empty if an operator did.
 	Schedule   string `json:"schedule,omitempty"`
 	Repository string `json:"repository"`
-	// Backup is the backup that is taken or verified; its node chooses the ID of a new one. Name is
-	// the part of that ID which people chose, or the name of a restore point.
+	// Backup is the ID of the backup that is taken or verified; the node chooses the ID of a new one. Name is the
+	// user-chosen part of that ID, or the name of a restore point.
 	Backup string `json:"backup,omitempty"`
 	Name   string `json:"name,omitempty"`
-	// MaxRate limits how much a backup reads from its server per second; zero is no limit.
+	// MaxRate limits the rate at which a backup reads from its server, in bytes per second; zero means no limit.
 	MaxRate pg.Bytes `json:"max_rate,omitempty"`
 	// Delete lists the backups that the job deletes.
 	Delete []string `json:"delete,omitempty"`
 	// Quick is set for a verification that only compares the checksums of the stored objects.
 	Quick bool   `json:"quick,omitempty"`
 	Node  string `json:"node"`
-	// Note is something unusual, such as that no standby could take the backup.
+	// Note describes an unusual circumstance, for example that no standby could take the backup.
 	Note string `json:"note,omitempty"`
 	// Attempt is the number of this attempt for the same scheduled time, counted from 1.
 	Attempt int       `json:"attempt,omitempty"`
 	By      string    `json:"by"`
 	Started time.Time `json:"started"`
-	// Cancelled is who cancelled the job.
+	// Cancelled identifies the user who cancelled the job.
 	Cancelled string `json:"cancelled,omitempty"`
 
 	State    JobState  `json:"state"`
@@ -70,7 +69,7 @@ type JobResult struct {
 	Backup   string      `json:"backup,omitempty"`
 	LSN      pg.LSN      `json:"lsn,omitempty"`
 	Timeline pg.Timeline `json:"timeline,omitempty"`
-	// Size is the size of the database, and Stored what the backup takes in the repository.
+	// Size is the size of the database, and Stored the size of the backup in the repository.
 	Size   pg.Bytes `json:"size,omitempty"`
 	Stored pg.Bytes `json:"stored,omitempty"`
 	// Deleted lists the deleted backups, and Segments counts the WAL files that were deleted with
@@ -81,14 +80,14 @@ type JobResult struct {
 	Text string `json:"text,omitempty"`
 	// Warning is a problem that a successful job has found, such as a restore point that no restore can reach.
 	Warning string `json:"warning,omitempty"`
-	// Catalog lists what the repository held afterwards; nil if nobody looked.
+	// Catalog lists the contents of the repository after the job; nil if they were not read.
 	Catalog *Catalog `json:"catalog,omitempty"`
 }
 
-// JobReport is what a node reports about its job.
+// JobReport is a node's report on its job.
 type JobReport struct {
 	ID uint64 `json:"id"`
-	// Phase is a word for what the node is doing.
+	// Phase names the current activity in one word.
 	Phase string   `json:"phase,omitempty"`
 	Done  pg.Bytes `json:"done,omitempty"`
 	Total pg.Bytes `json:"total,omitempty"`
@@ -99,22 +98,21 @@ type JobReport struct {
 	Result JobResult     `json:"result,omitzero"`
 }
 
-// Catalog lists what a repository held when somebody last looked.
+// Catalog lists the contents of a repository when it was last read.
 type Catalog struct {
 	At      time.Time       `json:"at"`
 	Backups []CatalogBackup `json:"backups"`
 }
 
-// UnusableBackup says why a node cannot restore a backup.
+// UnusableBackup is the reason why a node cannot restore a backup.
 type UnusableBackup struct {
 	Reason string `json:"reason"`
-	// Unauthenticated is set if the node has the key, and nothing proves that somebody with that key made the backup. So it
-	// is after an upgrade from a version that did not authenticate backups, and when a repository gets its first key.
+	// Unauthenticated is set if the node has the key, but the backup is not authenticated with it. This happens after
+	// an upgrade from a version that did not authenticate backups, and when a repository gets its first key.
 	Unauthenticated bool `json:"unauthenticated,omitempty"`
 }
 
-// Newest returns the newest backup from which the cluster can be restored, as far as the catalog says; false if there is
-// none.
+// Newest returns the newest backup in the catalog from which the cluster can be restored; ok is false if there is none.
 func (c Catalog) Newest() (newest CatalogBackup, ok bool) {
 	for _, b := range c.Backups {
 		if b.Useful() && (!ok || b.Finished.After(newest.Finished)) {
@@ -124,8 +122,7 @@ func (c Catalog) Newest() (newest CatalogBackup, ok bool) {
 	return newest, ok
 }
 
-// forgetCatalogs forgets the catalogs of repositories that the next spec no longer has, or has at
-// another URL.
+// forgetCatalogs drops the catalogs of repositories that the next spec removes or moves to another URL.
 func (r *Record) forgetCatalogs(next *spec.Cluster) {
 	urlOf := func(c *spec.Cluster, name string) string {
 		if c != nil {
@@ -144,7 +141,7 @@ func (r *Record) forgetCatalogs(next *spec.Cluster) {
 	r.Catalogs = known
 }
 
-// CatalogBackup is a backup, as far as decisions depend on it.
+// CatalogBackup holds the attributes of a backup on which decisions depend.
 type CatalogBackup struct {
 	ID       string      `json:"id"`
 	Name     string      `json:"name"`
@@ -160,11 +157,11 @@ type CatalogBackup struct {
 	VerifiedAt time.Time `json:"verified_at,omitzero"`
 	// Invalid is why the backup cannot be restored; empty if no reason is known.
 	Invalid string `json:"invalid,omitempty"`
-	// OnAbandonedTimeline is set if the cluster was restored to a time before this backup. The backup
-	// leads to the abandoned history, and not to the present data.
+	// OnAbandonedTimeline is set if the cluster was restored to a point before this backup, which therefore belongs to
+	// the abandoned history.
 	OnAbandonedTimeline bool `json:"on_abandoned_timeline,omitempty"`
-	// Unauthenticated is set if the repository has a key and nothing proves that somebody with that key made the
-	// backup. Nothing is restored from it unless the spec allows that and an operator names the backup.
+	// Unauthenticated is set if the repository has a key, but the backup is not authenticated with it. It is restored
+	// only if the spec allows that and an operator names the backup.
 	Unauthenticated bool `json:"unauthenticated,omitempty"`
 }
 
@@ -174,11 +171,10 @@ func (b CatalogBackup) Useful() bool {
 	return b.Invalid == "" && !b.OnAbandonedTimeline && !b.Unauthenticated
 }
 
-// BeginJob gives a job to a node.
+// BeginJob assigns a job to a node.
 type BeginJob struct {
 	Job Job `json:"job"`
-	// ScheduleName is the schedule that began the job. Its times up to Until need no other job. It is
-	// empty if no schedule did.
+	// ScheduleName is the schedule that started the job, or empty. The job covers its scheduled times up to Until.
 	ScheduleName string    `json:"schedule_name,omitempty"`
 	Until        time.Time `json:"until,omitzero"`
 }
@@ -214,7 +210,7 @@ func (r *Record) FindRestorePoint(name string) (RestorePoint, bool) {
 	return RestorePoint{}, false
 }
 
-// Limits on the finished jobs and restore points that the record keeps.
+// Limits on the finished jobs and restore points kept in the cluster state.
 const (
 	maxJobs          = 100
 	maxRestorePoints = 200
@@ -292,7 +288,7 @@ func (r *Record) endJob(at time.Time, cmd EndJob) error {
 	return nil
 }
 
-// EndEvent returns the event that reports the job's end.
+// EndEvent returns the event that reports the job's outcome.
 func (j Job) EndEvent() Event {
 	e := Event{Kind: EventJob, Node: j.Node, Reason: fmt.Sprintf("took %s", j.Finished.Sub(j.Started).Round(10*time.Millisecond))}
 	switch j.State {
@@ -322,7 +318,7 @@ func (r *Record) cancelJob(by string, cmd CancelJob) error {
 	return nil
 }
 
-// LastJobOf returns the latest finished job that ok accepts.
+// LastJobOf returns the latest finished job for which ok returns true.
 func (r *Record) LastJobOf(ok func(Job) bool) (Job, bool) {
 	for _, j := range slices.Backward(r.Jobs) {
 		if ok(j) {

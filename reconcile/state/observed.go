@@ -7,15 +7,14 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// FirstReportLimit is how long a new leader waits for the first report of a node. Until then it does
-// not take the node for unreachable.
+// FirstReportLimit is how long a new leader waits for a node's first report before it considers the node unreachable.
 const FirstReportLimit = 3 * time.Second
 
-// StreamLossLimit is how long a member of the sync set may be without replication. A standby that
-// changes its upstream, or loses its connection, is back within a moment.
+// StreamLossLimit is how long a member of the sync set may go without streaming. It allows a standby to reconnect after
+// a change of upstream or a lost connection.
 const StreamLossLimit = 2 * time.Second
 
-// Report is what an agent observed on its host.
+// Report is an agent's observation of its host.
 type Report struct {
 	Node        string `json:"node"`
 	Incarnation string `json:"incarnation"`
@@ -23,18 +22,18 @@ type Report struct {
 	SecretsVersion uint64 `json:"secrets_version,omitempty"`
 	// KeyID identifies the latest cluster key of the node's host; empty if it has none.
 	KeyID string `json:"key_id,omitempty"`
-	// PreviousKeyID identifies the key before that one, as long as it is still in the host's key file.
+	// PreviousKeyID identifies the previous cluster key while it remains in the host's key file.
 	PreviousKeyID string `json:"previous_key_id,omitempty"`
 	// Ramd is the version of the reporting ramd, and RecordFormat the newest format of the record that it
 	// supports.
 	Ramd         string `json:"ramd,omitempty"`
 	RecordFormat int    `json:"record_format,omitempty"`
-	// Listens is where the reporting ramd listens.
+	// Listens is the address on which the reporting ramd listens.
 	Listens RamdAddress `json:"listens,omitzero"`
-	// SincePreviousLeader is the time since the node knew the Raft leader before the present one; zero if that is not known.
+	// SincePreviousLeader is the time since the node last observed the previous Raft leader; zero if unknown.
 	SincePreviousLeader time.Duration `json:"since_previous_leader_ns,omitempty"`
-	// Serial is the assignment that the agent has. AppliedSerial is the last one that it has fully
-	// applied, including roles and replication slots.
+	// Serial is the serial of the agent's current assignment. AppliedSerial is that of the last assignment that it has
+	// fully applied, including roles and replication slots.
 	Serial        uint64 `json:"serial"`
 	AppliedSerial uint64 `json:"applied_serial"`
 
@@ -52,7 +51,7 @@ type Report struct {
 	// SinceArchiveFetch is the time since the server last fetched WAL from the repository; zero for
 	// never.
 	SinceArchiveFetch time.Duration `json:"since_archive_fetch_ns,omitempty"`
-	// UnresponsiveFor is how long new sessions have had no answer; zero if they have one.
+	// UnresponsiveFor is how long the server has not responded to new sessions; zero if it responds.
 	UnresponsiveFor time.Duration `json:"unresponsive_for_ns,omitempty"`
 	// UnknownFor is how long the state of the server has been unknown, if Server.State is pg.ServerUnknown. It counts only
 	// time in which the ramd of a primary was running.
@@ -62,17 +61,18 @@ type Report struct {
 	WrittenSerial uint64 `json:"written_serial"`
 	LoadedSerial  uint64 `json:"loaded_serial"`
 	StartedSerial uint64 `json:"started_serial"`
-	// SuperuserRole is the role with which people get a superuser's session by the password in
-	// Secrets. Only the primary reports it.
+	// SuperuserRole is the superuser role as which operators connect with the password in Secrets. Only the primary
+	// reports it.
 	SuperuserRole string `json:"superuser_role,omitempty"`
 	// SlotProblem is why the primary could not create a logical slot that the spec declares; empty if it
 	// has all of them.
 	SlotProblem string `json:"slot_problem,omitempty"`
-	// TLSVerified is set if the running server has proved by its certificate that it is this node's.
+	// TLSVerified is set if the certificate of the running server has been verified as this node's.
 	TLSVerified bool `json:"tls_verified,omitempty"`
-	// CertificateProblem is what is wrong with a certificate of the operator's on this node, or soon will be; empty if nothing is.
+	// CertificateProblem describes a current or imminent problem with an operator-supplied certificate on this node;
+	// empty if there is none.
 	CertificateProblem string `json:"certificate_problem,omitempty"`
-	// Certificates are those by which others know the servers on this node.
+	// Certificates are the server certificates in use on this node.
 	Certificates []Certificate `json:"certificates,omitempty"`
 	// TLSProblem is why PostgreSQL on this node cannot use TLS as assigned; empty if it can.
 	TLSProblem string `json:"tls_problem,omitempty"`
@@ -84,17 +84,17 @@ type Report struct {
 	KeptDrift []Drift `json:"kept_drift,omitempty"`
 	// Rejected is set if PostgreSQL does not start with the assigned settings on this node.
 	Rejected *RejectedSettings `json:"rejected,omitempty"`
-	// PromotedByHand is what a standby has written since somebody promoted it by hand; nil for nothing. It
-	// is not rewound: an operator decides which writes the cluster goes on with.
+	// PromotedByHand is the WAL that a standby has written since a manual promotion; nil for none. Such a node is not
+	// rewound: an operator decides which writes to keep.
 	PromotedByHand *pg.DivergedWAL `json:"promoted_by_hand,omitempty"`
 	// Kept are the files that this node keeps although its server no longer uses them.
 	Kept []pg.KeptFiles `json:"kept,omitempty"`
-	// ReleasedTo is what runs the server of this node since it is no longer ram's: a service, or a command. For Patroni it
-	// is the path of its configuration. It is empty before.
+	// ReleasedTo is the service or command that runs this node's server since its release. For Patroni it is the path
+	// of the configuration file. It is empty before the release.
 	ReleasedTo string `json:"released_to,omitempty"`
 	// Retired is set if a node that is being removed has nothing left to do.
 	Retired bool `json:"retired,omitempty"`
-	// Remains are what a retired node leaves on its host; nil otherwise.
+	// Remains lists the files that a retired node leaves on its host; nil for other nodes.
 	Remains *Remains `json:"remains,omitempty"`
 
 	// WatchesSpec is set if the ramd watches a spec file (ramd start --watch).
@@ -109,31 +109,33 @@ type Report struct {
 	Activity *Activity `json:"activity,omitempty"`
 	Problem  *Problem  `json:"problem,omitempty"`
 
-	// Pooler is the state of PgBouncer; nil if the spec asks for none, and on a witness.
+	// Pooler is the state of PgBouncer; nil on a witness, or if the spec has no pooler.
 	Pooler *PoolerReport `json:"pooler,omitempty"`
 	// ReadPooler is the state of the PgBouncer on the pooler's read_port; nil if the spec has none, and on a witness.
 	ReadPooler *PoolerReport `json:"read_pooler,omitempty"`
-	// PoolerHook says how the commands fare that hold the clients of the operator's own poolers; nil if the spec has none, and on a witness.
+	// PoolerHook is the state of the hook commands that pause the clients of external poolers; nil on a witness, or if
+	// the spec has no hook.
 	PoolerHook *HookReport `json:"pooler_hook,omitempty"`
-	// SlowBalancers has, by IP address, the interval of each load balancer that seldom asks whether this node is the primary.
+	// SlowBalancers holds, by IP address, the health check interval of each load balancer that checks too infrequently
+	// whether this node is the primary.
 	SlowBalancers map[string]time.Duration `json:"slow_balancers_ns,omitempty"`
 
-	// Job is the latest job that this ramd was given.
+	// Job is the state of the latest job assigned to this ramd.
 	Job *JobReport `json:"job,omitempty"`
-	// Archive describes the archiving of WAL; nil if the spec asks for none.
+	// Archive is the state of WAL archiving; nil if the spec configures none.
 	Archive *ArchiveReport `json:"archive,omitempty" compare:"-"`
-	// UnusableBackups has, by repository, why this node cannot restore the newest backup.
+	// UnusableBackups holds, by repository, the reason why this node cannot restore the newest backup.
 	UnusableBackups map[string]UnusableBackup `json:"unusable_backups,omitempty"`
 	// FreeSpace is the free space in the file system of the data directory.
 	FreeSpace pg.Bytes `json:"free_space,omitempty"`
-	// FileSystems are those that the node uses.
+	// FileSystems are the file systems that the node uses.
 	FileSystems []FileSystem `json:"file_systems,omitempty"`
 }
 
-// CertificateUse is what a certificate is for.
+// CertificateUse is the purpose of a certificate.
 type CertificateUse string
 
-// The uses. Members know ramd by another certificate than clients of its API do.
+// Certificate uses. ramd presents different certificates to members and to API clients.
 const (
 	ForMembers  CertificateUse = "members"
 	ForClients  CertificateUse = "api"
@@ -143,31 +145,31 @@ const (
 // Certificate is a certificate that is in use on a node.
 type Certificate struct {
 	Use CertificateUse `json:"use"`
-	// File is where the operator has put it. It is empty for one of ramd's, which renews it in time.
+	// File is the path of an operator-supplied certificate. It is empty for a certificate that ramd issues and renews.
 	File string `json:"file,omitempty"`
-	// NotAfter is when others stop accepting it. Expired is set if that is over by the clock of the node.
+	// NotAfter is the expiry time. Expired is set if it has passed according to the node's clock.
 	NotAfter time.Time `json:"not_after"`
 	Expired  bool      `json:"expired,omitempty"`
 }
 
-// NewCertificate returns what to report of a certificate.
+// NewCertificate returns the report entry for a certificate with the given expiry time.
 func NewCertificate(use CertificateUse, file string, ends, now time.Time) Certificate {
 	return Certificate{Use: use, File: file, NotAfter: ends.UTC(), Expired: !ends.After(now)}
 }
 
 // PoolerReport is the state of PgBouncer on a node.
 type PoolerReport struct {
-	// Problem says why applications cannot use it; empty if they can.
+	// Problem is the reason why applications cannot use it; empty if they can.
 	Problem string `json:"problem,omitempty"`
-	// Port is the one on which it listens, or should.
+	// Port is the port on which it listens, or should listen.
 	Port int `json:"port,omitempty"`
-	// Version is that of PgBouncer, and Server the node to which it connects its clients.
+	// Version is the PgBouncer version, and Server the node to which it connects its clients.
 	Version string `json:"version,omitempty"`
 	Server  string `json:"server,omitempty"`
 	// Held is set while clients wait for a planned change of the primary.
 	Held bool `json:"held,omitempty"`
-	// Clients is the number of connected clients, and Waiting how many of them wait for a connection to PostgreSQL. LongestWait is how
-	// long the first of these has waited.
+	// Clients is the number of connected clients, and Waiting the number of those that wait for a server connection.
+	// LongestWait is how long the oldest of these has waited.
 	Clients     int           `json:"clients" compare:"-"`
 	Waiting     int           `json:"waiting,omitempty" compare:"-"`
 	LongestWait time.Duration `json:"longest_wait_ns,omitempty"`
@@ -175,28 +177,28 @@ type PoolerReport struct {
 	Connections int `json:"connections,omitempty" compare:"-"`
 }
 
-// PoolerStarting is the Problem of a PoolerReport while PgBouncer is on its way.
+// PoolerStarting is the Problem of a PoolerReport while PgBouncer is starting.
 const PoolerStarting = "PgBouncer is starting"
 
-// HookReport says how the commands fare that hold the clients of poolers that ramd does not run.
+// HookReport is the state of the hook commands that pause the clients of external poolers.
 type HookReport struct {
-	// Problem says why the latest ones have failed; empty if they have not.
+	// Problem is the reason why the latest commands failed; empty if they succeeded.
 	Problem string `json:"problem,omitempty"`
 	// Held is set while clients wait for a planned change of the primary.
 	Held bool `json:"held,omitempty"`
 }
 
-// RejectedSettings says why a node does not use some of its assigned settings: PostgreSQL does not
-// start with them. The node keeps the values with which PostgreSQL last started.
+// RejectedSettings describes assigned settings with which PostgreSQL fails to start. The node keeps the values with
+// which PostgreSQL last started.
 type RejectedSettings struct {
-	// Names are the settings that keep another value than the assigned one, sorted. It is empty if the
-	// server was not restarted, and no other values are known.
+	// Names are the settings that differ from their assigned values, sorted. It is empty if the server was not
+	// restarted and no previous values are known.
 	Names []string `json:"names,omitempty"`
-	// Reason is what PostgreSQL said.
+	// Reason is PostgreSQL's error message.
 	Reason string `json:"reason"`
 }
 
-// Activity is something that takes an agent a long time.
+// Activity is a long-running action of an agent.
 type Activity struct {
 	// Step is the kind of step that the activity belongs to.
 	Step StepKind `json:"step"`
@@ -235,12 +237,12 @@ type Problem struct {
 	RetryIn time.Duration `json:"retry_in_ns,omitempty"`
 }
 
-// NodeView is what the leader knows of one node.
+// NodeView is the leader's view of one node.
 type NodeView struct {
 	Report Report `json:"report"`
 	// Reported is set once this leader has received a report of the node.
 	Reported bool `json:"reported"`
-	// Reachable is false if no report has come for too long.
+	// Reachable is false if the node's report is overdue.
 	Reachable bool `json:"reachable"`
 	// SinceReport is the time since the last report or, before the first one, since the leader was
 	// elected.
@@ -255,9 +257,10 @@ type NodeView struct {
 	NewlyWritable bool `json:"newly_writable,omitempty"`
 }
 
-// WALSenders is what a leader remembers of the walsenders in the reports. A standby that is lost differs from one that has yet
-// to connect again, for example after a restart of the primary, only in how long the primary sends it no WAL. All times are on
-// the leader's monotonic clock. The zero WALSenders remembers nothing.
+// WALSenders tracks the walsenders in the reports that a leader receives. The only difference between a lost standby
+// and one that has yet to reconnect, for example after a restart of the primary, is how long the primary has sent it no
+// WAL. All times are on the leader's monotonic clock. The zero value is ready to use. It is not safe for concurrent
+// use.
 type WALSenders struct {
 	runsSince map[string]time.Duration // by node, from the first report that showed its server running
 	lastSent  map[string]time.Duration // by the application name of the standby
@@ -280,7 +283,7 @@ type stream struct {
 	lsn     pg.LSN
 }
 
-// Add takes a report that the leader has received at the given time.
+// Add records a report that the leader received at the given time.
 func (w *WALSenders) Add(r Report, at time.Duration) {
 	if w.runsSince == nil {
 		w.runsSince, w.lastSent = map[string]time.Duration{}, map[string]time.Duration{}
@@ -356,8 +359,8 @@ type RaftMember struct {
 	Voter       bool   `json:"voter"`
 }
 
-// Observed is what the leader knows of the nodes. It is in the leader's memory and never in the Raft
-// log. The zero Observed knows nothing.
+// Observed is the leader's view of all nodes. It exists only in the leader's memory, never in the Raft log. The zero
+// Observed contains no observations.
 type Observed struct {
 	Nodes map[string]NodeView `json:"nodes"`
 	// Raft is the configuration of the Raft group, sorted by name.
@@ -365,18 +368,18 @@ type Observed struct {
 	// Now is the leader's wall clock at the time of the observation, for schedules and retention;
 	// zero if unknown.
 	Now time.Time `json:"now,omitzero"`
-	// Primary is what the leader knows of the primary apart from its reports.
+	// Primary is the leader's information about the primary from sources other than its reports.
 	Primary PrimaryHealth `json:"primary,omitzero"`
-	// HostChecks has, by node, what the hosts say of the spec that an operator plans. It is nil for the
-	// plans that the leader makes for itself.
+	// HostChecks holds, by node, the results of checking a proposed spec on the hosts. It is nil for the plans that the
+	// leader makes on its own.
 	HostChecks map[string]HostCheck `json:"host_checks,omitempty"`
-	// IgnoreWindows is set for the plan of ramctrl apply --now. Like Now, it makes no plan stale.
+	// IgnoreWindows is set for the plan of ramctrl apply --now. Like Now, it never makes a plan stale.
 	IgnoreWindows bool `json:"ignore_windows,omitempty"`
-	// Postponed is set after a planned change of the primary was given up. It makes no plan stale.
+	// Postponed is set after a planned change of primary was aborted. It never makes a plan stale.
 	Postponed *Postponed `json:"postponed,omitempty"`
 }
 
-// Postponed says why a planned change of the primary was given up, and when the next one may be tried. Nil stands for none.
+// Postponed records why a planned change of primary was aborted, and when it may be retried. Nil means none.
 type Postponed struct {
 	At     time.Time `json:"at"`
 	Until  time.Time `json:"until"`
@@ -386,8 +389,8 @@ type Postponed struct {
 // Waits reports whether it is too early for another attempt.
 func (p *Postponed) Waits(now time.Time) bool { return p != nil && now.Before(p.Until) }
 
-// HaveKey reports whether the latest cluster key of every member that reports is the one with this ID. The others do not
-// count: whoever has an old key and the address of a lost node could take its place otherwise.
+// HaveKey reports whether id identifies the latest cluster key of every reachable member. Unreachable members are
+// ignored; otherwise a client with an old key and the address of a lost node could impersonate that node.
 func (o Observed) HaveKey(rec *Record, id string) bool {
 	for name := range rec.Members {
 		if v := o.Nodes[name]; v.Reported && v.Reachable && v.Report.KeyID != id {
@@ -397,29 +400,28 @@ func (o Observed) HaveKey(rec *Record, id string) bool {
 	return true
 }
 
-// PrimaryHealth is what the leader knows of the primary's heartbeats and of the failover in progress.
-// All times are measured with the leader's own monotonic clock. The zero PrimaryHealth knows nothing.
+// PrimaryHealth is the leader's view of the primary's heartbeats and of the failover in progress. All durations are
+// measured on the leader's monotonic clock. The zero PrimaryHealth contains no observations.
 type PrimaryHealth struct {
-	// SinceContact is the time since the last heartbeat of the primary. A new leader remembers the
-	// heartbeats that it received as a voter.
+	// SinceContact is the time since the primary's last heartbeat. A new leader includes the heartbeats that it
+	// received as a voter.
 	SinceContact time.Duration `json:"since_contact_ns,omitempty"`
-	// ProbesFailed is set if the other nodes probed the primary's PostgreSQL, had enough time, and
-	// none got an answer. A probe that was never sent does not count as failed: a leader that was
-	// delayed probes first.
+	// ProbesFailed is set if other nodes probed the primary's PostgreSQL, had enough time, and received no response. A
+	// probe that was never sent does not count as failed: a leader that was delayed probes first.
 	ProbesFailed bool `json:"probes_failed,omitempty"`
 	// LSN is the primary's last reported WAL position.
 	LSN pg.LSN `json:"lsn,omitempty"`
-	// FailoverFor is how long this leader has known of the failover in progress.
+	// FailoverFor is the time since this leader first observed the failover in progress.
 	FailoverFor time.Duration `json:"failover_for_ns,omitempty"`
-	// PromisesRequestedFor is how long this leader has known that nodes are asked to disconnect from the
-	// old primary. Unlike FailoverFor, it does not include the clean shutdown of the old primary.
+	// PromisesRequestedFor is the time since this leader first observed that nodes are assigned to disconnect from the
+	// old primary. Unlike FailoverFor, it excludes the clean shutdown of the old primary.
 	PromisesRequestedFor time.Duration `json:"promises_requested_for_ns,omitempty"`
-	// LeasesRevokedFor is how long a majority of the voters has certainly refused to renew leases of
-	// earlier terms; zero if it has not.
+	// LeasesRevokedFor is how long a majority of the voters is known to have rejected lease renewals for earlier terms;
+	// zero if it has not.
 	LeasesRevokedFor time.Duration `json:"leases_revoked_for_ns,omitempty"`
 }
 
-// Running reports whether the node's PostgreSQL answers.
+// Running reports whether the node is reachable and its PostgreSQL is running.
 func (v NodeView) Running() bool {
 	return v.Reachable && v.Report.Server.State == pg.ServerRunning
 }
@@ -431,8 +433,8 @@ func (v NodeView) StreamingFrom(upstream *Upstream) bool {
 		upstream != nil && s.Receiver.Host == upstream.Host && s.Receiver.Port == upstream.Port
 }
 
-// Follows reports whether the node's server does what a standby is assigned to: it receives WAL from its upstream, or none if an
-// operator has stopped that.
+// Follows reports whether a standby replicates as assigned: it streams from its upstream, or does not stream if an
+// operator has stopped its replication.
 func (v NodeView) Follows(a Assignment) bool {
 	if a.StopReceiver {
 		return v.Running() && v.Report.Server.Recovery && !v.Report.Server.Receiver.Streaming()
@@ -440,17 +442,15 @@ func (v NodeView) Follows(a Assignment) bool {
 	return v.StreamingFrom(a.Upstream)
 }
 
-// DescribePromotedByHand says what a node has that was promoted by hand, and between what an operator
-// chooses.
+// DescribePromotedByHand describes the diverged writes of a manually promoted node, and the operator's choices.
 func DescribePromotedByHand(node, primary string, written pg.DivergedWAL) string {
 	return fmt.Sprintf("it was promoted manually, and primary %[2]s lacks the writes made on it since: %[3]s. "+
 		"To keep these writes and discard those made on node %[2]s since: ramctrl failover --to %[1]s --accept-data-loss. "+
 		"To continue with node %[2]s and move the data directory of node %[1]s aside: ramctrl reinit %[1]s", node, primary, written)
 }
 
-// HasApplied reports whether a node's server runs with everything that its current
-// assignment asks for. An agent that has just started holds no assignment yet; then it is
-// enough that the server has loaded the configuration.
+// HasApplied reports whether a node's server is running with its current assignment fully applied. An agent that has
+// just started holds no assignment yet; it is then sufficient that the server has loaded the configuration.
 func (v NodeView) HasApplied(current Assignment) bool {
 	r := v.Report
 	return v.Running() && r.LoadedSerial >= current.Serial && (r.AppliedSerial >= current.Serial || r.Serial == 0)

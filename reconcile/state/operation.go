@@ -45,12 +45,12 @@ type Operation struct {
 	Outcome  Outcome      `json:"outcome,omitempty"`
 	// Message describes the outcome. It may be set earlier, in a phase that determines the outcome.
 	Message string `json:"message,omitempty"`
-	// Warning is a side effect that the author must know of, such as possible data loss.
+	// Warning is a side effect that the author must be aware of, such as possible data loss.
 	Warning string `json:"warning,omitempty"`
 }
 
-// Phase is one row of the phase table of an operation kind. The record holds a copy of the current row, so that every
-// package can check what is permitted without importing the kind.
+// Phase is one row of the phase table of an operation kind. The cluster state holds a copy of the current row, so that
+// any package can check permissions without importing the kind.
 type Phase struct {
 	Name string `json:"name"`
 	// Summary describes the activity, such as "restarting the standbys".

@@ -11,34 +11,33 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Record is everything that Raft replicates. It is immutable: Transition returns a new one and shares
-// what did not change, so that any number of goroutines can read a *Record without locks. The zero
-// Record is a cluster that has not been bootstrapped.
+// Record is the cluster state that Raft replicates. It is immutable: Transition returns a new Record that shares the
+// unchanged parts, so any number of goroutines can read a *Record without locking. The zero Record is a cluster that
+// has not been bootstrapped.
 type Record struct {
-	// Format is the RecordFormat of the record. Version counts its changes.
+	// Format is the RecordFormat in which the state is stored. Version is incremented by each change.
 	Format  int    `json:"format"`
 	Version uint64 `json:"version,omitempty"`
 	Cluster string `json:"cluster"`
-	// ClusterID tells clusters of the same name apart. It is made at bootstrap.
+	// ClusterID distinguishes clusters with the same name. It is generated at bootstrap.
 	ClusterID string  `json:"cluster_id"`
 	Secrets   Secrets `json:"secrets"`
-	// Rotation is the replacement of Secrets.
+	// Rotation tracks the rotation of Secrets.
 	Rotation Rotation `json:"rotation,omitzero"`
-	// Tokens are those that operators have made.
+	// Tokens are the API tokens created by operators.
 	Tokens access.Tokens `json:"tokens,omitempty"`
 
-	// Spec is what the operator wants; nil while Revision is zero.
+	// Spec is the current spec; nil while Revision is zero.
 	Spec     *spec.Cluster `json:"spec,omitempty"`
 	Revision uint64        `json:"revision"`
-	// History holds the latest accepted revisions, oldest first, the one in
-	// force last.
+	// History holds the latest accepted revisions, oldest first. The last one is the current revision.
 	History []Revision `json:"history,omitempty"`
-	// Rollout is set while other maintenance windows apply than those of Spec.
+	// Rollout is set while maintenance windows other than those of Spec apply.
 	Rollout *Rollout `json:"rollout,omitempty"`
 	// Source is the state of the spec's Git source.
 	Source Source `json:"source,omitzero"`
-	// PendingSpec is a changed spec file that would destroy something. It waits until an operator
-	// runs ramctrl apply --allow-destroy.
+	// PendingSpec is a destructive change to a watched spec file. It is held until an operator runs ramctrl apply
+	// --allow-destroy.
 	PendingSpec *ProposedSpec `json:"pending_spec,omitempty"`
 	Pause       *Pause        `json:"pause,omitempty"`
 
@@ -48,29 +47,29 @@ type Record struct {
 	// Primary is the primary of Term. It is empty before the first primary, and during a failover.
 	Primary string `json:"primary,omitempty"`
 	Term    uint64 `json:"term"`
-	// Timeline is the highest timeline that a server of the cluster was told to begin or was seen on.
+	// Timeline is the highest timeline that has been assigned to, or observed on, any server of the cluster.
 	Timeline pg.Timeline `json:"timeline,omitempty"`
 	// Failover is the failover or switchover that is in progress; nil for none.
 	Failover *Failover `json:"failover,omitempty"`
 	Sync     SyncState `json:"sync"`
-	// Decisions are the latest decisions about who is the primary, oldest first.
+	// Decisions are the latest choices of a primary, oldest first.
 	Decisions []DecisionRecord `json:"decisions,omitempty"`
 
 	Members     map[string]Member     `json:"members"`
 	Assignments map[string]Assignment `json:"assignments"`
 	// Requests are operators' requests for which no step has begun yet, by node.
 	Requests map[string]Request `json:"requests,omitempty"`
-	// StoppedReplication has the standbys whose replication an operator has stopped, and who did it.
+	// StoppedReplication records, by standby, which operator stopped its replication and when.
 	StoppedReplication map[string]Pause `json:"stopped_replication,omitempty"`
-	// AwaitingApply are nodes that have no data yet and get none until an operator applies a spec: ramd
-	// found something else in the place of their data directories. Names are sorted.
+	// AwaitingApply lists, sorted, the nodes whose data directory location had unexpected contents. They have no data
+	// yet, and receive none until an operator applies a spec.
 	AwaitingApply []string `json:"awaiting_apply,omitempty"`
 
 	// Operations are the operations in progress and the latest finished ones, oldest first.
 	Operations    []Operation `json:"operations,omitempty"`
 	LastOperation uint64      `json:"last_operation,omitempty"`
 
-	// A data directory with a generation below MinGeneration is from before the last restore of the cluster.
+	// MinGeneration is the lowest generation of a data directory that does not predate the last restore of the cluster.
 	MinGeneration uint64 `json:"min_generation,omitempty"`
 
 	// Job is the backup job that is in progress, nil for none. Jobs are finished ones, oldest first.
@@ -82,9 +81,9 @@ type Record struct {
 	PastRestores []PastRestore `json:"past_restores,omitempty"`
 	// RestorePoints are the named restore points that were written, oldest first.
 	RestorePoints []RestorePoint `json:"restore_points,omitempty"`
-	// LastScheduled holds for each schedule the time up to which its jobs have been begun.
+	// LastScheduled holds, for each schedule, the time up to which its jobs have been started.
 	LastScheduled map[string]time.Time `json:"last_scheduled,omitempty"`
-	// Catalogs list what each repository holds, by the repository's name.
+	// Catalogs lists the contents of each repository, by repository name.
 	Catalogs map[string]Catalog `json:"catalogs,omitempty"`
 
 	// Run is the run that is in progress; nil for none.
@@ -99,23 +98,23 @@ type Record struct {
 	// Events are the latest events, oldest first.
 	Events    []Event `json:"events,omitempty"`
 	LastEvent uint64  `json:"last_event"`
-	// Notified says how far the receivers of the spec's notify blocks have been told of the events, by the name of the block.
+	// Notified is the delivery position of each notify block in the spec, by block name.
 	Notified map[string]Notified `json:"notified,omitempty"`
 }
 
-// Limits on the history that the record keeps.
+// Limits on the history kept in the cluster state.
 const (
 	maxHistory = 100
-	// maxSources is how many bytes the sources of all revisions may have. Older ones are forgotten, except
-	// for the one in force. Each revision keeps its spec.
+	// maxSources limits the total size in bytes of the source texts of all revisions. The oldest texts are dropped
+	// first, but never that of the current revision. Every revision keeps its parsed spec.
 	maxSources = 4 << 20
 	maxRuns    = 50
 	maxEvents  = 1000
-	// A decision contains everything that was known of every node.
+	// maxDecisions is low because a decision includes its input for every node.
 	maxDecisions = 20
 )
 
-// UnmarshalJSON decodes the default JSON form.
+// UnmarshalJSON decodes the default JSON form, and deduplicates the lists that assignments have in common.
 func (r *Record) UnmarshalJSON(text []byte) error {
 	type plain Record
 	if err := json.Unmarshal(text, (*plain)(r)); err != nil {
@@ -125,7 +124,7 @@ func (r *Record) UnmarshalJSON(text []byte) error {
 	return nil
 }
 
-// internLists stores lists that several assignments have in common only once.
+// internLists makes assignments with equal HBA lists share one slice.
 func (r *Record) internLists() {
 	like := r.Assignments[r.Primary].HBA
 	next := make(map[string]Assignment, len(r.Assignments))
@@ -139,15 +138,15 @@ func (r *Record) internLists() {
 // Formed reports whether the cluster has been bootstrapped.
 func (r *Record) Formed() bool { return r.Format != 0 }
 
-// Releasing reports whether ram releases the servers, or has done so. There are no failovers any more.
+// Releasing reports whether the servers are being released, or have been. Failover is then disabled.
 func (r *Record) Releasing() bool { return r.Spec != nil && r.Spec.ReleaseTo != "" }
 
-// ToRelease returns the nodes that were told to release their servers, sorted.
+// ToRelease returns the nodes that are assigned to release their servers, sorted by name.
 func (r *Record) ToRelease() []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(r.Assignments)), func(name string) bool { return r.Assignments[name].Release == nil })
 }
 
-// ReplicationRole is the role with which standbys replicate and backups are taken.
+// ReplicationRole is the database role used for replication and base backups.
 const ReplicationRole = "ram_replication"
 
 // Revision is one accepted spec.
@@ -166,7 +165,7 @@ type Revision struct {
 	Inputs Inputs  `json:"inputs,omitzero"`
 }
 
-// forgetOldSources changes the history so that its sources are not longer than maxSources.
+// forgetOldSources clears the oldest source texts in place, so that their total size stays within maxSources.
 func forgetOldSources(history []Revision) []Revision {
 	size := 0
 	for i := len(history) - 1; i >= 0; i-- {
@@ -187,7 +186,7 @@ type ProposedSpec struct {
 	Reason string        `json:"reason,omitempty"`
 }
 
-// Pause is set while the cluster is paused: the leader decides nothing until it is resumed.
+// Pause records who paused the cluster, and why. The leader makes no decisions until the cluster is resumed.
 type Pause struct {
 	By     string    `json:"by"`
 	At     time.Time `json:"at"`
@@ -197,8 +196,8 @@ type Pause struct {
 // Member is a ramd that belongs to the cluster.
 type Member struct {
 	Name string `json:"name"`
-	// Incarnation identifies the ramd's data directory. After a disk was wiped, the ramd comes back
-	// as a new incarnation, and not as a voter that has forgotten its votes.
+	// Incarnation identifies the ramd's data directory. After its disk is wiped, a ramd rejoins as a new incarnation
+	// rather than as a voter that has lost its votes.
 	Incarnation string    `json:"incarnation"`
 	Host        string    `json:"host"`
 	APIPort     int       `json:"api_port"`
@@ -206,59 +205,58 @@ type Member struct {
 	JoinedAt    time.Time `json:"joined_at"`
 }
 
-// RamdAddress is where a ramd listens.
+// RamdAddress is the host and ports on which a ramd listens.
 type RamdAddress struct {
 	Host     string `json:"host"`
 	APIPort  int    `json:"api_port"`
 	RaftPort int    `json:"raft_port"`
 }
 
-// Address returns where the member's ramd is reached.
+// Address returns the address of the member's ramd.
 func (m Member) Address() RamdAddress { return RamdAddress{m.Host, m.APIPort, m.RaftPort} }
 
-// Request is what an operator requested for one node in addition to the spec. The zero Request is
-// none.
+// Request holds the one-time actions that an operator has requested for a node. The zero Request requests nothing.
 type Request struct {
 	Restart bool `json:"restart,omitempty"`
 	Reload  bool `json:"reload,omitempty"`
 	Reinit  bool `json:"reinit,omitempty"`
 	// RestartFor is the ID of the operation that requested the restart; zero if an operator did.
 	RestartFor uint64 `json:"restart_for,omitempty"`
-	// Restore is the backup from which a Reinit makes the new copy; nil copies the primary.
+	// Restore is the backup from which Reinit rebuilds the data directory; nil clones the primary.
 	Restore *RestoreSource `json:"restore,omitempty"`
 }
 
-// SyncSet is a requirement for commits: K of Members must have received each one. The zero SyncSet
-// requires nothing, and with fewer than K members no commit is acknowledged. PostgreSQL knows it as
-// synchronous_standby_names = 'ANY k (members)'.
+// SyncSet is a commit requirement: K of Members must have received each commit. The zero SyncSet requires nothing. With
+// fewer than K members, no commit is acknowledged. It corresponds to synchronous_standby_names = 'ANY k (members)'.
+//
+// See https://www.postgresql.org/docs/current/runtime-config-replication.html#GUC-SYNCHRONOUS-STANDBY-NAMES.
 type SyncSet struct {
 	K int `json:"k"`
 	// Members are node names, sorted.
 	Members []string `json:"members,omitempty"`
 }
 
-// EqualSyncSets reports whether two sync sets require the same. Members are sorted.
+// EqualSyncSets reports whether two sync sets are equal. Their members must be sorted.
 func EqualSyncSets(a, b SyncSet) bool { return a.K == b.K && slices.Equal(a.Members, b.Members) }
 
-// SyncState holds the sync set that is in force and, while it changes, the next one. Both count until
-// PostgreSQL has been seen to run the next one, as in Raft's joint consensus.
+// SyncState holds the current sync set and, during a change, the next one. As in Raft's joint consensus, both apply
+// until PostgreSQL is observed to use the next one. See section 6 of https://raft.github.io/raft.pdf.
 type SyncState struct {
 	Current SyncSet  `json:"current"`
 	Next    *SyncSet `json:"next,omitempty"`
-	// Superseded were next sets in this term, but were replaced before they were seen to be in force.
-	// The primary may have run them.
+	// Superseded are sets of this term that were replaced as Next before they were observed to be active. The primary
+	// may have used them.
 	Superseded []SyncSet `json:"superseded,omitempty"`
-	// Previous are sync sets of earlier terms. They count until the new primary has been seen to run
-	// Current, or Next.
+	// Previous are the sync sets of earlier terms. They apply until the new primary is observed to use Current or Next.
 	Previous []SyncSet `json:"previous,omitempty"`
 }
 
-// All returns all sync sets that count.
+// All returns all sync sets that apply, including those of earlier terms.
 func (s SyncState) All() []SyncSet {
 	return slices.Concat(s.Previous, s.OfThisTerm())
 }
 
-// OfThisTerm returns the sync sets that count for commits in the present term.
+// OfThisTerm returns the sync sets that apply to commits in the current term.
 func (s SyncState) OfThisTerm() []SyncSet {
 	sets := append([]SyncSet{s.Current}, s.Superseded...)
 	if s.Next != nil {
@@ -267,10 +265,10 @@ func (s SyncState) OfThisTerm() []SyncSet {
 	return sets
 }
 
-// InForceAlone reports whether only one sync set counts.
+// InForceAlone reports whether Current is the only sync set that applies.
 func (s SyncState) InForceAlone() bool { return s.Next == nil && len(s.Previous) == 0 }
 
-// Target returns the sync set that PostgreSQL should run.
+// Target returns the sync set with which PostgreSQL should be configured.
 func (s SyncState) Target() SyncSet {
 	if s.Next != nil {
 		return *s.Next

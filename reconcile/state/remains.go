@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// Remains are what a node that was removed from the cluster leaves on its host. ram never deletes them.
+// Remains lists the files that a removed node leaves on its host. ram never deletes them.
 type Remains struct {
 	// RamdDir is ramd's own directory.
 	RamdDir string `json:"ramd_dir"`
@@ -14,7 +14,7 @@ type Remains struct {
 	Data []string `json:"data,omitempty"`
 }
 
-// Describe says what is left on a host, and ends with the command that removes it.
+// Describe describes the files left on a host, followed by the command that deletes them.
 func (r Remains) Describe(host string) string {
 	text := fmt.Sprintf("on host %s its ramd waits to be added again", host)
 	if len(r.Data) > 0 {
@@ -23,7 +23,7 @@ func (r Remains) Describe(host string) string {
 	return text + ": when this is no longer needed, run on that host: " + r.RemoveCommand()
 }
 
-// RemoveCommand returns the shell command that ends ramd and deletes everything that it has left.
+// RemoveCommand returns the shell command that stops ramd and deletes its remaining files.
 func (r Remains) RemoveCommand() string {
 	dirs := []string{quoted(r.RamdDir)}
 	for _, dir := range r.Data {
@@ -36,7 +36,7 @@ func (r Remains) RemoveCommand() string {
 
 var plainWord = regexp.MustCompile(`^[A-Za-z0-9_./:@%+=,-]+$`)
 
-// quoted returns a word as a shell reads it.
+// quoted quotes a word for the shell, if necessary.
 func quoted(word string) string {
 	if plainWord.MatchString(word) {
 		return word

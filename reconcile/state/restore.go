@@ -22,21 +22,23 @@ type RestoreSource struct {
 	// ArchivedUpTo is the last WAL position of the previous primary, which must be archived before
 	// the restore can begin. Zero waits for nothing.
 	ArchivedUpTo pg.LSN `json:"archived_up_to,omitempty"`
-	// IfExists initializes a new cluster if the repository has no backup.
+	// IfExists allows a new cluster to be initialized if the repository has no backup.
 	IfExists bool `json:"if_exists,omitempty"`
 }
 
-// BackupLatest stands for the latest backup from which the target can be reached.
+// BackupLatest selects the latest backup from which the target can be reached.
 const BackupLatest = "latest"
 
-// RecoveryTarget is the point at which a recovery ends. At most one field is set. The zero
-// RecoveryTarget is the end of all archived WAL.
+// RecoveryTarget is the point at which recovery stops. At most one field is set. The zero RecoveryTarget is the end of
+// the archived WAL.
+//
+// See https://www.postgresql.org/docs/current/continuous-archiving.html.
 type RecoveryTarget struct {
 	Time time.Time `json:"time,omitzero"`
 	LSN  pg.LSN    `json:"lsn,omitempty"`
 	// RestorePoint is a named restore point.
 	RestorePoint string `json:"restore_point,omitempty"`
-	// Immediate stands for the end of the backup itself, which needs no archived WAL.
+	// Immediate selects the end of the backup itself, which needs no archived WAL.
 	Immediate bool `json:"immediate,omitempty"`
 }
 
@@ -55,9 +57,9 @@ func (t RecoveryTarget) String() string {
 	return "the end of the archive"
 }
 
-// ResetCluster begins a term in which the cluster continues with other data. It ends a failover in progress.
+// ResetCluster begins a term in which the cluster continues with different data. It cancels a failover in progress.
 type ResetCluster struct {
-	// Term is the record's term when this was decided.
+	// Term is the term in which the command was computed.
 	Term    uint64 `json:"term"`
 	Primary string `json:"primary"`
 	// MinGeneration replaces Record.MinGeneration.
@@ -106,16 +108,16 @@ func (r *Record) TimelineAt(at time.Time) pg.Timeline {
 	return 0
 }
 
-// PredatesRestore reports whether a data directory is from before the last restore of the cluster.
-// Such a copy is useless, even if it has more WAL.
+// PredatesRestore reports whether a data directory predates the last restore of the cluster. Such a directory is
+// unusable, even if it has more WAL.
 func (r *Record) PredatesRestore(d pg.DataDirectory) bool {
 	return d.State == pg.DirCluster && d.Generation < r.MinGeneration
 }
 
-// DataPredateRestore is why a node with such a data directory cannot be used.
+// DataPredateRestore is the reason given for a node whose data directory predates the last restore.
 const DataPredateRestore = "its data is from before the last restore of the cluster"
 
-// recordRestore adds a restore to PastRestores, and removes the restore points that no recovery reaches any more.
+// recordRestore adds a restore to PastRestores, and removes the restore points that are no longer reachable.
 func (r *Record) recordRestore(at time.Time, done Restored) {
 	target := done.Source.Target.Time
 	past := PastRestore{LSN: done.SwitchPoint, Timeline: done.Abandoned, Restored: at}

@@ -4,7 +4,7 @@ import (
 	"time"
 )
 
-// StepKind says what a step does.
+// StepKind identifies the action of a step.
 type StepKind string
 
 const (
@@ -12,38 +12,38 @@ const (
 	StepVoter      StepKind = "voter"      // a member gains or loses its vote
 	StepMove       StepKind = "move"       // a member's address changes
 	StepInit       StepKind = "init"       // initdb on the first primary
-	StepAdopt      StepKind = "adopt"      // a server that runs outside of ram is restarted in place
-	StepRelease    StepKind = "release"    // a server is restarted in place, and is not ram's any more
-	StepClone      StepKind = "clone"      // a data directory is copied from the upstream
+	StepAdopt      StepKind = "adopt"      // an existing server is adopted by a restart in place
+	StepRelease    StepKind = "release"    // a server is restarted in place, outside ram's management
+	StepClone      StepKind = "clone"      // a data directory is cloned from the upstream
 	StepConfigure  StepKind = "configure"  // files are written and loaded
 	StepStart      StepKind = "start"      // PostgreSQL is started
 	StepRestart    StepKind = "restart"    // PostgreSQL is restarted
 	StepFollow     StepKind = "follow"     // a standby streams again
-	StepSlots      StepKind = "slots"      // the primary gets the logical slots of the spec
+	StepSlots      StepKind = "slots"      // the spec's logical slots are created on the primary
 	StepSync       StepKind = "sync"       // synchronous_standby_names changes
-	StepRetire     StepKind = "retire"     // PostgreSQL is stopped, its data put aside
+	StepRetire     StepKind = "retire"     // PostgreSQL is stopped, and its data moved aside
 	StepLeave      StepKind = "leave"      // a member leaves the Raft group
 	StepFailover   StepKind = "failover"   // another node becomes the primary
 	StepSwitchover StepKind = "switchover" // an operation begins a switchover
-	StepRewind     StepKind = "rewind"     // a former primary's data are made fit to follow
-	StepRestore    StepKind = "restore"    // a data directory comes from a backup
-	StepPrune      StepKind = "prune"      // backups that have expired are deleted
-	StepSecrets    StepKind = "secrets"    // new tokens and passwords take the place of the old ones
+	StepRewind     StepKind = "rewind"     // a previous primary is rewound
+	StepRestore    StepKind = "restore"    // a data directory is restored from a backup
+	StepPrune      StepKind = "prune"      // expired backups are deleted
+	StepSecrets    StepKind = "secrets"    // tokens and passwords are rotated
 )
 
 // ID returns the ID of the step of this kind for a node or another subject, such as "clone/b".
 func (k StepKind) ID(subject string) string { return string(k) + "/" + subject }
 
-// RunState is how far a run has come.
+// RunState is the state of a run.
 type RunState string
 
 const (
 	RunRunning    RunState = "running"
 	RunDone       RunState = "done"
-	RunSuperseded RunState = "superseded" // a later run took over what was left
+	RunSuperseded RunState = "superseded" // a later run inherited the remaining steps
 )
 
-// Trigger is why a run began.
+// Trigger is the cause of a run.
 type Trigger string
 
 const (
@@ -60,8 +60,8 @@ const (
 	TriggerRelease   Trigger = "release"
 )
 
-// Run is one execution of a plan. It records what was done and why. What is done next always follows
-// from a new plan, and never from the run.
+// Run is one execution of a plan. It is only a history of the steps taken and their reasons: the next step always
+// follows from a new plan, never from the run.
 type Run struct {
 	ID       uint64    `json:"id"`
 	Trigger  Trigger   `json:"trigger"`
@@ -75,7 +75,7 @@ type Run struct {
 	Window *WindowWait `json:"window,omitempty"`
 }
 
-// StepState is how far a step of a run has come.
+// StepState is the state of a step in a run.
 type StepState string
 
 const (

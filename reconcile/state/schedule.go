@@ -17,7 +17,7 @@ func ScheduleNames(b spec.Backup) (backup, verify string) {
 	return backup, verify
 }
 
-// updateSchedules lets new schedules count from at, and forgets those that the spec no longer has.
+// updateSchedules starts new schedules at the given time, and drops those that are no longer in the spec.
 func (r *Record) updateSchedules(at time.Time) {
 	times := map[string]time.Time{}
 	for _, b := range r.Spec.Backups {

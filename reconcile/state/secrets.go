@@ -12,15 +12,15 @@ import (
 	"github.com/ramhq/ram/reconcile/access"
 )
 
-// Secrets are generated at bootstrap and never shown: String and GoString mask
-// them, and no plan, event or status holds one.
+// Secrets are generated at bootstrap and never displayed: String and GoString mask them, and no plan, event or status
+// contains one.
 type Secrets struct {
 	// AdminToken is the operator's bearer token.
 	AdminToken string `json:"admin_token"`
 	// PeerToken authenticates calls between ramds.
 	PeerToken string `json:"peer_token"`
-	// Superuser is the password of the role pg.OwnSuperuser, and the one that initdb gives to
-	// pg.Superuser. Replication is that of ReplicationRole.
+	// Superuser is the password of the role pg.OwnSuperuser, and the one that initdb sets for pg.Superuser. Replication
+	// is the password of ReplicationRole.
 	Superuser   string `json:"superuser"`
 	Replication string `json:"replication"`
 }
@@ -31,35 +31,35 @@ func (Secrets) String() string { return "(secrets)" }
 // GoString masks the secrets.
 func (Secrets) GoString() string { return "(secrets)" }
 
-// Pooler returns the password of the role with which poolers look up other roles. It follows from Superuser.
+// Pooler returns the password of the role with which poolers look up other roles. It is derived from Superuser.
 func (s Secrets) Pooler() string {
 	mac := hmac.New(sha256.New, []byte(s.Superuser))
 	mac.Write([]byte("ram: password of the poolers"))
 	return hex.EncodeToString(mac.Sum(nil))
 }
 
-// Rotation is how far the replacement of all secrets has come. No member ever meets a secret that it does
-// not accept: first all accept Next, then these take the place of Record.Secrets, and Previous has the old
-// ones until every node uses the new ones. The zero Rotation has replaced nothing.
+// Rotation is the progress of a rotation of all secrets. No member is ever presented with a secret that it does not
+// accept: first all members accept Next; then Next replaces Record.Secrets, and Previous holds the old secrets until
+// every node uses the new ones. The zero Rotation means that the secrets were never rotated.
 type Rotation struct {
-	// Version counts the changes of the secrets. Nodes report the version that they have taken over.
+	// Version is incremented by each change of the secrets. Nodes report the version that they have loaded.
 	Version uint64 `json:"version"`
-	// At most one of these is not nil. Both are nil when the rotation is complete.
+	// At most one of Next and Previous is set. Both are nil when the rotation is complete.
 	Next     *Secrets `json:"next,omitempty"`
 	Previous *Secrets `json:"previous,omitempty"`
-	// Replaced has the ReplacedMark of the latest peer tokens that are no longer valid. A node that still has
-	// one of them was removed while its ramd did not run.
+	// Replaced holds the ReplacedMark of recently invalidated peer tokens. A node that still has one of those tokens
+	// was removed while its ramd was down.
 	Replaced []string `json:"replaced,omitempty"`
-	// Retired has the latest passwords that are no longer valid, as Secrets.Superuser alone. A restore from an older backup
-	// brings one of them back, and it is replaced again.
+	// Retired holds recently invalidated passwords, with only Secrets.Superuser set. If a restore from an older backup
+	// brings one of them back, it is replaced again.
 	Retired []Secrets `json:"retired,omitempty"`
 }
 
-// maxReplaced is how many earlier peer tokens and passwords the record remembers.
+// maxReplaced limits Rotation.Replaced and Rotation.Retired.
 const maxReplaced = 20
 
-// ReplacedMark returns what says of a peer token that it was replaced. Only who has the token can make it, so
-// that the owner of the token can believe anybody who shows it.
+// ReplacedMark returns proof that a peer token was replaced. Computing it requires the token, so the token's holder can
+// trust it even if the sender is unauthenticated.
 func ReplacedMark(peerToken string) string {
 	mac := hmac.New(sha256.New, []byte(peerToken))
 	mac.Write([]byte("ram: this peer token was replaced"))
@@ -80,7 +80,7 @@ func (r Rotation) Masked() Rotation {
 	return r
 }
 
-// AcceptedSecrets returns the secrets that are valid now, those in use first.
+// AcceptedSecrets returns the currently valid secrets, beginning with those in use.
 func (r *Record) AcceptedSecrets() []Secrets {
 	accepted := []Secrets{r.Secrets}
 	for _, other := range []*Secrets{r.Rotation.Next, r.Rotation.Previous} {
@@ -105,7 +105,7 @@ func (r *Record) beginRotation(next *Secrets) error {
 	return nil
 }
 
-// advanceRotation makes the next change of a rotation that has come to a version; zero changes nothing.
+// advanceRotation advances a rotation that is at version from to its next phase. It does nothing if from is zero.
 func (r *Record) advanceRotation(from uint64) error {
 	old := r.Secrets
 	switch {
@@ -126,8 +126,8 @@ func (r *Record) advanceRotation(from uint64) error {
 	return nil
 }
 
-// HolderOf returns who shows the secret of a token. If the token is no longer valid, the holder has its name, and the
-// error says why.
+// HolderOf authenticates the secret of a token. It accepts the cluster's admin tokens, and otherwise behaves like
+// [access.Tokens.Holder], including its errors.
 func (r *Record) HolderOf(secret string, now time.Time) (access.Holder, error) {
 	for _, accepted := range r.AcceptedSecrets() {
 		want := accepted.AdminToken

@@ -10,8 +10,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// SensitiveValues are the sensitive values of all revisions that a record stores. A mark follows its value: a value
-// that one revision marks is also hidden in earlier revisions and in assignments. SensitiveValues is immutable.
+// SensitiveValues are the sensitive values of all stored revisions. A mark follows its value: a value that one revision
+// marks is also hidden in earlier revisions and in assignments. SensitiveValues is immutable.
 type SensitiveValues struct {
 	inForce *spec.Cluster
 	// values has the name and text of each sensitive value, and whether a revision has marked it.
@@ -21,8 +21,8 @@ type SensitiveValues struct {
 
 type namedValue struct{ name, text string }
 
-// SensitiveValues returns the sensitive values of the record's revisions. A value that the spec in force has without a
-// mark is public, whatever earlier revisions did. The cost grows with the size of the history.
+// SensitiveValues returns the sensitive values of the stored revisions. A value that is unmarked in the current spec is
+// public, even if earlier revisions marked it. The cost grows with the size of the history.
 func (r *Record) SensitiveValues() *SensitiveValues {
 	s := &SensitiveValues{inForce: r.Spec, values: map[namedValue]bool{}}
 	marked := map[namedValue]bool{}
@@ -51,11 +51,11 @@ func (r *Record) SensitiveValues() *SensitiveValues {
 	return s
 }
 
-// Redactor returns what removes the values from free text.
+// Redactor returns the redactor that removes the values from free text.
 func (s *SensitiveValues) Redactor() *spec.Redactor { return s.redactor }
 
-// Mark returns a stored spec with marks on the values that other revisions have marked. The spec in force keeps its own
-// marks, so that applying it again makes no new revision.
+// Mark returns a stored spec with marks on the values that other revisions have marked. The current spec keeps its own
+// marks, so that applying it again does not create a new revision.
 func (s *SensitiveValues) Mark(c *spec.Cluster) *spec.Cluster {
 	marked := c.MapValues(func(v spec.Value) spec.Value {
 		v.Marked = v.Marked || s.values[namedValue{v.Name, v.Text}]
@@ -130,8 +130,8 @@ func (s *SensitiveValues) assignment(a Assignment) Assignment {
 	return a
 }
 
-// RedactReport removes the sensitive values from the texts of a report, which quote PostgreSQL and its configuration
-// files. It does not modify the memory that the report points to. Events, notifications and status are made from
+// RedactReport removes the sensitive values from the messages in a report, which quote PostgreSQL and its configuration
+// files. It does not modify the memory that the report points to. Events, notifications and status are derived from
 // reports, so each node redacts its report before sending it.
 func (s *SensitiveValues) RedactReport(r *Report) {
 	if len(s.values) == 0 {
@@ -165,7 +165,7 @@ func edited[T any](p *T, edit func(*T)) *T {
 	return &copied
 }
 
-// Redacted returns a copy of the record without the cluster's secrets and tokens, and with spec.Mask in place of each
+// Redacted returns a copy of the cluster state without secrets and tokens, and with spec.Mask in place of each
 // sensitive value. A redacted spec can be planned against it.
 func (r *Record) Redacted() *Record {
 	s, out := r.SensitiveValues(), *r

@@ -21,8 +21,8 @@ type UndeclaredSlot struct {
 	HeldBytes pg.Bytes `json:"held_bytes"`
 }
 
-// UndeclaredSlots returns the slots of a running server that its assignment does not know, the physical
-// ones first. Copies of the primary's slots, which PostgreSQL keeps on standbys, belong to the primary.
+// UndeclaredSlots returns the slots of a running server that are not in its assignment, physical slots first. Slots
+// that PostgreSQL synchronizes from the primary to a standby are excluded.
 func (a Assignment) UndeclaredSlots(s pg.Server) []UndeclaredSlot {
 	var list []UndeclaredSlot
 	add := func(slot pg.Slot, kind string) {
@@ -60,9 +60,9 @@ func (a Assignment) declaresLogical(slot string) bool {
 	return slices.ContainsFunc(a.LogicalSlots, func(s spec.Slot) bool { return s.Name == slot })
 }
 
-// UnwantedSlots returns the names of the slots that are dropped when the assignment is applied:
-// those of nodes that are gone, those that have lost their WAL, and those that the spec no longer declares.
-// On a standby these are also the logical slots that it had as the primary.
+// UnwantedSlots returns the names of the slots that are dropped when the assignment is applied: slots of removed nodes,
+// slots that have lost their WAL, and slots that the spec no longer declares. On a standby they include the logical
+// slots that it had as the primary.
 func (a Assignment) UnwantedSlots(s pg.Server) []string {
 	var names []string
 	for _, slot := range s.Slots {
@@ -109,11 +109,11 @@ func (r *Record) setReplication(at time.Time, by string, cmd SetReplication) err
 	return nil
 }
 
-// ReplicationStopped is the reason why a standby does not replicate whose replication an operator has stopped.
+// ReplicationStopped is the reason given for a standby whose replication an operator has stopped.
 const ReplicationStopped = "its replication was stopped: ramctrl replication start starts it again"
 
-// AwaitedReplication returns what waits for an operator when something needs the replication to a node that was stopped, and
-// an empty string if it was not.
+// AwaitedReplication returns the blocker for a step that needs replication to a node, or an empty string unless an
+// operator has stopped that replication.
 func (r *Record) AwaitedReplication(node string) string {
 	if _, stopped := r.StoppedReplication[node]; !stopped {
 		return ""
@@ -121,7 +121,6 @@ func (r *Record) AwaitedReplication(node string) string {
 	return fmt.Sprintf("replication to node %s, which an operator has stopped: ramctrl replication start %[1]s starts it again", node)
 }
 
-// forgetStopped removes a node from StoppedReplication.
 func (r *Record) forgetStopped(node string) {
 	if _, stopped := r.StoppedReplication[node]; stopped {
 		r.StoppedReplication = maps.Clone(r.StoppedReplication)

@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// ScheduledSwitchover is a switchover that begins at a given time. If it cannot begin then, it is
-// dropped, and an event says why.
+// ScheduledSwitchover is a switchover that begins at a given time. If it cannot begin then, it is dropped, and an event
+// reports the reason.
 type ScheduledSwitchover struct {
-	// To is the node that should become the primary; empty for the best one.
+	// To is the node that should become the primary; empty to choose the best candidate.
 	To string `json:"to,omitempty"`
 	// From was the primary when the switchover was scheduled. If To is empty and another node has
 	// become the primary since, there is nothing left to do.
@@ -19,7 +19,7 @@ type ScheduledSwitchover struct {
 	ID uint64 `json:"id"`
 }
 
-// TimeText returns the time at which the switchover begins.
+// TimeText returns the start time in RFC 3339 format, in UTC.
 func (s ScheduledSwitchover) TimeText() string { return s.At.UTC().Format(time.RFC3339) }
 
 // Describe names the switchover in a sentence.

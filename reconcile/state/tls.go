@@ -1,24 +1,23 @@
 package state
 
-// TLSPhase says how the PostgreSQL servers of a cluster use TLS. A cluster goes from one phase to the next when all
-// nodes have applied the last one, so a node and a server that are one phase apart always understand each other:
-// replication goes on while TLS is introduced, and while it is turned off.
+// TLSPhase determines how the PostgreSQL servers of a cluster use TLS. A cluster advances to the next phase only when
+// all nodes have applied the current one, and adjacent phases are compatible, so replication continues while TLS is
+// being enabled or disabled.
 type TLSPhase int
 
-// The phases, in their order.
+// TLS phases, in ascending order.
 const (
-	// TLSOff is what clusters had before ramd knew TLS.
+	// TLSOff means that ramd does not configure TLS.
 	TLSOff TLSPhase = iota
 	// TLSOffered means that the server has a certificate, and that clients may use TLS.
 	TLSOffered
-	// TLSVerified means that the node connects to other servers only with TLS, and only if their certificate proves
-	// who they are.
+	// TLSVerified means that the node connects to other servers only with TLS, and verifies their certificates.
 	TLSVerified
-	// TLSRequired means that the server lets the other nodes in only with TLS.
+	// TLSRequired means that the server accepts connections from other nodes only with TLS.
 	TLSRequired
 )
 
-// Towards returns the phase after p on the way to another one.
+// Towards returns the phase adjacent to p in the direction of other, or p if they are equal.
 func (p TLSPhase) Towards(other TLSPhase) TLSPhase {
 	switch {
 	case p < other:
@@ -29,7 +28,7 @@ func (p TLSPhase) Towards(other TLSPhase) TLSPhase {
 	return p
 }
 
-// DescribeChange says what a node that was in phase from does differently.
+// DescribeChange describes the effect of entering phase p from the adjacent phase from.
 func (p TLSPhase) DescribeChange(from TLSPhase) string {
 	switch {
 	case p > from:

@@ -13,11 +13,11 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Errors that Transition returns. A rejected command leaves the record as it was.
+// Errors returned by Transition. A rejected command leaves the cluster state unchanged.
 var (
-	// ErrStale says that a command was decided from an older record.
+	// ErrStale indicates that a command was computed from an outdated cluster state.
 	ErrStale = errors.New("the cluster state has changed")
-	// ErrNotFormed says that the cluster has not been bootstrapped.
+	// ErrNotFormed indicates that the cluster has not been bootstrapped.
 	ErrNotFormed = errors.New("the cluster has not been formed yet")
 )
 
@@ -25,9 +25,11 @@ var (
 // command had no effect, so it is safe to retry.
 var ErrLeadershipLost = errors.New("nothing was changed, try again: the cluster is electing a new Raft leader")
 
-// Transition applies a command to a record and returns the new record. It never changes rec; on an
-// error it returns rec itself. It is deterministic: the same commands in the same order give the same
-// record.
+// Transition applies a command to the cluster state and returns the new state. It never modifies rec, and returns rec
+// itself with any error. It is deterministic: the same commands in the same order produce the same state.
+//
+// It returns ErrNotFormed for any command but Bootstrap before the cluster is formed, an error that wraps ErrStale if
+// the command's preconditions no longer hold, and other errors if the command is invalid.
 func Transition(rec *Record, cmd Command) (*Record, error) {
 	if !rec.Formed() && cmd.Bootstrap == nil {
 		return rec, ErrNotFormed
@@ -81,7 +83,7 @@ func Transition(rec *Record, cmd Command) (*Record, error) {
 		return rec, err
 	}
 	if _, stopped := next.StoppedReplication[next.Primary]; stopped {
-		next.forgetStopped(next.Primary) // a primary does not replicate from anybody
+		next.forgetStopped(next.Primary) // a primary has no upstream
 	}
 	return &next, nil
 }
@@ -282,8 +284,8 @@ func (r *Record) grantPrimary(at time.Time, g *GrantPrimary) error {
 	return nil
 }
 
-// setSystemID records the system identifier of the cluster. It also adds it to assignments that were
-// issued before it was known; what they ask for stays the same.
+// setSystemID records the system identifier of the cluster, and adds it to the assignments that were issued before it
+// was known. Their serials do not change.
 func (r *Record) setSystemID(id pg.SystemID) {
 	r.SystemID = id
 	r.Assignments = maps.Clone(r.Assignments)
@@ -307,7 +309,7 @@ func (r *Record) assign(a NodeAssignment) error {
 	a.Assignment.HBA = Intern(a.Assignment.HBA, r.Assignments[r.Primary].HBA)
 	r.Assignments = withEntry(r.Assignments, a.Node, a.Assignment)
 
-	// What the new assignment fulfils is no longer requested.
+	// Drop the requests that the new assignment fulfils.
 	request := r.Requests[a.Node]
 	unfulfilled := Request{
 		Restart: request.Restart && a.Assignment.Restart == before.Restart,
@@ -352,7 +354,7 @@ func (r *Record) changeSync(at time.Time, change StateChange) error {
 	return nil
 }
 
-// syncEvent returns the event that reports the sync set in force.
+// syncEvent returns the event that reports the current sync set.
 func (r *Record) syncEvent() Event {
 	current := r.Sync.Current
 	e := Event{Kind: EventSync, Severity: Info, Message: "commits wait for no standby"}

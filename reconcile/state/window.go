@@ -27,9 +27,9 @@ type Rollout struct {
 	Windows []spec.MaintenanceWindow `json:"windows,omitempty"`
 }
 
-// RolloutOf returns the Rollout that the record has once next is accepted, or nil if the windows of next apply. A
-// revision cannot relax the windows that it is subject to, so those of the previous revision apply if it has any.
-// Nothing waits if immediate is set, or while the cluster is bootstrapped.
+// RolloutOf returns the value of Record.Rollout once next is accepted, or nil if the windows of next apply. A revision
+// cannot relax the windows that it is subject to, so those of the previous revision apply if it has any. Nothing waits
+// if immediate is set, or while the cluster is being bootstrapped.
 func (r *Record) RolloutOf(next *spec.Cluster, immediate bool) *Rollout {
 	var windows []spec.MaintenanceWindow
 	switch {

@@ -19,15 +19,15 @@ type BackupStatus struct {
 	Last         *state.CatalogBackup `json:"last,omitempty"`
 	LastVerified time.Time            `json:"last_verified,omitzero"`
 	Count        int                  `json:"count"`
-	// Next are the next times of all schedules, in the order of the spec.
+	// Next lists the next run of each schedule, in the order of the spec.
 	Next []Upcoming `json:"next,omitempty"`
-	// Job is the job in progress, and Progress what its node reports about it.
+	// Job is the job in progress, and Progress its node's report on it.
 	Job      *state.Job       `json:"job,omitempty"`
 	Progress *state.JobReport `json:"progress,omitempty"`
 	// Failed is the latest scheduled job, if it failed.
 	Failed *state.Job `json:"failed,omitempty"`
-	// Unusable says of which repositories the newest backup cannot be restored, and why. Backups that are not authentic are
-	// only in Status.Warnings: after an upgrade nothing is wrong, and a new backup is due.
+	// Unusable lists the repositories whose newest backup cannot be restored, with reasons. Unauthenticated backups
+	// appear only in Status.Warnings: they are expected after an upgrade, and only call for a new backup.
 	Unusable []string `json:"unusable,omitempty"`
 	// Archive describes the archiving of the primary's WAL; nil if it has not reported, and without
 	// an archive.
@@ -70,8 +70,8 @@ func backupStatus(rec *state.Record, obs state.Observed) *BackupStatus {
 	return s
 }
 
-// unusableBackups says why nodes cannot restore the newest backup of a repository: because it is not authentic, or for
-// other reasons. Most often that is the same on all.
+// unusableBackups returns the reasons why nodes cannot restore the newest backup of a repository: authentication
+// failures if unauthenticated is set, and all other reasons otherwise. Nodes with the same reason are grouped.
 func unusableBackups(rec *state.Record, obs state.Observed, unauthenticated bool) (list []string) {
 	for _, r := range rec.Spec.Repositories {
 		nodes := map[string][]string{} // by the reason
@@ -119,7 +119,6 @@ func upcoming(rec *state.Record, now time.Time) []Upcoming {
 	return list
 }
 
-// backupWarnings returns what operators should know about backups.
 func backupWarnings(rec *state.Record, obs state.Observed) []string {
 	var list []string
 	if rec.Spec == nil {

@@ -10,17 +10,19 @@ import (
 )
 
 const (
-	// ChecksCompared is how many health checks in a row have to come at about the same interval. A person with curl does not do that.
+	// ChecksCompared is the number of consecutive, evenly spaced health checks that identifies a load balancer, as
+	// opposed to manual requests.
 	ChecksCompared = 4
-	// MaxSlowInterval is the longest interval of a load balancer: those of clouds ask every 30 s. Who asks still less often is taken
-	// for a monitoring system.
+	// MaxSlowInterval is the longest check interval attributed to a load balancer; those of cloud providers check every
+	// 30 s. A less frequent client is assumed to be a monitoring system.
 	MaxSlowInterval = 35 * time.Second
 	// minSlowInterval is a little less than HAProxy's default.
 	minSlowInterval = 1500 * time.Millisecond
 )
 
-// SlowInterval returns the interval of a load balancer in whole seconds, if it asks so seldom that its clients wait for seconds when
-// the primary changes. Otherwise it returns zero. checks are the times of its latest health checks, oldest first.
+// SlowInterval returns the check interval of a load balancer, rounded to seconds, if it is long enough to delay clients
+// by seconds after a change of primary. Otherwise it returns zero. The argument checks holds the times of the latest
+// health checks, oldest first.
 func SlowInterval(checks []time.Time, now time.Time) time.Duration {
 	if len(checks) < ChecksCompared {
 		return 0
@@ -37,7 +39,7 @@ func SlowInterval(checks []time.Time, now time.Time) time.Duration {
 	return interval.Round(time.Second)
 }
 
-// balancerWarnings names the load balancers that notice late when another node has become the primary.
+// balancerWarnings lists the load balancers that are slow to detect a change of primary.
 func balancerWarnings(obs state.Observed) (warnings []string) {
 	intervals := map[string]time.Duration{}
 	for _, v := range obs.Nodes {

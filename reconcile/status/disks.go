@@ -10,7 +10,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// diskWarnings describes each disk of a node that has little free space, and what takes it.
+// diskWarnings describes each disk of a node that is low on space, and its main consumers.
 func diskWarnings(node string, v state.NodeView) []string {
 	var list []string
 	for _, f := range v.Report.FileSystems {
@@ -26,9 +26,9 @@ func diskWarnings(node string, v state.NodeView) []string {
 	return list
 }
 
-// diskFinding returns the state of a node's fullest disk: Failure if it is full, Warning if it fills up,
-// and Info if all disks have room. It is empty if that is not known, and while a disk has only just
-// enough room: otherwise there would be an event whenever its free space goes up and down a little.
+// diskFinding returns the state of a node's fullest disk: Failure if it is full, Warning if it is low on space, and
+// Info if all disks have enough. The severity is empty if the state is unknown, and just above the warning threshold,
+// so that small fluctuations do not cause events.
 func diskFinding(r state.Report) (severity state.Severity, reason string) {
 	if len(r.FileSystems) == 0 {
 		return "", ""
@@ -49,10 +49,10 @@ func diskFinding(r state.Report) (severity state.Severity, reason string) {
 	return "", ""
 }
 
-// worthNaming is the part of a file system, as a divisor, from which on something that takes space is named.
+// worthNaming sets the threshold for listing a consumer of space: 1/worthNaming of the file system.
 const worthNaming = 20
 
-// spaceTaken says what takes the space of a file system, as far as the node has reported it.
+// spaceTaken lists the main consumers of space on a file system, according to the node's report.
 func spaceTaken(f state.FileSystem, r state.Report) []string {
 	var list []string
 	if slices.Contains(f.Holds, state.UseData) && r.Server.Size > f.Size/worthNaming {

@@ -1,7 +1,6 @@
-// Package status says in words and numbers how the cluster is doing.
+// Package status describes the health of the cluster.
 //
-// In go the record, the leader's observations and the plan made from them. Out come the status that
-// ramctrl status and the metrics show (Of), and the events that a new observation is worth
-// (EventsOf). The package decides nothing: it only reports what the packages failover and reconcile
-// have decided.
+// From the cluster state, the leader's observations and the resulting plan, it derives the status shown by ramctrl
+// status and the metrics ([Of]), and the events caused by a new observation ([EventsOf]). It makes no decisions; it
+// only reports those of the packages failover and reconcile.
 package status

@@ -13,7 +13,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// DriftState is what has become of a manual change.
+// DriftState is the state of a manual change.
 type DriftState string
 
 const (

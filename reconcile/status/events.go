@@ -12,10 +12,10 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// EventsOf returns the events that an observation is worth: a node stops answering or answers again,
-// a server stops or runs, a problem appears or is solved, something was changed manually. It compares
-// the observation with the latest events of the record. So a new leader reports what happened while
-// there was none, and nothing is reported twice.
+// EventsOf returns the events caused by an observation: a node becomes unreachable or reachable, a server stops or
+// starts, a problem appears or is resolved, or a manual change is found. It compares the observation with the latest
+// stored events, so a new leader reports changes that occurred while there was no leader, and nothing is reported
+// twice.
 func EventsOf(rec *state.Record, obs state.Observed) []state.Event {
 	var events []state.Event
 	reported := latestByTopic(rec.Events)
@@ -31,11 +31,12 @@ func EventsOf(rec *state.Record, obs state.Observed) []state.Event {
 	return slices.Concat(events, filesKept(rec, obs), acceptsWrites(rec, obs))
 }
 
-// leaderlessLimit is how long there must have been no Raft leader to be worth an event. An election takes a second or two.
+// leaderlessLimit is the shortest period without a Raft leader that causes an event. An election takes a second or two.
 const leaderlessLimit = 10 * time.Second
 
-// Leaderless returns an event if there was no Raft leader for long before the present one, which has led for the given
-// time, unless another one has written it. A leader has a majority of the voters. So if a majority had none, there was none.
+// Leaderless returns an event if a long period without a Raft leader preceded the current leader, which has held office
+// for the duration led, unless that event has already been logged. A leader needs a majority of the voters, so if a
+// majority had no leader, there was none.
 func Leaderless(rec *state.Record, obs state.Observed, led time.Duration) []state.Event {
 	voters, known, since := 0, 0, time.Duration(math.MaxInt64)
 	for _, m := range obs.Raft {
@@ -62,14 +63,15 @@ func Leaderless(rec *state.Record, obs state.Observed, led time.Duration) []stat
 	}}
 }
 
-// writesWaitLimit is for how long commits must have waited for standbys to be worth an event. The restart of a standby takes less.
+// writesWaitLimit is how long commits must be blocked on standbys to cause an event. A standby restarts in less time.
 const writesWaitLimit = 5 * time.Second
 
 // WritesWait reports whether commits wait because too few standbys replicate.
 func WritesWait(rec *state.Record, obs state.Observed) bool { return whyWritesWait(rec, obs) != "" }
 
-// WaitingWrites returns an event if commits have waited for long because too few standbys replicate, or no longer do. This leader
-// has seen them wait for the given time. What the record says already is not repeated, also by another leader.
+// WaitingWrites returns an event when commits have been blocked for writesWaitLimit because too few standbys replicate,
+// and when they no longer are. The argument waited is how long this leader has observed them blocked. An event that is
+// already logged is not repeated, even by another leader.
 func WaitingWrites(rec *state.Record, obs state.Observed, waited time.Duration) []state.Event {
 	why, reported := whyWritesWait(rec, obs), writesWaitReported(rec)
 	switch {
@@ -89,8 +91,8 @@ func WaitingWrites(rec *state.Record, obs state.Observed, waited time.Duration) 
 	return []state.Event{e}
 }
 
-// writesWaitReported reports whether the latest event that receivers were told about synchronous replication is that writes wait. Only
-// that one is a failure. The others are warnings, or say that there are enough standbys.
+// writesWaitReported reports whether the latest notification about synchronous replication is that writes are blocked.
+// It is the only one with severity Failure; the others are warnings, or report that there are enough standbys.
 func writesWaitReported(rec *state.Record) bool { return lastSyncReport(rec).Severity == state.Failure }
 
 // lastSyncReport returns the latest event that begins or ends a problem of synchronous replication, or the zero Event.
@@ -105,7 +107,8 @@ func lastSyncReport(rec *state.Record) state.Event {
 
 const keptInfix = " has moved aside "
 
-// filesKept returns an event for everything that a node has kept since the first event of the record.
+// filesKept returns an event for each unreported set of files that a node has moved aside since the oldest stored
+// event.
 func filesKept(rec *state.Record, obs state.Observed) []state.Event {
 	var events []state.Event
 	for _, name := range slices.Sorted(maps.Keys(obs.Nodes)) {
@@ -125,8 +128,8 @@ func filesKept(rec *state.Record, obs state.Observed) []state.Event {
 
 const writesSuffix = " accepts writes"
 
-// acceptsWrites returns an event when the primary was seen to accept writes for the first time since it
-// was chosen. It is chosen a while before that.
+// acceptsWrites returns an event when the primary is first observed to accept writes, which is some time after it was
+// chosen.
 func acceptsWrites(rec *state.Record, obs state.Observed) []state.Event {
 	v := obs.Nodes[rec.Primary]
 	if !v.Running() || v.Report.Server.Recovery || v.Report.Serial != rec.Assignments[rec.Primary].Serial {
@@ -146,8 +149,7 @@ func acceptsWrites(rec *state.Record, obs state.Observed) []state.Event {
 	return nil
 }
 
-// topic is what an event about a node is about. Each topic is either in order, which an event with
-// severity Info says, or not.
+// topic is the subject of an event about a node. A topic is healthy if its latest event has severity Info.
 type topic string
 
 const (
@@ -170,7 +172,7 @@ type topicOf struct {
 	topic topic
 }
 
-// finding is what an observation shows about one topic of a node, in the form of an event.
+// finding is the observed state of one topic of a node, in the form of an event.
 type finding struct {
 	topicOf
 	event state.Event
@@ -180,10 +182,10 @@ const (
 	serverPrefix  = "PostgreSQL on node "
 	stuckSuffix   = " is stuck"
 	unstuckSuffix = " is no longer stuck"
-	// PostgreSQL does not start with the assigned settings, or it did not and now does.
+	// PostgreSQL fails to start with the assigned settings, or starts with them again.
 	rejectedSuffix = " keeps the settings that last worked"
 	assignedSuffix = " has its assigned settings again"
-	// A standby was promoted by hand and has writes since, or an operator has made his choice.
+	// A manually promoted standby has diverged writes, or an operator has resolved that.
 	byHandSuffix    = " was promoted manually"
 	notByHandSuffix = " no longer has diverged writes"
 	// A process of a running postmaster has crashed, or none has for some time.
@@ -237,8 +239,8 @@ func topicOfEvent(e state.Event) topic {
 	return ""
 }
 
-// isNews reports whether an event says something else than the last one about the same topic.
-// PostgreSQL that is first stopping and then stopped is reported once.
+// isNews reports whether an event differs significantly from the last one on the same topic. A server that is first
+// stopping and then stopped is reported once.
 func isNews(last, now state.Event) bool {
 	inOrder := now.Severity == state.Info
 	if last.Severity == state.Warning && now.Severity == state.Failure {
@@ -247,14 +249,14 @@ func isNews(last, now state.Event) bool {
 	return (last.Severity == state.Info) != inOrder || !inOrder && last.Reason != now.Reason && topicOfEvent(now).hasReasons()
 }
 
-// hasReasons reports whether another reason for the same kind of trouble is news.
+// hasReasons reports whether a new reason for the same kind of problem causes a new event.
 func (t topic) hasReasons() bool {
 	return t == topicProblem || t == topicSettings || t == topicSpecFile || t == topicDrift || t == topicKept || t == topicCrash
 }
 
-// isFirstNews reports whether a finding is worth an event although no event about its topic is left.
-// A node begins without a running server, and otherwise in order. But the record keeps only the
-// latest events: on a node that is older than all of them, the server was running.
+// isFirstNews reports whether a finding causes an event when no event on its topic is stored. A new node is assumed to
+// be healthy, with its server not yet running. Only the latest events are stored, however, so on a node that is older
+// than all of them the server is assumed to have been running.
 func (f finding) isFirstNews(rec *state.Record) bool {
 	inOrder := f.event.Severity == state.Info
 	if f.topic != topicServer {
@@ -264,7 +266,7 @@ func (f finding) isFirstNews(rec *state.Record) bool {
 	return inOrder == complete
 }
 
-// findings returns what is known of a node, by topic. What is not known is left out.
+// findings returns the state of a node, by topic. Topics whose state is unknown are omitted.
 func findings(name string, v state.NodeView) []finding {
 	var list []finding
 	add := func(t topic, kind state.EventKind, severity state.Severity, message, reason string) {
@@ -279,9 +281,9 @@ func findings(name string, v state.NodeView) []finding {
 	}
 	add(topicRamd, state.EventNode, state.Info, fmt.Sprintf("node %s responds again", name), "")
 	r := v.Report
-	settled := r.AppliedSerial >= r.Serial // until then, trouble that is gone may come back
+	settled := r.AppliedSerial >= r.Serial // until then, a resolved problem may recur
 	switch r.Server.State {
-	case "": // a witness, or nobody has looked yet
+	case "": // a witness, or not observed yet
 	case pg.ServerRunning:
 		add(topicServer, state.EventNode, state.Info, serverPrefix+name+" is running", "")
 	case pg.ServerUnknown:

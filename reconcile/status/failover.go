@@ -20,7 +20,7 @@ type FailoverStatus struct {
 	Reason     string             `json:"reason"`
 	By         string             `json:"by,omitempty"`
 	Since      time.Time          `json:"since"`
-	// ElapsedMS is for how many milliseconds the leader has known of it.
+	// ElapsedMS is the time in milliseconds since the leader first observed it.
 	ElapsedMS  int64 `json:"elapsed_ms"`
 	AcceptLoss bool  `json:"accept_data_loss,omitempty"`
 	// StoppingOldPrimary is set while the old primary shuts down cleanly.
@@ -29,7 +29,7 @@ type FailoverStatus struct {
 	// of nodes that could.
 	Disconnected []string `json:"disconnected"`
 	Standbys     int      `json:"standbys"`
-	// WaitingFor is what has to happen first; empty if nothing has to, and without a Raft quorum.
+	// WaitingFor describes the current blocker; empty if there is none, or without a Raft quorum.
 	WaitingFor string `json:"waiting_for,omitempty"`
 }
 
@@ -57,7 +57,6 @@ func failoverStatus(rec *state.Record, obs state.Observed, raft RaftStatus) *Fai
 	return s
 }
 
-// clusterWarnings returns what operators should know about the cluster as a whole.
 func clusterWarnings(rec *state.Record, obs state.Observed, raft RaftStatus) []string {
 	var list []string
 	if p := rec.Pause; p != nil {
@@ -89,7 +88,7 @@ func clusterWarnings(rec *state.Record, obs state.Observed, raft RaftStatus) []s
 	return list
 }
 
-// withoutTLS says that a cluster goes on without TLS because of one of its nodes.
+// withoutTLS returns a warning if a problem on one node keeps the cluster from enabling TLS.
 func withoutTLS(rec *state.Record, obs state.Observed) string {
 	for _, n := range spec.NodesByID(rec.Spec.Nodes) {
 		if problem := obs.Nodes[n.Name].Report.TLSProblem; problem != "" && rec.Assignments[n.Name].TLS == state.TLSOff && rec.Spec.ManagesTLS() {
@@ -99,7 +98,7 @@ func withoutTLS(rec *state.Record, obs state.Observed) string {
 	return ""
 }
 
-// syncQuorumReduced says that commits wait for fewer standbys than sync_standbys.
+// syncQuorumReduced returns a warning if commits wait for fewer standbys than sync_standbys.
 func syncQuorumReduced(rec *state.Record) string {
 	r, k := rec.Spec.Replication, rec.Sync.Current.K
 	switch {
@@ -113,8 +112,8 @@ func syncQuorumReduced(rec *state.Record) string {
 	return "SYNCHRONOUS REPLICATION IS NOT ON YET: until enough standbys have caught up, only the primary has the acknowledged writes"
 }
 
-// awaitedStandbys returns for which standbys commits wait with a sync set. After a failover it may have too few members to
-// confirm a commit. Then that is every standby that can enter it.
+// awaitedStandbys returns the standbys that commits wait for under a sync set. After a failover the set may have too
+// few members to confirm a commit; commits then wait for any standby that can join it.
 func awaitedStandbys(rec *state.Record, set state.SyncSet) state.SyncSet {
 	if set.K > len(set.Members) {
 		return failover.AllSyncCandidates(rec.Spec, rec.Primary)
@@ -122,7 +121,8 @@ func awaitedStandbys(rec *state.Record, set state.SyncSet) state.SyncSet {
 	return set
 }
 
-// SyncStandbys says for how many standbys a commit waits, and how many replicate of those that can confirm it.
+// SyncStandbys holds the number of standbys that a commit needs, and the number of eligible standbys that are
+// replicating.
 type SyncStandbys struct{ Needed, Replicating int }
 
 func syncStandbys(rec *state.Record, obs state.Observed) SyncStandbys {
@@ -130,7 +130,7 @@ func syncStandbys(rec *state.Record, obs state.Observed) SyncStandbys {
 	s := SyncStandbys{Needed: set.K}
 	for _, member := range set.Members {
 		view := obs.Nodes[member]
-		// The primary knows of a standby whose ramd does not answer the Raft leader.
+		// If the Raft leader cannot reach a standby's ramd, use the primary's view of it.
 		if view.StreamingFrom(rec.Assignments[member].Upstream) || !view.Reachable && obs.Nodes[rec.Primary].Report.Server.SendsTo(member) {
 			s.Replicating++
 		}
@@ -138,7 +138,7 @@ func syncStandbys(rec *state.Record, obs state.Observed) SyncStandbys {
 	return s
 }
 
-// writesWaitPrefix begins what operators read while commits wait for standbys that do not replicate.
+// writesWaitPrefix begins the messages about commits that are blocked on synchronous standbys.
 const writesWaitPrefix = "WRITES WAIT: "
 
 // commitWaitLimit is how long one commit may wait for standbys that appear to replicate.
@@ -159,7 +159,7 @@ func whyWritesWait(rec *state.Record, obs state.Observed) string {
 	return ""
 }
 
-// replicationStopped says to which standbys an operator has stopped the replication; empty if to none.
+// replicationStopped lists the standbys whose replication an operator has stopped, or returns an empty string.
 func replicationStopped(rec *state.Record) string {
 	stopped := slices.Sorted(maps.Keys(rec.StoppedReplication))
 	if len(stopped) == 0 {

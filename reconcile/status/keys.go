@@ -9,8 +9,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// keyWarnings names the nodes that would not be let in again after the loss of their disk, because they do not have the
-// cluster key of the others, and those that have yet to forget the key before it.
+// keyWarnings lists the nodes that could not rejoin after losing their disk, because they lack the current cluster key,
+// and the nodes that still have the previous key.
 func keyWarnings(rec *state.Record, obs state.Observed) []string {
 	var without, behind, keeping []string
 	ids, former, silent := map[string]bool{}, map[string]bool{}, false

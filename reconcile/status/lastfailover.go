@@ -11,13 +11,14 @@ import (
 // CompletedFailover is a failover or switchover that has a new primary.
 type CompletedFailover struct {
 	Kind state.FailoverKind
-	// Began is when it was decided to replace the old primary, and Took how long it was from then until the leader saw the
-	// new one accept writes; zero if that has not been seen.
+	// Began is when the replacement of the old primary was decided. Took is the time from then until the leader
+	// observed the new primary accepting writes; zero if it has not.
 	Began time.Time
 	Took  time.Duration
 }
 
-// LastFailover returns the latest failover or switchover of which the record still has the events.
+// LastFailover returns the latest failover or switchover. It returns false if there is none, or if its events are no
+// longer stored.
 func LastFailover(rec *state.Record) (last CompletedFailover, ok bool) {
 	if len(rec.Decisions) == 0 {
 		return last, false

@@ -9,15 +9,15 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// OpenProblems returns the events that report a problem which still lasts, oldest first: a topic of a node that is not
-// in order, too few synchronous standbys, a failover that has not completed, and a scheduled job whose latest attempt
-// failed. It depends only on the record, so a new leader finds the same ones.
+// OpenProblems returns the events that report an unresolved problem, oldest first: an unhealthy topic of a node, too
+// few synchronous standbys, an incomplete failover, or a scheduled job whose latest attempt failed. It depends only on
+// the cluster state, so a new leader finds the same problems.
 func OpenProblems(rec *state.Record) (open []state.Event) {
 	if rec.Spec == nil {
 		return nil
 	}
 	for about, e := range latestByTopic(rec.Events) {
-		// No event ends the problems of a node that has left, or of an archive that was removed.
+		// No event resolves the problems of a node that has left, or of an archive that was removed.
 		_, isMember := rec.Members[about.node]
 		archives := rec.Spec.Archive != nil || pgconf.ArchivedByOther(rec.Assignments[about.node])
 		if e.Severity != state.Info && isMember && (about.topic != topicArchive || archives) {

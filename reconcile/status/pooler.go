@@ -7,7 +7,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// poolerWarnings names the nodes whose pooler applications cannot use, or no more of them.
+// poolerWarnings lists the nodes whose pooler is unusable or full, or whose pooler hook fails.
 func poolerWarnings(rec *state.Record, obs state.Observed, nodes []NodeStatus) []string {
 	var warnings []string
 	for _, n := range nodes {
@@ -34,8 +34,8 @@ func isFull(rec *state.Record, p *state.PoolerReport) bool {
 	return p != nil && rec.Spec != nil && rec.Spec.Pooler != nil && p.Clients >= rec.Spec.Pooler.MaxClientConn
 }
 
-// PoolersMissing returns a sentence for each PgBouncer of a spec that applications cannot use. Starting is set if one of them is
-// expected to listen in a moment. Nodes that do not answer are left out.
+// PoolersMissing returns a message for each PgBouncer of a spec that applications cannot use. Starting is set if one of
+// them is expected to listen shortly. Unreachable nodes are omitted.
 func (s Status) PoolersMissing(c *spec.Cluster) (reasons []string, starting bool) {
 	if c.Pooler == nil || c.Pooler.Hook != nil {
 		return nil, false

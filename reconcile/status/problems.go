@@ -7,7 +7,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Problems returns why the cluster is not healthy. The list is empty, and not nil, if it is.
+// Problems returns the reasons why the cluster is unhealthy. For a healthy cluster the list is empty but not nil.
 func (s Status) Problems() []string { return s.ProblemReasons().Messages() }
 
 // ProblemReasons is Problems with a code for each message.
@@ -28,7 +28,7 @@ func (s Status) ProblemReasons() state.Reasons {
 	for _, n := range s.Nodes {
 		waits := s.Failover != nil && n.Role == state.RoleStandby && n.State == NodeRunning
 		switch {
-		case n.Healthy, waits: // a standby is well although there is no primary to follow
+		case n.Healthy, waits: // a standby is not at fault while there is no primary to follow
 		case n.Reason != "":
 			reasons.Add(state.CodeNodeUnhealthy, "node %s: %s", n.Name, n.Reason)
 		default:

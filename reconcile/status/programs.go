@@ -9,10 +9,10 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// MinorUpgradeCommand restarts all servers that run old files.
+// MinorUpgradeCommand is the command that restarts all servers that run outdated binaries.
 const MinorUpgradeCommand = "ramctrl upgrade --minor"
 
-// ProgramWarnings names the servers that run other files than are installed, and how to change that.
+// ProgramWarnings lists the servers whose running binaries differ from the installed ones, with the remedy.
 func ProgramWarnings(obs state.Observed) []string {
 	var warnings []string
 	where := map[string][]string{} // nodes by difference

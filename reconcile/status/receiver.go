@@ -7,18 +7,19 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Receiver is how the receiver of a notify block is.
+// Receiver is the delivery status of one notify block.
 type Receiver struct {
-	// Name is that of the notify block.
+	// Name is the name of the notify block.
 	Name string `json:"name"`
-	// Waiting is how many events it has yet to be told.
+	// Waiting is the number of undelivered events.
 	Waiting int `json:"waiting"`
-	// Failure is why it could not be told, and FailingSince when that began. Both are missing if it could.
+	// Failure is the delivery error, and FailingSince the time at which deliveries began to fail. Both are omitted if
+	// delivery succeeds.
 	Failure      string    `json:"failure,omitempty"`
 	FailingSince time.Time `json:"failing_since,omitzero"`
 }
 
-// ReceiverWarnings says which receivers are not told what happens.
+// ReceiverWarnings returns a warning for each receiver whose deliveries fail.
 func ReceiverWarnings(receivers []Receiver) (warnings []string) {
 	for _, r := range receivers {
 		if r.Failure != "" {

@@ -7,7 +7,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Replication says what the standbys receive from the primary.
+// Replication is the state of replication from the primary to the standbys.
 type Replication struct {
 	Primary string `json:"primary"`
 	// LSN is where the primary's WAL ends; empty if that is not known.
@@ -26,16 +26,16 @@ type StandbyStatus struct {
 	Node string `json:"node"`
 	// Receiver is the state of the standby's WAL receiver: "streaming" in normal operation, and "stopped" if it has none.
 	Receiver string `json:"receiver"`
-	// Upstream is the node from which the standby is to receive WAL; empty for none.
+	// Upstream is the standby's assigned upstream node; empty for none.
 	Upstream string `json:"upstream"`
-	// LSN is where the standby's WAL ends, and ReplayLSN what it has replayed. They are empty if that is not known.
+	// LSN is the end of the standby's WAL, and ReplayLSN its replay position. They are empty if unknown.
 	LSN          string `json:"lsn"`
 	ReplayLSN    string `json:"replay_lsn"`
 	ReplayPaused bool   `json:"replay_paused"`
 	// Stopped is set if an operator has stopped the replication.
 	Stopped bool `json:"stopped"`
-	// LagBytes is how much of the primary's WAL the standby has not received. LagSeconds is how long the latest WAL took until the standby
-	// had replayed it; zero if there was none lately. Both are -1 if that is not known.
+	// LagBytes is how much of the primary's WAL the standby has not received. LagSeconds is the replay lag of recent
+	// WAL; zero if there was none. Both are -1 if unknown.
 	LagBytes   int64   `json:"lag_bytes"`
 	LagSeconds float64 `json:"lag_seconds"`
 	// ReplayLagBytes is how much of the primary's WAL the standby has not replayed, including LagBytes; -1 if that is not known.
@@ -54,7 +54,7 @@ type SlotStatus struct {
 	KeepsBytes int64 `json:"keeps_bytes"`
 }
 
-// ReplicationOf describes the replication. The status must be that of the same record and observation.
+// ReplicationOf returns the state of replication. The status must have been computed from rec and obs.
 func ReplicationOf(rec *state.Record, obs state.Observed, s Status) Replication {
 	primary, sync := obs.Nodes[rec.Primary].Report.Server, awaitedStandbys(rec, rec.Sync.Current)
 	r := Replication{Primary: rec.Primary, SyncStandbys: sync.K, Synchronous: append([]string{}, sync.Members...), Standbys: []StandbyStatus{}, Slots: []SlotStatus{}}

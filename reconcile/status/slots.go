@@ -9,9 +9,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// slotWarnings names the slots on standbys that no program uses and that the spec does not declare. Mostly a
-// program made them when the node was the primary, and now uses the next primary. On a primary such slots are
-// usual: their program may only be restarting.
+// slotWarnings lists the inactive, undeclared slots on standbys. Typically a client created them while the node was the
+// primary, and has since moved to the new primary. On a primary such slots are normal: their client may just be
+// restarting.
 func slotWarnings(rec *state.Record, obs state.Observed, nodes []NodeStatus) []string {
 	list := slotsNotCopied(rec, obs)
 	for _, n := range nodes {
@@ -30,8 +30,10 @@ func slotWarnings(rec *state.Record, obs state.Observed, nodes []NodeStatus) []s
 	return list
 }
 
-// slotsNotCopied names the declared logical slots that would not survive a failover now. PostgreSQL begins to
-// copy a slot to a standby by itself, and completes the copy only when the consumer has moved on.
+// slotsNotCopied lists the declared logical slots that would not survive a failover now. PostgreSQL starts to
+// synchronize a slot to a standby automatically, but finishes only after the consumer has advanced.
+//
+// See https://www.postgresql.org/docs/current/logicaldecoding-explanation.html.
 func slotsNotCopied(rec *state.Record, obs state.Observed) []string {
 	if rec.Spec == nil || !rec.Spec.SyncsSlots() || len(rec.Assignments[rec.Primary].MissingLogicalSlots(obs.Nodes[rec.Primary].Report.Server)) > 0 {
 		return nil

@@ -42,22 +42,22 @@ type Status struct {
 	// Window is set if the cluster is healthy and differs from its spec only by steps that wait for a maintenance
 	// window. Converged is false meanwhile.
 	Window *state.WindowWait `json:"awaiting_window,omitempty"`
-	// Blocked says why the cluster does not converge, Drift what was changed manually, and Watch why
-	// a changed spec file is not applied.
+	// Blocked lists the blockers that prevent convergence, Drift the manual changes, and Watch the reasons why a
+	// changed spec file is not applied.
 	Blocked []reconcile.Obstacle `json:"blocked,omitempty"`
 	Drift   []reconcile.Change   `json:"drift,omitempty"`
 	Watch   []string             `json:"watch,omitempty"`
 	// ReportedDrift lists the manual changes that the drift policy keeps and reports. They do not affect Converged.
 	ReportedDrift []NodeDrift `json:"reported_drift,omitempty"`
-	// Disks says which disks fill up, and with what.
+	// Disks lists the disks that are low on space, and their main consumers.
 	Disks []string `json:"disks,omitempty"`
-	// Certificates says which certificates have to be replaced soon, and why.
+	// Certificates lists the certificates that must be replaced soon, with reasons.
 	Certificates []string `json:"certificates,omitempty"`
-	// Notify says how the receivers of the spec's notify blocks are, as far as the node that answers is the Raft leader.
+	// Notify is the delivery status of the spec's notify blocks. Only the Raft leader reports it.
 	Notify []Receiver `json:"notify,omitempty"`
 	// WritesWait is why commits wait: too few standbys replicate, or they do not confirm. It is empty if commits succeed.
 	WritesWait string `json:"writes_wait,omitempty"`
-	// Warnings are what operators should know.
+	// Warnings are other conditions that need an operator's attention.
 	Warnings []string `json:"warnings,omitempty"`
 	// SyncStandbys is for metrics.
 	SyncStandbys SyncStandbys `json:"-"`
@@ -70,7 +70,7 @@ type RaftStatus struct {
 	HasQuorum bool     `json:"has_quorum"`
 }
 
-// NodeState is what a node's PostgreSQL is doing.
+// NodeState is the state of a node's PostgreSQL.
 type NodeState string
 
 const (
@@ -80,10 +80,10 @@ const (
 	NodeStopped   NodeState = "stopped"
 	NodeCloning   NodeState = "cloning"
 	NodeRewinding NodeState = "rewinding"
-	// NodeDemoted is a former primary that is stopped until there is a new primary.
+	// NodeDemoted is a previous primary that stays stopped until there is a new primary.
 	NodeDemoted     NodeState = "fenced"
 	NodeUnreachable NodeState = "unreachable"
-	// NodeUnknown is a node whose ramd answers, but cannot determine the state of PostgreSQL.
+	// NodeUnknown is a node whose ramd responds, but cannot determine the state of PostgreSQL.
 	NodeUnknown NodeState = "unknown"
 )
 
@@ -118,26 +118,26 @@ type NodeStatus struct {
 	Reason   string            `json:"reason"`
 	Zone     string            `json:"zone,omitempty"`
 	Tags     map[string]string `json:"tags,omitempty"`
-	// PromotedByHand is what was written to a standby since somebody promoted it by hand; nil for nothing.
+	// PromotedByHand is the WAL that a standby has written since a manual promotion; nil for none.
 	PromotedByHand *pg.DivergedWAL `json:"promoted_by_hand,omitempty"`
 	// Kept are files that the node has on disk and does not use.
 	Kept []pg.KeptFiles `json:"kept,omitempty"`
-	// UndeclaredSlots are replication slots of other programs that the spec does not declare.
+	// UndeclaredSlots are replication slots of other clients that the spec does not declare.
 	UndeclaredSlots []state.UndeclaredSlot `json:"undeclared_slots,omitempty"`
-	// Certificates are those by which others know ramd and PostgreSQL on the node.
+	// Certificates are the server certificates of ramd and PostgreSQL on the node.
 	Certificates []state.Certificate `json:"certificates,omitempty"`
-	// Pooler is the state of PgBouncer on the node; nil if the spec asks for none.
+	// Pooler is the state of PgBouncer on the node; nil if the spec has no pooler.
 	Pooler *state.PoolerReport `json:"pooler,omitempty"`
 	// ReadPooler is the state of the PgBouncer on the pooler's read_port; nil if the spec has none.
 	ReadPooler *state.PoolerReport `json:"read_pooler,omitempty"`
-	// Programs compares what PostgreSQL runs with what is installed; nil if that is not known.
+	// Programs compares the running PostgreSQL binaries with the installed ones; nil if unknown.
 	Programs *pg.Programs `json:"programs,omitempty"`
-	// Activity is set while the node does something that takes long.
+	// Activity is set during a long-running action.
 	Activity *state.Activity `json:"activity,omitempty"`
 }
 
-// Of describes the cluster. The plan must be the one for the same record and observation. Before the
-// first spec is accepted, the nodes are the members.
+// Of returns the status of the cluster. The plan must have been computed from rec and obs. Before the first spec is
+// accepted, the members are listed as nodes.
 func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftStatus) Status {
 	s := Status{
 		Cluster: rec.Cluster, Revision: rec.Revision, Paused: rec.Pause != nil, Raft: raft,
@@ -257,7 +257,7 @@ func nodeStatus(n spec.Node, rec *state.Record, view, primary state.NodeView, ra
 	}
 	s.Reason = reasonOf(view, raft)
 	if r.PromotedByHand != nil && view.Reachable {
-		s.Reason = "it was promoted manually, and has writes that the primary lacks" // what to do is in Status.Blocked
+		s.Reason = "it was promoted manually, and has writes that the primary lacks" // the remedy is in Status.Blocked
 	}
 	if r.Server.CrashRecoveryFor > 0 && s.Reason == "" {
 		s.Reason = "PostgreSQL is recovering from the crash of one of its processes"
@@ -281,13 +281,13 @@ func nodeStatus(n spec.Node, rec *state.Record, view, primary state.NodeView, ra
 	return s
 }
 
-// reportLimit is the age from which on a report no longer shows that a node is healthy. A node reports
-// every second, and counts as unreachable a little later.
+// reportLimit is the age at which a report no longer shows that a node is healthy. A node reports every second, and is
+// considered unreachable slightly later.
 const reportLimit = 3 * time.Second
 
-// whyOutdated says why what a node has reported may not be true any more; empty if nothing speaks
-// against it. Others notice the loss of a host earlier than its reports are missed: the voters miss the
-// heartbeats of a primary, and the primary loses its connection with a standby.
+// whyOutdated returns the reason why a node's report may be stale, or an empty string. Other nodes detect the loss of a
+// host before its reports are overdue: the voters miss a primary's heartbeats, and the primary loses its connection to
+// a standby.
 func whyOutdated(node NodeStatus, rec *state.Record, obs state.Observed) string {
 	age, silence := obs.Nodes[node.Name].SinceReport, obs.Primary.SinceContact
 	primary := obs.Nodes[rec.Primary]
@@ -303,9 +303,8 @@ func whyOutdated(node NodeStatus, rec *state.Record, obs state.Observed) string 
 	return ""
 }
 
-// position returns where the WAL of a running server ends, and how much of the primary's WAL it lacks;
-// -1 if that is not known. The reports of two nodes are from different moments, so that of a standby
-// that replicates is taken from the primary's report, which has both positions.
+// position returns the end of a running server's WAL, and its lag in bytes, or -1 if unknown. Two nodes report at
+// different times, so for a streaming standby both values are taken from the primary's report.
 func position(node string, view, primary state.NodeView) (lsn string, lag int64) {
 	own := view.Report.Server.LSN
 	if !view.Running() || !primary.Running() || primary.Report.Server.Recovery {
@@ -319,7 +318,7 @@ func position(node string, view, primary state.NodeView) (lsn string, lag int64)
 	return own.String(), int64(own.Behind(primary.Report.Server.LSN))
 }
 
-// whyUnhealthy says why a node is not healthy although its server ran when it last reported.
+// whyUnhealthy returns the reason why a node is unhealthy although its server was running at its last report.
 func whyUnhealthy(role state.Role, assigned state.Assignment, sinceReport time.Duration) string {
 	switch {
 	case assigned.Role == "" && role != "":
@@ -327,7 +326,7 @@ func whyUnhealthy(role state.Role, assigned state.Assignment, sinceReport time.D
 	case role == state.RolePrimary && assigned.Detached():
 		return "it accepts writes until it has stopped for the failover"
 	case role == state.RolePrimary:
-		// The host of a former primary is often lost, and it counts as unreachable only later.
+		// The old primary's host is often lost, but is not considered unreachable until later.
 		return fmt.Sprintf("it was the primary when it last reported, %s ago, and is now assigned to be a standby", sinceReport.Round(100*time.Millisecond))
 	case assigned.StopReceiver:
 		return state.ReplicationStopped
