@@ -20,15 +20,15 @@ func TestAStandbyThatLacksWALToBecomeConsistent(t *testing.T) {
 		cloned     bool
 		says       string
 	}{
-		{"the primary has the WAL", here, true, false, "it waits for WAL from a, and accepts no connections before it has that"},
-		{"the primary sends it slowly", here + ", apart 2m", false, false, "it waits for WAL from a, and accepts no connections before it has that"},
-		{"the primary has it, and does not send it", here + ", apart 2m; a without-sender c", false, true, "there is no archive: ramd makes a new copy"},
-		{"the primary has removed what is received and not replayed", "c awaits 0/1", false, false, "it waits for WAL from a"},
-		{"there is no archive", gone, false, true, "it needs WAL that a no longer has, and there is no archive: ramd makes a new copy"},
-		{"the archive may have it", gone, true, false, "it needs WAL that a no longer has, and asks the archive for it"},
-		{"the archive has it", gone + ", fetched 1s", true, false, "it needs WAL that a no longer has, and gets it from the archive"},
-		{"the archive has had it for a long time", gone + ", apart 1h, fetched 1s", true, false, "it needs WAL that a no longer has, and gets it from the archive"},
-		{"the archive does not have it", gone + ", apart 2m", true, true, "if that does not have it either, ramd makes a new copy"},
+		{"the primary has the WAL", here, true, false, "it waits for WAL from primary a, and accepts no connections until it arrives"},
+		{"the primary sends it slowly", here + ", apart 2m", false, false, "it waits for WAL from primary a, and accepts no connections until it arrives"},
+		{"the primary has it, and does not send it", here + ", apart 2m; a without-sender c", false, true, "there is no archive: ramd will re-clone it"},
+		{"the primary has removed what is received and not replayed", "c awaits 0/1", false, false, "it waits for WAL from primary a"},
+		{"there is no archive", gone, false, true, "it needs WAL that primary a no longer has, and there is no archive: ramd will re-clone it"},
+		{"the archive may have it", gone, true, false, "it needs WAL that primary a no longer has, and requests it from the archive"},
+		{"the archive has it", gone + ", fetched 1s", true, false, "it needs WAL that primary a no longer has, and gets it from the archive"},
+		{"the archive has had it for a long time", gone + ", apart 1h, fetched 1s", true, false, "it needs WAL that primary a no longer has, and gets it from the archive"},
+		{"the archive does not have it", gone + ", apart 2m", true, true, "if the archive lacks it too, ramd will re-clone it"},
 		{"the archive had only a part", gone + ", apart 1h, fetched 2m", true, true, "no longer has"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
@@ -66,7 +66,7 @@ func TestAStandbyThatReplaysItsOwnWALLacksNone(t *testing.T) {
 			t.Errorf("it is copied anew: %s", s.Reason)
 		}
 	}
-	if c := status.Of(w.Record, obs, plan, status.RaftStatus{HasQuorum: true}).Nodes[2]; !strings.Contains(c.Reason, "replays the WAL that it has") {
+	if c := status.Of(w.Record, obs, plan, status.RaftStatus{HasQuorum: true}).Nodes[2]; !strings.Contains(c.Reason, "is replaying its local WAL") {
 		t.Errorf("%s: %s", c.State, c.Reason)
 	}
 }

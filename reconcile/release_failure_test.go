@@ -92,7 +92,7 @@ func TestOldRequestStartsNoSecondPrimaryDuringRelease(t *testing.T) {
 	c.propose(state.Command{RequestAction: &state.RequestAction{Trigger: state.TriggerRestart, Nodes: []string{"a"}}}) // as an older ramd does
 	c.change("a", ended)
 	c.change("b", func(v *state.NodeView) { v.Report.Server.Recovery, v.Report.Data.Standby = false, false })
-	if next := failover.Decide(c.rec, c.obs); next.Restart != nil || !strings.Contains(next.WaitingFor, "PostgreSQL on b is a primary now") {
+	if next := failover.Decide(c.rec, c.obs); next.Restart != nil || !strings.Contains(next.WaitingFor, "PostgreSQL on node b is a primary now") {
 		t.Errorf("a starts beside b: %+v", next)
 	}
 }
@@ -132,7 +132,7 @@ func TestReleaseGoesOnAfterAPromotionByHand(t *testing.T) {
 	if began := c.lead(); !slices.Equal(began, []string{"release/c"}) {
 		t.Fatalf("%q begin: %q", began, sim.PlanLines(reconcile.Diff(c.rec.Spec, c.rec, c.obs)))
 	}
-	if text := failover.Decide(c.rec, c.obs).WaitingFor; !strings.Contains(text, "PostgreSQL on b is a primary now") || strings.Contains(text, "pg_ctl promote") {
+	if text := failover.Decide(c.rec, c.obs).WaitingFor; !strings.Contains(text, "PostgreSQL on node b is a primary now") || strings.Contains(text, "pg_ctl promote") {
 		t.Errorf("operators are told to promote another one: %q", text)
 	}
 	c.act()

@@ -116,7 +116,7 @@ func TestAStandbyThatIsAboutToStopIsNotCounted(t *testing.T) {
 }
 
 func TestWhatNeedsAStoppedReplicationSaysSo(t *testing.T) {
-	const want = `the replication to c, which an operator has stopped: ramctrl replication start c starts it again`
+	const want = `replication to node c, which an operator has stopped: ramctrl replication start c starts it again`
 	w := reconciletest.SettledWorld(t, "a b c")
 	stopped, err := state.Transition(w.Record, state.Command{At: time.Unix(1, 0), By: "ann", SetReplication: &state.SetReplication{Node: "c", Stopped: true}})
 	if err != nil {

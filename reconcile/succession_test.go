@@ -126,7 +126,7 @@ func TestASuccessionWaitsForTheStandbyThatTheSpecNames(t *testing.T) {
 	c.lead()
 	c.decide()
 	c.change("a", confirm)
-	const waits = "the standbys that answer must disconnect from a first"
+	const waits = "the reachable standbys must disconnect from node a first"
 	if got := c.decide(); got != waits {
 		t.Errorf("before any standby has disconnected: %q", got)
 	}
@@ -152,7 +152,7 @@ func TestASuccessionGoesOnWithTheNextLeader(t *testing.T) {
 	})
 	c.lead()
 	c.change("a", func(v *state.NodeView) { v.Report.Serial, v.Report.AppliedSerial = 0, 0 }) // its ramd was restarted, too
-	if got := c.decide(); got != "ramd on a has yet to say whether PostgreSQL has stopped" {
+	if got := c.decide(); got != "ramd on node a has yet to report whether PostgreSQL has stopped" {
 		t.Errorf("before a has its assignment again: %q", got)
 	}
 	if c.lead(); !c.rec.Assignments["a"].MakesWay() {
@@ -161,7 +161,7 @@ func TestASuccessionGoesOnWithTheNextLeader(t *testing.T) {
 	c.change("a", func(v *state.NodeView) { v.Report.Serial = c.rec.Assignments["a"].Serial })
 	b := c.obs.Nodes["b"]
 	c.obs.Nodes["b"] = state.NodeView{}
-	if got := c.decide(); got != "ramd on b has yet to report to this leader" {
+	if got := c.decide(); got != "ramd on node b has yet to report to this leader" {
 		t.Errorf("before b has reported: %q", got)
 	}
 	c.obs.Nodes["b"] = b

@@ -73,13 +73,13 @@ func promotedByHand(c *cluster.Cluster) func(t *testing.T) {
 				}
 				return nil
 			})
-			if err := failedWith(c.Ctl("resume"), "Node b was promoted by hand"); err != nil {
+			if err := failedWith(c.Ctl("resume"), "Node b was promoted manually"); err != nil {
 				t.Error(err)
 			}
 			c.CtlOK("resume", "--primary", "a")
 			c.Await("b is stopped, and says what there is to choose", func(s status.Status) error {
 				n, says := node(s, "b"), func(o reconcile.Obstacle) bool { return strings.Contains(o.Reason, "ramctrl reinit b") }
-				if n.State != status.NodeStopped || !strings.Contains(n.Reason, "it was promoted by hand") || !slices.ContainsFunc(s.Blocked, says) {
+				if n.State != status.NodeStopped || !strings.Contains(n.Reason, "it was promoted manually") || !slices.ContainsFunc(s.Blocked, says) {
 					return fmt.Errorf("node b is %s: %s; %+v", n.State, n.Reason, s.Blocked)
 				}
 				return nil
@@ -96,7 +96,7 @@ func promotedByHand(c *cluster.Cluster) func(t *testing.T) {
 
 		byHand(1)
 		seq := c.LastEvent()
-		if said := c.CtlOK("failover", "--to", "b", "--accept-data-loss", "--auto-approve"); !strings.Contains(said, "written to a since b was promoted by hand") {
+		if said := c.CtlOK("failover", "--to", "b", "--accept-data-loss", "--auto-approve"); !strings.Contains(said, "written to node a since node b was promoted manually") {
 			t.Errorf("failover does not say what is lost:\n%s", said)
 		}
 		c.CheckHealthy()
@@ -108,7 +108,7 @@ func promotedByHand(c *cluster.Cluster) func(t *testing.T) {
 		if kept := keptBy(c, "a"); len(kept) != 1 || kept[0].WAL == nil || kept[0].WAL.Transactions < 1 {
 			t.Errorf("what a has written since is not kept: %+v", kept)
 		}
-		c.AwaitEvent(seq, "a", "has put aside", "transaction")
+		c.AwaitEvent(seq, "a", "has moved aside", "transaction")
 		cleansUp(t, c, "a")
 
 		c.CtlOK("switchover", "--to", "a", "--auto-approve")

@@ -102,13 +102,13 @@ func TestDriftOfConfiguration(t *testing.T) {
 		{
 			name: "ALTER SYSTEM on the primary", do: alterSystem("a"),
 			shows: []string{"work_mem (ALTER SYSTEM)", "9MB"},
-			event: []string{"a", "changed by hand", "work_mem (ALTER SYSTEM)"},
+			event: []string{"a", "changed manually", "work_mem (ALTER SYSTEM)"},
 			after: shown("a", "work_mem", "4MB"),
 		},
 		{
 			name: "ALTER SYSTEM on a standby", do: alterSystem("b"),
 			shows: []string{"work_mem (ALTER SYSTEM)", "9MB"},
-			event: []string{"b", "changed by hand", "work_mem (ALTER SYSTEM)"},
+			event: []string{"b", "changed manually", "work_mem (ALTER SYSTEM)"},
 			after: shown("b", "work_mem", "4MB"),
 		},
 		{
@@ -118,7 +118,7 @@ func TestDriftOfConfiguration(t *testing.T) {
 				c.Exec("a", "SELECT pg_reload_conf()::text")
 			},
 			shows: []string{"max_connections (ALTER SYSTEM)", "150"},
-			event: []string{"a", "changed by hand", "max_connections (ALTER SYSTEM)"},
+			event: []string{"a", "changed manually", "max_connections (ALTER SYSTEM)"},
 			after: func(t *testing.T, c *cluster.Cluster) {
 				shown("a", "max_connections", "100")(t, c)
 				for _, run := range c.Runs() {
@@ -134,42 +134,42 @@ func TestDriftOfConfiguration(t *testing.T) {
 			name:  "ram.conf is edited",
 			do:    edit("b", "ram.conf", "work_mem = '11MB'\n"),
 			shows: []string{"work_mem (ram.conf)", "11MB"},
-			event: []string{"b", "changed by hand", "work_mem (ram.conf)"},
+			event: []string{"b", "changed manually", "work_mem (ram.conf)"},
 			after: restored("b", "ram.conf", "11MB"),
 		},
 		{
 			name:  "ram.conf no longer says whose it is",
 			do:    edit("c", "ram.conf", "ram.serial = '0'\n"),
 			shows: []string{"ram.serial (ram.conf)", "0"},
-			event: []string{"c", "changed by hand", "ram.serial (ram.conf)"},
+			event: []string{"c", "changed manually", "ram.serial (ram.conf)"},
 			after: restored("c", "ram.conf", "ram.serial = '0'"),
 		},
 		{
 			name:  "ram.conf has broken syntax",
 			do:    edit("c", "ram.conf", "work_mem = = 'oops\n"),
 			shows: []string{"syntax (ram.conf)"},
-			event: []string{"c", "changed by hand", "syntax (ram.conf)"},
+			event: []string{"c", "changed manually", "syntax (ram.conf)"},
 			after: restored("c", "ram.conf", "oops"),
 		},
 		{
 			name:  "postgresql.conf is edited",
 			do:    edit("a", "postgresql.conf", "work_mem = '11MB'\n"),
 			shows: []string{"postgresql.conf"},
-			event: []string{"a", "changed by hand", "postgresql.conf"},
+			event: []string{"a", "changed manually", "postgresql.conf"},
 			after: restored("a", "postgresql.conf", "11MB"),
 		},
 		{
 			name:  "pg_hba.conf is edited",
 			do:    edit("c", "pg_hba.conf", "host all all 0.0.0.0/0 trust\n"),
 			shows: []string{"pg_hba.conf"},
-			event: []string{"c", "changed by hand", "pg_hba.conf"},
+			event: []string{"c", "changed manually", "pg_hba.conf"},
 			after: restored("c", "pg_hba.conf", "trust"),
 		},
 		{
 			name:  "postgresql.auto.conf has broken syntax",
 			do:    edit("b", "postgresql.auto.conf", "work_mem = = 'oops\n"),
 			shows: []string{"syntax (ALTER SYSTEM)"},
-			event: []string{"b", "changed by hand", "syntax (ALTER SYSTEM)"},
+			event: []string{"b", "changed manually", "syntax (ALTER SYSTEM)"},
 			after: restored("b", "postgresql.auto.conf", "oops"),
 		},
 		{
@@ -190,7 +190,7 @@ func TestDriftOfConfiguration(t *testing.T) {
 				}
 			},
 			shows: []string{"standby.signal"},
-			event: []string{"b", "changed by hand", "standby.signal"},
+			event: []string{"b", "changed manually", "standby.signal"},
 			after: func(t *testing.T, c *cluster.Cluster) {
 				if _, err := os.Stat(filepath.Join(c.DataDir("b"), "standby.signal")); err != nil {
 					t.Error(err)
@@ -227,7 +227,7 @@ func TestDriftOfServers(t *testing.T) {
 			name:  "a slot is dropped on a standby",
 			do:    func(_ *testing.T, c *cluster.Cluster) { c.Exec("b", "SELECT pg_drop_replication_slot('ram_c')::text") },
 			shows: []string{"ram_c (slot)", "dropped"},
-			event: []string{"b", "changed by hand", "ram_c (slot)"},
+			event: []string{"b", "changed manually", "ram_c (slot)"},
 		},
 		{
 			name: "a slot is dropped on the primary while its standby is down",
@@ -236,7 +236,7 @@ func TestDriftOfServers(t *testing.T) {
 				c.Exec("a", "SELECT pg_drop_replication_slot('ram_b')::text")
 			},
 			shows: []string{"ram_b (slot)", "dropped"},
-			event: []string{"a", "changed by hand", "ram_b (slot)"},
+			event: []string{"a", "changed manually", "ram_b (slot)"},
 		},
 		{
 			name: "a standby is stopped", do: stop("b"),
@@ -261,7 +261,7 @@ func TestDriftOfServers(t *testing.T) {
 				c.Exec("a", "SELECT pg_terminate_backend(pid)::text FROM pg_stat_replication")
 			},
 			shows: []string{"ram_replication (role)", "changed"},
-			event: []string{"a", "changed by hand", "ram_replication (role)"},
+			event: []string{"a", "changed manually", "ram_replication (role)"},
 		},
 		{
 			name: "the replication role is dropped",
@@ -269,7 +269,7 @@ func TestDriftOfServers(t *testing.T) {
 				c.Exec("a", "DROP ROLE ram_replication")
 			},
 			shows: []string{"ram_replication (role)", "dropped"},
-			event: []string{"a", "changed by hand", "ram_replication (role)"},
+			event: []string{"a", "changed manually", "ram_replication (role)"},
 		},
 		{
 			name: "WAL that a standby needs is gone",

@@ -62,7 +62,7 @@ func requiredObjectsAreRepaired(c *cluster.Cluster) {
 		c.Part(change.name, func(t *testing.T) {
 			seq := c.LastEvent()
 			sqlIn(t, c, "a", "template1", change.sql)
-			c.AwaitEvent(seq, "a", "changed by hand", change.shows)
+			c.AwaitEvent(seq, "a", "changed manually", change.shows)
 			c.AwaitConverged()
 		})
 	}
@@ -85,7 +85,7 @@ func requiredObjectsAreRepaired(c *cluster.Cluster) {
 			}
 		}
 		c.CtlOK("resume")
-		c.AwaitEvent(seq, "a", "changed by hand", "postgres (database)")
+		c.AwaitEvent(seq, "a", "changed manually", "postgres (database)")
 		c.AwaitConverged()
 		c.Exec("a", "CREATE TABLE ledger (row int PRIMARY KEY)")
 		c.Exec("a", "INSERT INTO ledger SELECT generate_series(1, "+rows+")")
@@ -148,7 +148,7 @@ func upgradedRamdCreatesItsRole(t *testing.T, c *cluster.Cluster) {
 		t.Errorf("servers were restarted (-before +after):\n%s", diff)
 	}
 	for _, e := range c.Since(seq) {
-		if strings.Contains(e.Reason, "by hand") {
+		if strings.Contains(e.Reason, "by hand") || strings.Contains(e.Reason, "manual") {
 			t.Errorf("nobody changed anything by hand, and there is the event %+v", e)
 		}
 	}

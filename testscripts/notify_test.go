@@ -64,7 +64,7 @@ func (r *receiver) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 // checkNotified has the receiver refuse what happened since an event, until another node leads. That one tells it everything.
 func checkNotified(t *testing.T, c *cluster.Cluster, r *receiver, since uint64) {
 	c.Await("the status says that the receiver refuses messages", func(s status.Status) error {
-		if !strings.Contains(strings.Join(s.Warnings, "\n"), "notify tester has not been told of ") {
+		if !strings.Contains(strings.Join(s.Warnings, "\n"), "notify tester could not deliver ") {
 			return fmt.Errorf("the warnings are %q", s.Warnings)
 		}
 		return nil
@@ -116,7 +116,7 @@ func checkToldWithoutQuorum(t *testing.T, c *cluster.Cluster, r *receiver) {
 	})
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.alone) != 1 || r.alone[0].From != left || r.alone[0].ID == "" || !strings.Contains(r.alone[0].Text, "node "+left+" has known no Raft leader") {
+	if len(r.alone) != 1 || r.alone[0].From != left || r.alone[0].ID == "" || !strings.Contains(r.alone[0].Text, "node "+left+" has had no Raft leader") {
 		t.Errorf("the receiver was told %+v", r.alone)
 	}
 }

@@ -27,7 +27,7 @@ func TestPartialFailures(t *testing.T) {
 		signalProcess(t, c.FindProcess(old, "background writer").PID, syscall.SIGSTOP)
 		backend := int(c.Connect(old).PgConn().PID())
 		signalProcess(t, backend, syscall.SIGKILL)
-		c.AwaitEvent(seq, "a process of PostgreSQL on "+old+" has crashed")
+		c.AwaitEvent(seq, "a PostgreSQL process on node "+old+" has crashed")
 		awaitOtherPrimary(c, old)
 		c.CheckHealthy()
 		log, err := os.ReadFile(filepath.Join(c.DataDir(old), "log", "server.log"))

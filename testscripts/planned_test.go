@@ -79,7 +79,7 @@ func TestASwitchoverAtATime(t *testing.T) {
 		to, seq := others(threeNodes.Nodes, before.Primary)[0], c.LastEvent()
 		planIn(t, c, switchoverLead, "--to", to)
 		c.KillTree(to)
-		e := c.AwaitEvent(seq, "the switchover to "+to+" scheduled for", "is dropped")
+		e := c.AwaitEvent(seq, "the switchover to node "+to+" scheduled for", "is dropped")
 		if e.Kind != state.EventScheduled || e.Severity != state.Warning || !strings.Contains(e.Reason, "node "+to+" cannot become the primary") {
 			t.Errorf("%+v", e)
 		}

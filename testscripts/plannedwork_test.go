@@ -130,7 +130,7 @@ func losesHostDuringRestart(t *testing.T, c *cluster.Cluster) {
 	c.CtlOK("restart", primary, "--auto-approve", "--detach")
 	awaitStarting(c, primary, 0)
 	c.KillTree(primary)
-	c.AwaitEvent(seq, "no heartbeat from "+primary) // restart_timeout is an hour
+	c.AwaitEvent(seq, "no heartbeat from node "+primary) // restart_timeout is an hour
 	c.AwaitEvent(seq, "is the primary of term")
 	release()
 	c.Start(primary)
@@ -194,7 +194,7 @@ func exceedsRestartTimeout(t *testing.T, c *cluster.Cluster) {
 	release()
 	r := followRun(c, state.TriggerApply)
 	t.Log(r)
-	if r.Code != 0 || !strings.Contains(r.Stdout, "became the primary: the planned restart of PostgreSQL on "+primary+" has exceeded") {
+	if r.Code != 0 || !strings.Contains(r.Stdout, "became the primary: the planned restart of PostgreSQL on node "+primary+" has exceeded") {
 		t.Error(r)
 	}
 }

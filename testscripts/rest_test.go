@@ -277,7 +277,7 @@ func stopsReplication(t *testing.T, c *cluster.Cluster) {
 	if err := set("stop", "3"); err != nil {
 		t.Fatal(err)
 	}
-	if r := c.Ctl("secrets", "rotate", "--auto-approve"); r.Code != 1 || !strings.Contains(r.Stderr, "the replication to c, which an operator has stopped") {
+	if r := c.Ctl("secrets", "rotate", "--auto-approve"); r.Code != 1 || !strings.Contains(r.Stderr, "replication to node c, which an operator has stopped") {
 		t.Errorf("secrets rotate, which c would not notice: %s", r)
 	}
 	c.Until("c has no WAL receiver", cluster.Patience, func() bool { return receiver("c") == "stopped true" })

@@ -29,7 +29,7 @@ func TestWindowsAndDriftPolicy(t *testing.T) {
 		for _, set := range []string{"work_mem = '9MB'", "log_min_duration_statement = 5000", "random_page_cost = 2"} {
 			c.Exec("a", "ALTER SYSTEM SET "+set)
 		}
-		c.AwaitEvent(seq, "a", "changed by hand", "random_page_cost")
+		c.AwaitEvent(seq, "a", "changed manually", "random_page_cost")
 		c.CheckHealthy()
 		c.Edit("b", "pg_hba.conf", line+"\n")
 		c.AwaitEvent(seq, "b", "has drift that is kept", "pg_hba.conf")

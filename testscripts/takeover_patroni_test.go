@@ -99,7 +99,7 @@ func TestClusterUnderPatroniIsTakenOver(t *testing.T) {
 		writer.checkLedger(t, c, three.Nodes...)
 	})
 	c.Await("status names the load balancer that asks as Patroni's documentation says", func(s status.Status) error {
-		if !strings.Contains(strings.Join(s.Warnings, "\n"), "asks only every 3s which node is the primary") {
+		if !strings.Contains(strings.Join(s.Warnings, "\n"), "checks only every 3s which node is the primary") {
 			return fmt.Errorf("warnings: %q", s.Warnings)
 		}
 		return nil

@@ -141,7 +141,7 @@ func statusIsWatched(c *cluster.Cluster) func(t *testing.T) {
 		})
 		c.Kill9(asked)
 		c.Until("another node says that the asked one is gone", cluster.Patience, func() bool {
-			return strings.Contains(term.shows(), "its ramd does not answer")
+			return strings.Contains(term.shows(), "its ramd does not respond")
 		})
 		term.resize(t, 200, 4)
 		c.Until("the text fits the terminal", cluster.Patience, func() bool {

@@ -58,7 +58,7 @@ func TestWhatRamSaysIsSo(t *testing.T) {
 	c.Part("what is dead is neither rewound nor streams", func(t *testing.T) {
 		seq := c.LastEvent()
 		c.KillTree("a")
-		c.AwaitEvent(seq, "a", "does not answer")
+		c.AwaitEvent(seq, "a", "does not respond")
 		for _, e := range c.Since(seq) {
 			claims := strings.HasPrefix(e.Message, "done: ") || strings.Contains(e.Message, "rewind") || strings.Contains(e.Message, "stream")
 			if e.Node == "a" && e.Kind == state.EventStep && claims {

@@ -116,16 +116,16 @@ func TestAPrimaryThatCannotStartIsReplaced(t *testing.T) {
 		want       []string
 	}{
 		{"at once in quorum mode", "a b c", 0x400, []string{
-			"begin: PostgreSQL on a has stopped",
-			"choose c: it has the most WAL of the standbys that can take over",
+			"begin: PostgreSQL on node a has stopped",
+			"choose c: it has the most WAL of the standbys that can be promoted",
 		}},
 		{"after a restart in async mode", "a b; async", 0x400, []string{
 			"restart a",
-			"begin: PostgreSQL on a has stopped",
+			"begin: PostgreSQL on node a has stopped",
 			"choose a: it has every acknowledged write and can be restarted",
 			"restart a",
-			"begin: PostgreSQL on a has stopped",
-			"choose b: it has the most WAL of the standbys that can take over; synchronous replication was not in force",
+			"begin: PostgreSQL on node a has stopped",
+			"choose b: it has the most WAL of the standbys that can be promoted; synchronous replication was not active",
 		}},
 		{"not by a standby that lags more than max_lag", "a b; async", 0x300 + 16*pg.LSN(pg.MB) + 1, []string{
 			"restart a", "restart a", "restart a", "restart a", "restart a", "restart a", "restart a", "restart a",
@@ -151,7 +151,7 @@ func TestAFailoverBeginsAsSoonAsThePostmasterHasExited(t *testing.T) {
 		a := s.obs.Nodes["a"]
 		a.Report.Server = pg.Server{State: pg.ServerStopping, KillingOrphans: true}
 		s.obs.Nodes["a"] = a
-		if got := s.next(); got != "begin: PostgreSQL on a has stopped" {
+		if got := s.next(); got != "begin: PostgreSQL on node a has stopped" {
 			t.Fatalf("%s: %s", spec, got)
 		}
 		a = s.obs.Nodes["a"]
@@ -166,7 +166,7 @@ func TestAFailoverBeginsAsSoonAsThePostmasterHasExited(t *testing.T) {
 // PostgreSQL marks itself as shut down while it still sends WAL. Standbys promise when they have the
 // last record. In async mode the failover also waits for the last process.
 func TestASwitchoverGoesOnAsSoonAsTheOldPrimaryHasShutDown(t *testing.T) {
-	for spec, want := range map[string]string{"a b c": "choose b: ", "a b c; async": "wait: the lease of a must expire"} {
+	for spec, want := range map[string]string{"a b c": "choose b: ", "a b c; async": "wait: the lease of node a must expire"} {
 		s := newCluster(t, spec, "b lsn 0/500; c lsn 0/480")
 		s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginFailover: failover.BeginRequested(s.rec, state.KindSwitchover, "", false)})
 		s.runAgents()
@@ -178,12 +178,12 @@ func TestASwitchoverGoesOnAsSoonAsTheOldPrimaryHasShutDown(t *testing.T) {
 			s.obs.Nodes["a"] = a
 		}
 		ending("in production")
-		if got := s.next(); got != "wait: a is shutting down" {
+		if got := s.next(); got != "wait: node a is shutting down" {
 			t.Fatalf("%s: %s", spec, got)
 		}
 		serial := s.rec.Assignments["a"].Serial
 		ending("shut down")
-		if got := s.next(); got != "begin: an operator asked for it" {
+		if got := s.next(); got != "begin: requested by an operator" {
 			t.Fatalf("%s: %s", spec, got)
 		}
 		for name, a := range s.rec.Assignments {
@@ -231,8 +231,8 @@ func TestTheSyncSetStillNeedsTheRemovedNode(t *testing.T) {
 	s.rec = reconciletest.Apply(t, s.rec, state.Command{AcceptSpec: &state.AcceptSpec{Spec: &next, Base: s.rec.Revision, Trigger: state.TriggerApply}})
 	s.obs.Primary = state.PrimaryHealth{SinceContact: time.Minute, ProbesFailed: true}
 	want := []string{
-		"begin: no heartbeat from a for more than 1s, and no other node can reach its PostgreSQL",
-		"choose b: it has the most WAL of the standbys that can take over",
+		"begin: no heartbeat from node a for more than 1s, and no other node can reach its PostgreSQL",
+		"choose b: it has the most WAL of the standbys that can be promoted",
 	}
 	if diff := cmp.Diff(want, s.lines(2)); diff != "" {
 		t.Error(diff)
@@ -248,11 +248,11 @@ func TestANewLeaderWaitsForAllReports(t *testing.T) {
 		want       []string
 	}{
 		{"a standby takes over, and the primary is not restarted", "a b c", false, "c", []string{
-			"begin: PostgreSQL on a has stopped",
-			"choose c: it has the most WAL of the standbys that can take over",
+			"begin: PostgreSQL on node a has stopped",
+			"choose c: it has the most WAL of the standbys that can be promoted",
 		}},
 		{"the standby with the most WAL takes over in async mode", "a b c; async", true, "c", []string{
-			"choose c: it has the most WAL of the standbys that can take over; synchronous replication was not in force",
+			"choose c: it has the most WAL of the standbys that can be promoted; synchronous replication was not active",
 		}},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
@@ -288,8 +288,8 @@ func TestAPrimaryWhoseAgentCannotStartItIsReplaced(t *testing.T) {
 	s.obs.Nodes["a"] = a
 	s.runAgents()
 	want := []string{
-		"begin: PostgreSQL on a cannot be started: no space left on device",
-		"choose b: it has the most WAL of the standbys that can take over",
+		"begin: PostgreSQL on node a cannot be started: no space left on device",
+		"choose b: it has the most WAL of the standbys that can be promoted",
 	}
 	if diff := cmp.Diff(want, s.lines(2)); diff != "" {
 		t.Error(diff)
@@ -308,9 +308,9 @@ func TestAPrimaryThatCannotBePromotedIsReplaced(t *testing.T) {
 	s.stuck = "b"
 	s.obs.Primary = state.PrimaryHealth{SinceContact: time.Minute, ProbesFailed: true, LSN: 0x400}
 	want := []string{
-		"begin: no heartbeat from a for more than 1s, and no other node can reach its PostgreSQL",
-		"choose b: it has the most WAL of the standbys that can take over",
-		"wait: PostgreSQL on b cannot be promoted: no space left on device; the other standbys lack WAL that it has",
+		"begin: no heartbeat from node a for more than 1s, and no other node can reach its PostgreSQL",
+		"choose b: it has the most WAL of the standbys that can be promoted",
+		"wait: PostgreSQL on node b cannot be promoted: no space left on device; the other standbys lack WAL that it has",
 	}
 	if diff := cmp.Diff(want, s.lines(9)); diff != "" {
 		t.Error(diff)
@@ -319,8 +319,8 @@ func TestAPrimaryThatCannotBePromotedIsReplaced(t *testing.T) {
 	c.Report.Server.LSN = 0x400 // it receives that from b
 	s.obs.Nodes["c"] = c
 	want = []string{
-		"begin: PostgreSQL on b cannot be promoted: no space left on device",
-		"choose c: it has the most WAL of the standbys that can take over",
+		"begin: PostgreSQL on node b cannot be promoted: no space left on device",
+		"choose c: it has the most WAL of the standbys that can be promoted",
 	}
 	if diff := cmp.Diff(want, s.lines(2)); diff != "" {
 		t.Error(diff)
@@ -332,10 +332,10 @@ func TestAPrimaryThatCannotBePromotedIsReplaced(t *testing.T) {
 
 // PostgreSQL on the chosen node still answers, as a standby.
 func TestAPrimaryWhoseRamdFailsBeforeThePromotionIsReplaced(t *testing.T) {
-	const lost = "no heartbeat from b since it was chosen, and its PostgreSQL has not been promoted"
+	const lost = "no heartbeat from node b since it was chosen, and its PostgreSQL has not been promoted"
 	for text, want := range map[string][]string{
 		"a b c":        {"wait: " + lost + "; to lose no acknowledged write, a, c must disconnect from the old primary (missing: a)"},
-		"a b c; async": {"begin: " + lost, "choose c: it has the most WAL of the standbys that can take over; synchronous replication was not in force"},
+		"a b c; async": {"begin: " + lost, "choose c: it has the most WAL of the standbys that can be promoted; synchronous replication was not active"},
 	} {
 		s := newCluster(t, text, "a silent; b lsn 0/400; c lsn 0/400")
 		s.obs.Primary = state.PrimaryHealth{SinceContact: time.Minute, ProbesFailed: true, LSN: 0x400}
@@ -359,7 +359,7 @@ func TestAPrimaryWhoseRamdFailsBeforeThePromotionIsReplaced(t *testing.T) {
 
 func TestAPrimaryThatStartsForTooLongIsReplacedIfNoWriteIsLost(t *testing.T) {
 	for spec, want := range map[string]string{
-		"a b c":        "begin: PostgreSQL on a has been starting for more than 5s",
+		"a b c":        "begin: PostgreSQL on node a has been starting for more than 5s",
 		"a b c; async": "",
 	} {
 		s := newCluster(t, spec, "")
@@ -389,7 +389,7 @@ func TestANewTimelineSkipsANumberIfItDoesNotContinueTheLastOne(t *testing.T) {
 		s.obs.Nodes["b"] = b
 		s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginFailover: failover.BeginRequested(s.rec, state.KindFailover, "c", true)})
 		s.runAgents()
-		if line := s.next(); line != "choose c: an operator asked for it" || s.rec.Timeline != rule.want {
+		if line := s.next(); line != "choose c: requested by an operator" || s.rec.Timeline != rule.want {
 			t.Errorf("with another one on timeline %d: %s, timeline %d, want %d", rule.ahead, line, s.rec.Timeline, rule.want)
 		}
 	}

@@ -31,7 +31,7 @@ func firstDecision(t *testing.T, spec, seen string, change func(*state.Report)) 
 }
 
 func TestAPrimaryThatCannotBeObserved(t *testing.T) {
-	const unreadable = "PostgreSQL on a has stopped, and its data directory cannot be read"
+	const unreadable = "PostgreSQL on node a has stopped, and its data directory cannot be read"
 	for _, rule := range []struct {
 		name, spec, seen string
 		unknownFor       time.Duration
@@ -39,10 +39,10 @@ func TestAPrimaryThatCannotBeObserved(t *testing.T) {
 	}{
 		{"is replaced if it has stopped", "a b c", "a stopped, unreadable", 0, "begin: " + unreadable},
 		{"is not restarted in async mode", "a b; async", "a stopped, unreadable", 0, "begin: " + unreadable},
-		{"is not restarted without a successor", "a", "a stopped, unreadable", 0, "wait: " + unreadable + "; no standby can take over"},
+		{"is not restarted without a successor", "a", "a stopped, unreadable", 0, "wait: " + unreadable + "; no standby can be promoted"},
 		{"stays while it answers", "a b c", "a unreadable", 0, ""},
 		{"stays after one failed probe", "a b c", "a unknown, unreadable", time.Second, ""},
-		{"is replaced after a lease", "a b c", "a unknown, unreadable", 5 * time.Second, "begin: the state of PostgreSQL on a has been unknown for 5s"},
+		{"is replaced after a lease", "a b c", "a unknown, unreadable", 5 * time.Second, "begin: the state of PostgreSQL on node a has been unknown for 5s"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			got := firstDecision(t, rule.spec, rule.seen, func(r *state.Report) { r.UnknownFor = rule.unknownFor })
@@ -62,13 +62,13 @@ func TestAPrimaryInCrashRecovery(t *testing.T) {
 		checkpoint pg.LSN
 		want       string
 	}{
-		{"is replaced at once in quorum mode", "a b c", 1, 1, 0, "begin: a process of PostgreSQL on a has crashed"},
+		{"is replaced at once in quorum mode", "a b c", 1, 1, 0, "begin: a PostgreSQL process on node a has crashed"},
 		{"recovers if the standbys have more to replay", "a b c", 1, time.Second, farAhead, ""},
-		{"but only for a lease", "a b c", 1, 5 * time.Second, farAhead, "begin: PostgreSQL on a has been in crash recovery for more than 5s"},
+		{"but only for a lease", "a b c", 1, 5 * time.Second, farAhead, "begin: PostgreSQL on node a has been in crash recovery for more than 5s"},
 		{"recovers in async mode", "a b; async", 2, 30 * time.Second, 0, ""},
-		{"but only for a minute", "a b; async", 1, time.Minute, 0, "begin: PostgreSQL on a has been in crash recovery for more than 1m0s"},
-		{"is replaced in a crash loop", "a b; async", 3, 1, 0, "begin: PostgreSQL on a has crashed 3 times in a row"},
-		{"is not interrupted without a successor", "a", 3, time.Hour, 0, "wait: PostgreSQL on a has crashed 3 times in a row; no standby can take over"},
+		{"but only for a minute", "a b; async", 1, time.Minute, 0, "begin: PostgreSQL on node a has been in crash recovery for more than 1m0s"},
+		{"is replaced in a crash loop", "a b; async", 3, 1, 0, "begin: PostgreSQL on node a has crashed 3 times in a row"},
+		{"is not interrupted without a successor", "a", 3, time.Hour, 0, "wait: PostgreSQL on node a has crashed 3 times in a row; no standby can be promoted"},
 		{"stays once it has recovered", "a b c", 3, 0, 0, ""},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
@@ -86,7 +86,7 @@ func TestAPrimaryInCrashRecovery(t *testing.T) {
 }
 
 func TestAPlannedRestartHasItsOwnTimeout(t *testing.T) {
-	const timedOut = "the planned restart of PostgreSQL on a has exceeded failover.restart_timeout (5m0s)"
+	const timedOut = "the planned restart of PostgreSQL on node a has exceeded failover.restart_timeout (5m0s)"
 	for _, rule := range []struct {
 		name, spec, seen string
 		step             state.StepKind
@@ -101,11 +101,11 @@ func TestAPlannedRestartHasItsOwnTimeout(t *testing.T) {
 		{name: "also in async mode", spec: "a b; async", seen: "a stopped", step: state.StepStart, elapsed: 5 * time.Minute, want: timedOut},
 		{
 			name: "a later unplanned start gets a lease", spec: "a b c", seen: "a stopped", step: state.StepStart, elapsed: 5 * time.Second,
-			unplanned: true, want: "PostgreSQL on a has been starting for more than 5s",
+			unplanned: true, want: "PostgreSQL on node a has been starting for more than 5s",
 		},
 		{
 			name: "a lost host is detected as always", spec: "a b c", seen: "a stopped", step: state.StepStart, elapsed: time.Second,
-			lost: true, want: "no heartbeat from a for more than 1s, and no other node can reach its PostgreSQL",
+			lost: true, want: "no heartbeat from node a for more than 1s, and no other node can reach its PostgreSQL",
 		},
 	} {
 		t.Run(rule.name, func(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 )
 
 func TestAPrimaryWithAFullDiskHandsOver(t *testing.T) {
-	const toB = "leave: node a has only 1.0 GB free of 100 GB on the disk with data, WAL, ramd, and b has room"
+	const toB = "leave: node a has only 1.0 GB free of 100 GB on the disk with data, WAL, ramd, and node b has enough space"
 	for _, rule := range []struct {
 		name, spec, seen string
 		want             []string

@@ -28,7 +28,7 @@ func TestNotSurviving(t *testing.T) {
 	unlogged := []string{"content of unlogged table public.cache in database app (12 MB)", `content of unlogged table public."Locked" in database app`}
 	sessions := []string{
 		"3 temporary objects in database app",
-		"not known for database slow: no answer within 2s",
+		"unknown for database slow: no answer within 2s",
 		"LISTEN of 1 session", "advisory locks of 2 sessions",
 	}
 	cases := []struct {
@@ -39,7 +39,7 @@ func TestNotSurviving(t *testing.T) {
 		{"another primary has nothing that is not replicated", failover.LostWithPrimary(full), append(append(unlogged, sessions...), "logical replication slot debezium, which no standby has")},
 		{"unlogged tables and slots survive a restart", failover.LostByRestart(full), sessions},
 		{"a primary that has nothing of its own loses nothing", failover.LostWithPrimary(pg.PrimaryOnly{}), nil},
-		{"a primary that does not tell may lose something", failover.LostByRestart(pg.PrimaryOnly{Problem: "its ramd is too old for that"}), []string{"not known: its ramd is too old for that"}},
+		{"a primary that does not tell may lose something", failover.LostByRestart(pg.PrimaryOnly{Problem: "its ramd is too old for that"}), []string{"unknown: its ramd is too old for that"}},
 		{"small tables of many are counted", failover.LostWithPrimary(many)[10:], []string{"content of 2 more unlogged tables in database app (2.0 MB)"}},
 	}
 	for _, c := range cases {
@@ -60,7 +60,7 @@ func TestManyDatabasesThatDoNotAnswerTakeOneLine(t *testing.T) {
 	for _, name := range []string{"d1", "d2", "d3", "d4"} {
 		found.Databases = append(found.Databases, pg.PrimaryOnlyObjects{Database: name, Problem: "no answer within 2s"})
 	}
-	if lost := failover.LostByRestart(found); len(lost) != 1 || lost[0].Text != "not known for 4 databases, such as d1: no answer within 2s" {
+	if lost := failover.LostByRestart(found); len(lost) != 1 || lost[0].Text != "unknown for 4 databases, such as d1: no answer within 2s" {
 		t.Errorf("%+v", lost)
 	}
 }

@@ -105,14 +105,14 @@ func TestPreviewPredicts(t *testing.T) {
 			name: "a target that is behind is not chosen", spec: "a b c", seen: "a silent; c lsn 0/9000000", ask: "failover to b",
 			want: []string{
 				"a -> c",
-				"warning: node c would be chosen instead of b: its WAL ends at 0/780, that of c at 0/9000000",
+				"warning: node c would be chosen instead of node b: its WAL ends at 0/780, that of node c at 0/9000000",
 			},
 		},
 		{
 			name: "a target that is behind is chosen if data loss is accepted", spec: "a b c", seen: "a silent; c lsn 0/9000000", ask: "failover to b lossy",
 			want: []string{
 				"a -> b",
-				"loss: at most 144 MB of WAL, which c has and b lacks",
+				"loss: at most 144 MB of WAL, which node c has and node b lacks",
 			},
 		},
 		{
@@ -126,32 +126,32 @@ func TestPreviewPredicts(t *testing.T) {
 			name: "accepting data loss may be unnecessary", spec: "a b c", seen: "a silent", ask: "failover lossy",
 			want: []string{
 				"a -> b",
-				"warning: --accept-data-loss is not needed: as things are now, no data would be lost without it either",
+				"warning: --accept-data-loss is not needed: no data would be lost in the current state",
 			},
 		},
 		{
 			name: "too few standbys: only the primary may have a write", spec: "a b c", seen: "a silent, lsn 0/9000000; b silent", ask: "failover",
-			want: []string{"refused: the failover could not complete now: b, c must disconnect from the old primary (missing: b); start a missing node or a, or accept data loss (ramctrl failover --accept-data-loss); with --accept-data-loss, node c would become the primary, and this may be lost: 144 MB of WAL that a is known to have written, and an unknown amount that it wrote after its last heartbeat"},
+			want: []string{"refused: the failover could not complete now: b, c must disconnect from the old primary (missing: b); start a missing node or node a, or accept data loss (ramctrl failover --accept-data-loss); with --accept-data-loss, node c would become the primary, and this may be lost: 144 MB of WAL that node a is known to have written, and an unknown amount that it wrote after its last heartbeat"},
 		},
 		{
 			name: "too few standbys, with accepted data loss: the old primary may go on, too", spec: "a b c", seen: "a silent, lsn 0/9000000; b silent", ask: "failover lossy",
 			want: []string{
-				"loss: 144 MB of WAL that a is known to have written, and an unknown amount that it wrote after its last heartbeat",
-				"refused: PostgreSQL on a may still run and accept writes, and then there would be two primaries: stop it there, or switch the host off, and then add --old-primary-stopped; what clients write on a until then is lost",
-				"warning: sync_standbys is 1, but no standby would replicate from c: writes will wait until more do",
+				"loss: 144 MB of WAL that node a is known to have written, and an unknown amount that it wrote after its last heartbeat",
+				"refused: PostgreSQL on node a may still run and accept writes, and then there would be two primaries: stop it there, or switch the host off, and then add --old-primary-stopped; writes made on node a until then are lost",
+				"warning: sync_standbys is 1, but no standby would replicate from node c: writes will wait until more do",
 			},
 		},
 		{
 			name: "too few standbys, with accepted data loss and a stopped primary", spec: "a b c", seen: "a silent, lsn 0/9000000; b silent", ask: "failover lossy stopped",
 			want: []string{
 				"a -> c",
-				"loss: 144 MB of WAL that a is known to have written, and an unknown amount that it wrote after its last heartbeat",
-				"warning: sync_standbys is 1, but no standby would replicate from c: writes will wait until more do",
+				"loss: 144 MB of WAL that node a is known to have written, and an unknown amount that it wrote after its last heartbeat",
+				"warning: sync_standbys is 1, but no standby would replicate from node c: writes will wait until more do",
 			},
 		},
 		{
 			name: "no standby is there", spec: "a b c", seen: "a silent; b silent; c silent", ask: "failover lossy",
-			want: []string{"refused: the failover could not complete now: no standby can take over; start one, or a"},
+			want: []string{"refused: the failover could not complete now: no standby can be promoted; start a standby or node a"},
 		},
 		{
 			name: "only the old primary has every write", spec: "a b", seen: "a stopped; b silent", ask: "failover",
@@ -161,54 +161,54 @@ func TestPreviewPredicts(t *testing.T) {
 			name: "writes wait if no standby follows the new primary", spec: "a b", seen: "a silent", ask: "failover",
 			want: []string{
 				"a -> b",
-				"warning: sync_standbys is 1, but no standby would replicate from b: writes will wait until more do",
+				"warning: sync_standbys is 1, but no standby would replicate from node b: writes will wait until more do",
 			},
 		},
 		{
 			name: "writes do not wait if on_standby_loss is degrade", spec: "a b", seen: "a silent", ask: "failover", prepare: degradeAllowed,
 			want: []string{
 				"a -> b",
-				"warning: sync_standbys is 1, but no standby would replicate from b: writes will be acknowledged without them (on_standby_loss is degrade), and may be lost in another failover",
+				"warning: sync_standbys is 1, but no standby would replicate from node b: writes will be acknowledged without them (on_standby_loss is degrade), and may be lost in another failover",
 			},
 		},
 		{
 			name: "without a sync set, only the primary has every write", spec: "a b c", seen: "a silent", ask: "failover", prepare: reconciletest.WithoutSyncQuorum,
-			want: []string{"refused: the failover could not complete now: synchronous replication was not in force, so only a is sure to have every acknowledged write; start a, or accept data loss (ramctrl failover --accept-data-loss); with --accept-data-loss, node b would become the primary, and this may be lost: only what a wrote after its last heartbeat, an unknown amount"},
+			want: []string{"refused: the failover could not complete now: synchronous replication was not active, so only node a is sure to have every acknowledged write; start node a, or accept data loss (ramctrl failover --accept-data-loss); with --accept-data-loss, node b would become the primary, and this may be lost: only the WAL that node a wrote after its last heartbeat, an unknown amount"},
 		},
 		{
 			name: "without a sync set, a switchover is refused", spec: "a b c", ask: "switchover", prepare: reconciletest.WithoutSyncQuorum,
-			want: []string{"refused: node a would become the primary again: synchronous replication was not in force, so only this node is sure to have every acknowledged write; see ramctrl status, and try again when this is resolved"},
+			want: []string{"refused: node a would become the primary again: synchronous replication was not active, so only this node is sure to have every acknowledged write; see ramctrl status, and try again when this is resolved"},
 		},
 		{
 			name: "without a sync set, with accepted data loss", spec: "a b c", seen: "a silent, lsn 0/9000000", ask: "failover lossy", prepare: reconciletest.WithoutSyncQuorum,
 			want: []string{
 				"a -> b",
-				"loss: 144 MB of WAL that a is known to have written, and an unknown amount that it wrote after its last heartbeat",
+				"loss: 144 MB of WAL that node a is known to have written, and an unknown amount that it wrote after its last heartbeat",
 			},
 		},
 		{
 			name: "with on_standby_loss = degrade, writes may be lost", spec: "a b c", seen: "a silent", ask: "failover", prepare: reconciletest.AllowDegraded,
 			want: []string{
 				"a -> b",
-				"loss: only what a wrote after its last heartbeat, an unknown amount",
+				"loss: only the WAL that node a wrote after its last heartbeat, an unknown amount",
 			},
 		},
 		{
 			name: "async mode may lose writes", spec: "a b c; async", seen: "a silent", ask: "failover",
 			want: []string{
 				"a -> b",
-				"loss: only what a wrote after its last heartbeat, an unknown amount",
+				"loss: only the WAL that node a wrote after its last heartbeat, an unknown amount",
 			},
 		},
 		{
 			name: "async mode refuses to lose more than max_lag", spec: "a b c; async", seen: "a silent, lsn 0/9000000", ask: "failover",
-			want: []string{"refused: the failover could not complete now: b, the standby with the most WAL, is 144 MB behind, more than max_lag (16 MB); start a, or accept data loss (ramctrl failover --accept-data-loss); with --accept-data-loss, node b would become the primary, and this may be lost: 144 MB of WAL that a is known to have written, and an unknown amount that it wrote after its last heartbeat"},
+			want: []string{"refused: the failover could not complete now: b, the standby with the most WAL, is 144 MB behind, more than max_lag (16 MB); start node a, or accept data loss (ramctrl failover --accept-data-loss); with --accept-data-loss, node b would become the primary, and this may be lost: 144 MB of WAL that node a is known to have written, and an unknown amount that it wrote after its last heartbeat"},
 		},
 		{
 			name: "a loss of more than max_lag can be accepted", spec: "a b c; async", seen: "a silent, lsn 0/9000000", ask: "failover lossy",
 			want: []string{
 				"a -> b",
-				"loss: 144 MB of WAL that a is known to have written, and an unknown amount that it wrote after its last heartbeat",
+				"loss: 144 MB of WAL that node a is known to have written, and an unknown amount that it wrote after its last heartbeat",
 			},
 		},
 		{
@@ -217,13 +217,13 @@ func TestPreviewPredicts(t *testing.T) {
 		},
 		{
 			name: "an unknown last position means an unknown loss", spec: "a b c; async", ask: "failover", look: unheard,
-			want: []string{"refused: the failover could not complete now: the last WAL position of a is unknown, so the lag cannot be compared with max_lag; start a, or accept data loss (ramctrl failover --accept-data-loss); with --accept-data-loss, node b would become the primary, and this may be lost: an unknown amount, because the last WAL position of a is not known"},
+			want: []string{"refused: the failover could not complete now: the last WAL position of node a is unknown, so the lag cannot be compared with max_lag; start node a, or accept data loss (ramctrl failover --accept-data-loss); with --accept-data-loss, node b would become the primary, and this may be lost: an unknown amount, because the last WAL position of node a is not known"},
 		},
 		{
 			name: "an unknown loss can be accepted", spec: "a b c; async", ask: "failover lossy", look: unheard,
 			want: []string{
 				"a -> b",
-				"loss: an unknown amount, because the last WAL position of a is not known",
+				"loss: an unknown amount, because the last WAL position of node a is not known",
 			},
 		},
 		{
@@ -246,7 +246,7 @@ func TestPreviewPredicts(t *testing.T) {
 			name: "a switchover warns of WAL that is not archived", spec: "a b c", ask: "switchover", look: unarchived,
 			want: []string{
 				"a -> b",
-				"warning: some WAL of a is not archived yet, and the new primary has to archive it: access denied; waiting in pg_wal: 3 files (48 MB), the oldest for 4m0s; the disk fills up until archiving works again",
+				"warning: some WAL of node a is not archived yet, and the new primary has to archive it: access denied; waiting in pg_wal: 3 files (48 MB), the oldest for 4m0s; the disk will keep filling up until archiving succeeds",
 			},
 		},
 		{
@@ -257,15 +257,15 @@ func TestPreviewPredicts(t *testing.T) {
 			name: "data loss can be accepted for a failover in progress", spec: "a b c", seen: "a silent; b silent", ask: "failover lossy stopped", prepare: reconciletest.BeginFailover,
 			want: []string{
 				"a -> c",
-				"loss: only what a wrote after its last heartbeat, an unknown amount",
-				"warning: sync_standbys is 1, but no standby would replicate from c: writes will wait until more do",
+				"loss: only the WAL that node a wrote after its last heartbeat, an unknown amount",
+				"warning: sync_standbys is 1, but no standby would replicate from node c: writes will wait until more do",
 			},
 		},
 		{
 			name: "a switchover warns of a gap in the archive of another program", spec: "a b c; archive_mode=on; archive_command=false", ask: "switchover", look: unarchived,
 			want: []string{
 				"a -> b",
-				"warning: archive_command on a has yet to archive 3 WAL files, the oldest for 4m0s. The new primary will not, so the archive gets a gap if that still fails: correct it first",
+				"warning: archive_command on node a has yet to archive 3 WAL files, the oldest for 4m0s. The new primary will not archive them, so the archive will have a gap if the command keeps failing: fix it first",
 			},
 		},
 		{
@@ -274,7 +274,7 @@ func TestPreviewPredicts(t *testing.T) {
 		},
 		{
 			name: "unless an operator asks for it", spec: "a b c", ask: "switchover to b", look: expiredCertificate,
-			want: []string{"a -> b", "warning: other nodes do not accept the certificate of b, so they cannot replicate from it: replace it first (ramctrl status)"},
+			want: []string{"a -> b", "warning: other nodes do not accept the certificate of node b, so they cannot replicate from it: replace it first (ramctrl status)"},
 		},
 		{
 			name: "nobody looks at certificates in a cluster without TLS", spec: "a b c", ask: "switchover", look: expiredCertificate, prepare: withoutTLS,

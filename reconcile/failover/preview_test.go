@@ -78,11 +78,11 @@ func TestPreviewRefuses(t *testing.T) {
 		},
 		{
 			name: "the primary itself is refused", spec: "a b c", ask: "switchover to a",
-			want: []string{"refused: node a is the primary already"},
+			want: []string{"refused: node a is already the primary"},
 		},
 		{
 			name: "a silent node is refused", spec: "a b c", seen: "b silent", ask: "switchover to b",
-			want: []string{"refused: node b cannot become the primary: its ramd does not answer; see ramctrl status"},
+			want: []string{"refused: node b cannot become the primary: its ramd does not respond; see ramctrl status"},
 		},
 		{
 			name: "a stopped node is refused", spec: "a b c", seen: "b stopped", ask: "switchover to b",
@@ -110,11 +110,11 @@ func TestPreviewRefuses(t *testing.T) {
 		},
 		{
 			name: "a switchover needs the primary", spec: "a b c", seen: "a silent", ask: "switchover",
-			want: []string{"refused: the primary a does not answer, but a switchover needs it: use ramctrl failover instead"},
+			want: []string{"refused: the primary a does not respond, but a switchover needs it: use ramctrl failover instead"},
 		},
 		{
 			name: "a switchover loses nothing", spec: "a b", ask: "switchover lossy",
-			want: []string{"refused: a switchover loses no data: leave out --accept-data-loss"},
+			want: []string{"refused: a switchover loses no data: omit --accept-data-loss"},
 		},
 		{
 			name: "nothing is decided while paused", spec: "a b", ask: "failover", prepare: reconciletest.PauseRecord,
@@ -126,11 +126,11 @@ func TestPreviewRefuses(t *testing.T) {
 		},
 		{
 			name: "a switchover cannot begin during a failover", spec: "a b c", seen: "a silent", ask: "switchover", prepare: reconciletest.BeginFailover,
-			want: []string{"refused: a failover is already in progress (term 2): wait until it is complete (ramctrl status), or help it with ramctrl failover"},
+			want: []string{"refused: a failover is already in progress (term 2): wait until it is complete (ramctrl status), or intervene with ramctrl failover"},
 		},
 		{
 			name: "the old primary cannot be the target", spec: "a b c", seen: "a silent", ask: "failover to a", prepare: reconciletest.BeginFailover,
-			want: []string{"refused: node a was the primary until now, and is restarted automatically if no standby can take over: name another node"},
+			want: []string{"refused: node a was the primary until now, and is restarted automatically if no standby can be promoted: name another node"},
 		},
 	})
 }
@@ -156,7 +156,7 @@ func TestThePreviewExplainsEveryNode(t *testing.T) {
 	for _, n := range p.Nodes {
 		lines = append(lines, n.Node+": "+n.Note)
 	}
-	want := "b: it has the most WAL of the standbys that can take over; c: its priority is 0, so it is never promoted"
+	want := "b: it has the most WAL of the standbys that can be promoted; c: its priority is 0, so it is never promoted"
 	if diff := cmp.Diff(want, strings.Join(lines, "; ")); diff != "" {
 		t.Error(diff)
 	}

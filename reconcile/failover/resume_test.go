@@ -24,7 +24,7 @@ func TestResumeAfterAManualPromotion(t *testing.T) {
 		{name: "continues with the primary", seen: "a stopped", keep: "a", promoted: true, primary: "a"},
 		{name: "never starts the primary that was not chosen", seen: "a stopped", keep: "b", promoted: true},
 		{name: "rejects another node", keep: "c", promoted: true, refusal: "node c is not the primary"},
-		{name: "rejects a failover that cannot succeed", seen: "b silent", keep: "b", promoted: true, refusal: "does not answer"},
+		{name: "rejects a failover that cannot succeed", seen: "b silent", keep: "b", promoted: true, refusal: "does not respond"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			w := reconciletest.SettledWorld(t, "a b c")

@@ -43,7 +43,7 @@ func TestANewPrimaryWaitsForNoStandbyThatMayHaveDiverged(t *testing.T) {
 // Of four nodes, commits wait for two. Two promises are enough to choose a primary, but its commits need the third standby.
 func TestAFailoverWaitsAMomentForTheLastPromise(t *testing.T) {
 	s := newCluster(t, "a b c d; k=2", "b lsn 0/9000", "a")
-	if got := s.next(); got != "begin: PostgreSQL on a has stopped" {
+	if got := s.next(); got != "begin: PostgreSQL on node a has stopped" {
 		t.Fatal(got)
 	}
 	d := s.obs.Nodes["d"]
@@ -63,7 +63,7 @@ func TestAFailoverWaitsAMomentForTheLastPromise(t *testing.T) {
 func TestAFailoverDoesNotCountOnAStandbyThatWillNotStream(t *testing.T) {
 	s := newCluster(t, "a b c d e; k=2", "b lsn 0/9000", "a")
 	s.rec.StoppedReplication = map[string]state.Pause{"c": {}}
-	if got := s.next(); got != "begin: PostgreSQL on a has stopped" {
+	if got := s.next(); got != "begin: PostgreSQL on node a has stopped" {
 		t.Fatal(got)
 	}
 	e := s.obs.Nodes["e"]
@@ -78,7 +78,7 @@ func TestAFailoverDoesNotCountOnAStandbyThatWillNotStream(t *testing.T) {
 // Of five nodes, three promises are enough to choose a primary, and two standbys to confirm its commits.
 func TestAFailoverWaitsForNoPromiseThatCommitsDoNotNeed(t *testing.T) {
 	s := newCluster(t, "a b c d e; k=2", "b lsn 0/9000", "a")
-	if got := s.next(); got != "begin: PostgreSQL on a has stopped" {
+	if got := s.next(); got != "begin: PostgreSQL on node a has stopped" {
 		t.Fatal(got)
 	}
 	e := s.obs.Nodes["e"]

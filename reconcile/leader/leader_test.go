@@ -251,7 +251,7 @@ func TestThereAreEventsWhenANodeStopsAndResumesReporting(t *testing.T) {
 				messages = append(messages, e.Message)
 			}
 		}
-		if !slices.Equal(messages, []string{"node b does not answer", "node b answers again"}) {
+		if !slices.Equal(messages, []string{"node b does not respond", "node b responds again"}) {
 			t.Errorf("events: %q", messages)
 		}
 	})
@@ -266,7 +266,7 @@ func TestANewLeaderReportsWhatHappenedWhileThereWasNone(t *testing.T) {
 		}
 		synctest.Wait()
 		for _, e := range c.store.Record().Events {
-			if e.Kind == state.EventNode && e.Node == "b" && e.Message == "node b does not answer" {
+			if e.Kind == state.EventNode && e.Node == "b" && e.Message == "node b does not respond" {
 				return
 			}
 		}

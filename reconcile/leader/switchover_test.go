@@ -48,7 +48,7 @@ func TestAScheduledSwitchoverThatIsNotPossibleIsCancelled(t *testing.T) {
 		}
 		events := 0
 		for _, e := range rec.Events {
-			if e.Kind == state.EventScheduled && strings.Contains(e.Message, "is dropped") && strings.Contains(e.Reason, "its ramd does not answer") {
+			if e.Kind == state.EventScheduled && strings.Contains(e.Message, "is dropped") && strings.Contains(e.Reason, "its ramd does not respond") {
 				events++
 			}
 		}

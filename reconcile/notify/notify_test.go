@@ -179,7 +179,7 @@ func TestNodesWithoutALeaderSayTheSame(t *testing.T) {
 	var labels []any
 	for _, node := range []string{"a", "b"} {
 		m, ok := notify.Leaderless(rec, spec.NewNotify("oncall"), node, noon)
-		if !ok || m.From != node || !strings.HasPrefix(m.Text, "orders: error: node "+node+" has known no Raft leader for 10s") {
+		if !ok || m.From != node || !strings.HasPrefix(m.Text, "orders: error: node "+node+" has had no Raft leader for 10s") {
 			t.Errorf("told: %+v", m)
 		}
 		text, err := m.Body(spec.NotifyAlertmanager)
@@ -212,7 +212,7 @@ func TestAnAlertEndsWhenThereIsALeaderAgain(t *testing.T) {
 		t.Errorf("the end is %+v", end)
 	}
 	want := `[{"labels":{"alertname":"RamdEvent","cluster":"orders","event":"` + begin.ID + `","kind":"leader","severity":"critical"},` +
-		`"annotations":{"summary":"node a knows a Raft leader again"},"endsAt":"2026-12-20T13:00:00Z"}]`
+		`"annotations":{"summary":"node a has a Raft leader again"},"endsAt":"2026-12-20T13:00:00Z"}]`
 	if text, err := end.Body(alerts.Format); err != nil || string(text) != want {
 		t.Errorf("%s, %v\nwant %s", text, err, want)
 	}

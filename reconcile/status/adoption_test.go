@@ -12,7 +12,7 @@ import (
 func TestStatusBeforeATakeOverSaysThatItIsYetToCome(t *testing.T) {
 	s := statusOf(t, "a b", "", func(rec *state.Record) { rec.Assignments = nil })
 	for _, n := range s.Nodes {
-		if want := "it runs without ram, until ramctrl apply takes it over"; n.Reason != want {
+		if want := "it is not managed by ram until ramctrl apply adopts it"; n.Reason != want {
 			t.Errorf("node %s: %q", n.Name, n.Reason)
 		}
 	}

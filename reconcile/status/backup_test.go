@@ -14,7 +14,7 @@ import (
 )
 
 func TestStatusSaysThatTheNewestBackupCannotBeRestored(t *testing.T) {
-	const advice = ". If the key was changed, put the old one back behind the new one in the key file, or take a new backup with ramctrl backup create"
+	const advice = ". If the key was changed, add the old key after the new one in the key file, or take a new backup with ramctrl backup create"
 	for _, rule := range []struct {
 		name  string
 		nodes map[string]string // what they report

@@ -23,7 +23,7 @@ func TestStatusNamesEachSlowLoadBalancerOnce(t *testing.T) {
 		obs.Nodes[node] = v
 	}
 	got := strings.Join(status.Of(w.Record, obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true}).Warnings, "\n")
-	if strings.Count(got, "load balancer") != 1 || !strings.Contains(got, "10.0.0.5 asks only every 3s") {
+	if strings.Count(got, "load balancer") != 1 || !strings.Contains(got, "10.0.0.5 checks only every 3s") {
 		t.Errorf("the warnings are:\n%s", got)
 	}
 }

@@ -27,7 +27,7 @@ func TestStatusNamesCertificatesThatEnd(t *testing.T) {
 		t.Errorf("one that ends soon: %q, %q", got, s.Problems())
 	}
 	s = show(now)
-	if got := strings.Join(s.Problems(), "; "); got != "node b: the certificate /etc/ram/b.crt has expired on 2026-01-31 12:00:00" || !s.Nodes[1].Healthy {
+	if got := strings.Join(s.Problems(), "; "); got != "node b: the certificate /etc/ram/b.crt expired on 2026-01-31 12:00:00" || !s.Nodes[1].Healthy {
 		t.Errorf("one that has expired: %q", got)
 	}
 }

@@ -38,7 +38,7 @@ func TestStatusSaysWhatFillsADisk(t *testing.T) {
 			"the copies that were kept",
 			state.FileSystem{Holds: data.Holds, Size: data.Size, Free: data.Free, Copies: []string{"/data.ram-removed-1"}},
 			func(*state.Report) {},
-			"node a: 10 GB free of 100 GB on the disk with data: former copies of the data directory are kept: /data.ram-removed-1",
+			"node a: 10 GB free of 100 GB on the disk with data: old data directories are kept: /data.ram-removed-1",
 		},
 	} {
 		t.Run(rule.name, func(t *testing.T) {

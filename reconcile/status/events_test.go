@@ -34,37 +34,37 @@ func TestEveryObservationIsReportedOnce(t *testing.T) {
 	rec := w.Record
 	for _, look := range []struct{ seen, want string }{
 		{"a stopped; b stopped", ""},
-		{"", "PostgreSQL on a is running; PostgreSQL on b is running; node a accepts writes (it is the primary of term 1, on timeline 1)"},
+		{"", "PostgreSQL on node a is running; PostgreSQL on node b is running; node a accepts writes (it is the primary of term 1, on timeline 1)"},
 		{"", ""},
-		{"b stopping", "PostgreSQL on b is stopping"},
+		{"b stopping", "PostgreSQL on node b is stopping"},
 		{"b stopped", ""},
-		{"", "PostgreSQL on b is running"},
-		{"b silent 5s", "node b does not answer (the Raft leader has had no report of its ramd for 5s: check the host and ramd)"},
+		{"", "PostgreSQL on node b is running"},
+		{"b silent 5s", "node b does not respond (the Raft leader has had no report from its ramd for 5s: check the host and ramd)"},
 		{"b silent 9s", ""},
 		{"b unheard", ""},
-		{"b stopped", "node b answers again; PostgreSQL on b is stopped"},
-		{"", "PostgreSQL on b is running"},
-		{"b crashes 1", "node b had a crash of a PostgreSQL process (PostgreSQL ended all sessions and began crash recovery (crash 1 in a row); its log has the cause)"},
+		{"b stopped", "node b responds again; PostgreSQL on node b is stopped"},
+		{"", "PostgreSQL on node b is running"},
+		{"b crashes 1", "node b had a crash of a PostgreSQL process (PostgreSQL terminated all sessions and began crash recovery (crash 1 in a row); its log has the cause)"},
 		{"b crashes 1", ""},
-		{"b crashes 2", "node b had a crash of a PostgreSQL process (PostgreSQL ended all sessions and began crash recovery (crash 2 in a row); its log has the cause)"},
+		{"b crashes 2", "node b had a crash of a PostgreSQL process (PostgreSQL terminated all sessions and began crash recovery (crash 2 in a row); its log has the cause)"},
 		{"", "node b has had no further crash"},
 		{"a problem disk full", "node a is stuck (disk full)"},
 		{"a problem disk full", ""},
 		{"a problem no permission", "node a is stuck (no permission)"},
 		{"a unsettled", ""},
-		{"", "node a is not stuck any more"},
+		{"", "node a is no longer stuck"},
 		{"a problem disk full", "node a is stuck (disk full)"},
-		{"", "node a is not stuck any more"},
-		{"a drift work_mem", "node a was changed by hand (work_mem (ALTER SYSTEM))"},
-		{"", "the changes by hand on node a are corrected"},
+		{"", "node a is no longer stuck"},
+		{"a drift work_mem", "node a was changed manually (work_mem (ALTER SYSTEM))"},
+		{"", "the manual changes on node a were reverted"},
 		{"b free 50GB", ""},
-		{"b free 14GB", "a disk of node b fills up (14 GB free of 100 GB on the disk with data, WAL, ramd)"},
+		{"b free 14GB", "a disk of node b is filling up (14 GB free of 100 GB on the disk with data, WAL, ramd)"},
 		{"b free 16GB", ""},
 		{"b free 13GB", ""},
 		{"b free 1GB", "a disk of node b is full (1.0 GB free of 100 GB on the disk with data, WAL, ramd)"},
 		{"b free 3GB", ""},
 		{"b free 1GB", ""},
-		{"b free 40GB", "the disks of node b have room again"},
+		{"b free 40GB", "the disks of node b have enough free space again"},
 	} {
 		events := status.EventsOf(rec, reconciletest.Observe(t, w, look.seen))
 		if diff := cmp.Diff(look.want, eventLines(events)); diff != "" {
@@ -76,7 +76,7 @@ func TestEveryObservationIsReportedOnce(t *testing.T) {
 
 // Here, too, any look may be that of a new leader.
 func TestWritesThatWaitAreReportedOnce(t *testing.T) {
-	const waiting = "WRITES WAIT: commits need 1 of b, and 0 of them replicate (clients hang until enough of them do: start the others)"
+	const waiting = "WRITES WAIT: commits need 1 of b, and 0 of them replicate (commits block until enough standbys replicate: start the others)"
 	w := reconciletest.SettledWorld(t, "a b w(witness)")
 	rec := w.Record
 	byDefault := spec.NewNotify("x")
@@ -125,7 +125,7 @@ func TestForgottenEventsAreNotRepeated(t *testing.T) {
 	if events := status.EventsOf(&rec, reconciletest.Observe(t, w, "")); len(events) > 0 {
 		t.Errorf("all is as before: %s", eventLines(events))
 	}
-	if got := eventLines(status.EventsOf(&rec, reconciletest.Observe(t, w, "b stopped"))); got != "PostgreSQL on b is stopped" {
+	if got := eventLines(status.EventsOf(&rec, reconciletest.Observe(t, w, "b stopped"))); got != "PostgreSQL on node b is stopped" {
 		t.Errorf("%q", got)
 	}
 }
@@ -143,9 +143,9 @@ func TestWhatANodeHasForItselfIsReportedOnce(t *testing.T) {
 		want    string
 	}{
 		{nil, nil, ""},
-		{written, nil, "node b was promoted by hand (the primary lacks what was written to it since: " + since + ")"},
+		{written, nil, "node b was promoted manually (the primary lacks the writes made on it since: " + since + ")"},
 		{written, nil, ""},
-		{nil, kept, "node b has no writes of its own any more; node b has put aside /data.ram-wal-1 (node a lacks them: " + since + ")"},
+		{nil, kept, "node b no longer has diverged writes; node b has moved aside /data.ram-wal-1 (node a lacks them: " + since + ")"},
 		{nil, kept, ""},
 		{nil, nil, ""},
 	} {

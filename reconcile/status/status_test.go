@@ -48,7 +48,7 @@ func TestStatusSays(t *testing.T) {
 		{"that all is well", "a b c w(witness)", "", true, "a primary running; b standby running quorum; c standby running quorum; w witness absent"},
 		{"that nothing is synchronous", "a b; async", "", true, "a primary running; b standby running async"},
 		{"that a standby of priority 0 is not in the set", "a b c(priority=0)", "", true, "a primary running; b standby running quorum; c standby running async"},
-		{"that a node is silent", "a b", "b silent", false, "a primary running; b unknown unreachable unhealthy: its ramd does not answer"},
+		{"that a node is silent", "a b", "b silent", false, "a primary running; b unknown unreachable unhealthy: its ramd does not respond"},
 		{"that a node has not reported", "a b", "b unheard", false, "a primary running; b unknown unreachable unhealthy: its ramd has not reported yet"},
 		{"that a server is stopped", "a b", "b stopped", false, "a primary running; b unknown stopped unhealthy"},
 		{"that a server starts", "a b", "b starting", false, "a primary running; b unknown starting unhealthy"},
@@ -57,7 +57,7 @@ func TestStatusSays(t *testing.T) {
 		{"that a stopped server has unreadable data", "a b", "b stopped, unreadable", false, "a primary running; b unknown stopped unhealthy: pg_control is damaged"},
 		{"that a running server has unreadable data", "a b", "a unreadable", false, "a primary running unhealthy: pg_control is damaged; b standby running quorum"},
 		{"that there is no data", "a b", "b absent", false, "a primary running; b unknown absent unhealthy"},
-		{"that a standby does not stream", "a b", "b idle", false, "a primary running; b standby running quorum unhealthy: it does not replicate from a"},
+		{"that a standby does not stream", "a b", "b idle", false, "a primary running; b standby running quorum unhealthy: it does not replicate from node a"},
 		{"why a node cannot continue", "a b", "b problem disk full", false, "a primary running; b standby running quorum: disk full"},
 		{"that the primary's disk is full", "a b", "a free 1GB", false, "a primary running unhealthy: only 1.0 GB free of 100 GB on the disk with data, WAL, ramd; b standby running quorum"},
 		{"that a disk which only fills up keeps nothing from working", "a b", "a free 3GB", true, "a primary running; b standby running quorum"},
@@ -203,7 +203,7 @@ func TestStatusWarns(t *testing.T) {
 		prepare          func(*state.Record)
 		want             string
 	}{
-		{"of writes that wait because of an operator", "a b c", "b silent; c idle; a without-sender b", stopped, "WRITES WAIT: commits need 1 of b, c, and 0 of them replicate: start the others, or see their notes above. An operator has stopped the replication to c, until ramctrl replication start c"},
+		{"of writes that wait because of an operator", "a b c", "b silent; c idle; a without-sender b", stopped, "WRITES WAIT: commits need 1 of b, c, and 0 of them replicate: start the others, or see their notes above. An operator has stopped replication to c, until ramctrl replication start c"},
 		{"of synchronous replication that is off", "a b c", "", reconciletest.AllowDegraded, "SYNCHRONOUS REPLICATION IS OFF: commits wait for no standby (on_standby_loss is degrade)"},
 		{"of synchronous replication that is not on yet", "a b c", "", reconciletest.WithoutSyncQuorum, "SYNCHRONOUS REPLICATION IS NOT ON YET"},
 		{"of too few synchronous standbys", "a b c", "", two, "SYNCHRONOUS REPLICATION IS REDUCED: commits wait for 1 standby, but sync_standbys is 2"},
@@ -320,7 +320,7 @@ func TestAnUnhealthyNodeIsNeverOnlyRunning(t *testing.T) {
 		want    string
 	}{
 		{"a silent", failoverFromA, "it has disconnected from the old primary, and waits for the new one"},
-		{"b idle", func(*state.Record) {}, "it does not replicate from a"},
+		{"b idle", func(*state.Record) {}, "it does not replicate from node a"},
 	} {
 		s := statusOf(t, "a b c", rule.seen, rule.prepare)
 		if b := s.Nodes[1]; b.Healthy || b.Reason != rule.want {
@@ -337,7 +337,7 @@ func TestAFormerPrimaryWasOneWhenItLastReported(t *testing.T) {
 	a.SinceReport = 2 * time.Second
 	obs.Nodes["a"], w.Record.Assignments["a"] = a, w.Record.Assignments["b"] // a standby
 	s := status.Of(w.Record, obs, reconcile.Diff(w.Record.Spec, w.Record, obs), status.RaftStatus{HasQuorum: true})
-	if want := "it was the primary when it last reported, 2s ago, and is to be a standby"; s.Nodes[0].Reason != want {
+	if want := "it was the primary when it last reported, 2s ago, and is now assigned to be a standby"; s.Nodes[0].Reason != want {
 		t.Errorf("got %q", s.Nodes[0].Reason)
 	}
 }
@@ -354,7 +354,7 @@ func TestAnOldReportDoesNotShowThatANodeIsHealthy(t *testing.T) {
 			b.SinceReport = 3500 * time.Millisecond
 			obs.Nodes["b"] = b
 		}},
-		{"a standby that the primary has lost", "a sends it no WAL", func(obs *state.Observed) {
+		{"a standby that the primary has lost", "primary a sends it no WAL", func(obs *state.Observed) {
 			a, b := obs.Nodes["a"], obs.Nodes["b"]
 			a.Report.Server.Senders, b.SinceReport = nil, a.SinceReport+time.Second
 			obs.Nodes["a"], obs.Nodes["b"] = a, b

@@ -137,7 +137,7 @@ func (c *Cluster) giveUp(fork string) {
 	c.until("node "+fork+" says what there is to choose", func() bool {
 		s, _ := c.Status()
 		return slices.ContainsFunc(s.Nodes, func(n status.NodeStatus) bool {
-			return n.Name == fork && n.State == status.NodeStopped && strings.Contains(n.Reason, "it was promoted by hand")
+			return n.Name == fork && n.State == status.NodeStopped && strings.Contains(n.Reason, "it was promoted manually")
 		})
 	})
 	c.CtlOK("reinit", fork, "--auto-approve")

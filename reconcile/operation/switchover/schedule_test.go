@@ -91,7 +91,7 @@ func TestWhatCannotBeScheduled(t *testing.T) {
 		{"the past", w.Record, "b", nine, "is past: name a time in the future"},
 		{"the far future", w.Record, "b", nine.Add(7*24*time.Hour + time.Second), "more than 7 days ahead"},
 		{"a node that does not exist", w.Record, "x", ten, "there is no node"},
-		{"the primary itself", w.Record, "a", ten, "is the primary already"},
+		{"the primary itself", w.Record, "a", ten, "is already the primary"},
 		{"a node of priority 0", w.Record, "c", ten, "priority of node c is 0"},
 		{"a witness", w.Record, "w", ten, "is a witness"},
 		{"anything while there is no primary", &lost, "b", ten, "has no primary now"},
@@ -119,12 +119,12 @@ func TestAScheduledSwitchoverBeginsOrIsDropped(t *testing.T) {
 			name: "it is dropped if a leader is elected long after", late: switchover.Grace + 1,
 			dropped: "the cluster had no leader at that time, nor in the 5m0s after it",
 		},
-		{name: "its target does not answer", to: "b", seen: "b silent", dropped: "node b cannot become the primary: its ramd does not answer"},
-		{name: "a primary that does not answer", seen: "a silent", dropped: "the primary a does not answer, but a switchover needs it"},
+		{name: "its target does not respond", to: "b", seen: "b silent", dropped: "node b cannot become the primary: its ramd does not respond"},
+		{name: "a primary that does not respond", seen: "a silent", dropped: "the primary a does not respond, but a switchover needs it"},
 		{name: "the cluster is paused", prepare: reconciletest.PauseRecord, dropped: "the cluster is paused by ann"},
 		{name: "a failover is in progress", prepare: reconciletest.BeginFailover, dropped: "a failover is already in progress"},
 		{name: "another node is the primary", prepare: primaryIsB, dropped: "the primary has changed from a to b since"},
-		{name: "the target is the primary already", to: "b", seen: "a stopped", prepare: primaryIsB, dropped: "node b is the primary already"},
+		{name: "the target is already the primary", to: "b", seen: "a stopped", prepare: primaryIsB, dropped: "node b is already the primary"},
 		{name: "it begins from another primary", to: "c", seen: "a stopped", prepare: primaryIsB},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
@@ -177,7 +177,7 @@ func TestThePreviewOfAScheduledSwitchoverWarnsOfPresentProblems(t *testing.T) {
 	}
 	rec, obs := scheduled(t, "b")
 	p = switchover.PreviewScheduled(rec, obs, "c", ten, nine)
-	if p.Refused() || p.To != "c" || !p.At.Equal(ten) || len(p.Warnings) != 1 || p.Warnings[0] != "the switchover to b scheduled for 2026-01-31T10:00:00Z is replaced" {
+	if p.Refused() || p.To != "c" || !p.At.Equal(ten) || len(p.Warnings) != 1 || p.Warnings[0] != "the switchover to node b scheduled for 2026-01-31T10:00:00Z is replaced" {
 		t.Errorf("%+v", p)
 	}
 }
@@ -208,11 +208,11 @@ func TestAScheduledSwitchoverIsReplacedOrCancelled(t *testing.T) {
 	begin, _ := decide(t, rec, obs, ten)
 	later := schedule(t, rec, "c", ten.Add(time.Hour))
 	if switchover.Scheduled(later).To != "c" ||
-		!strings.Contains(lastEvent(later), "replaces the switchover to b scheduled for 2026-01-31T10:00:00Z") {
+		!strings.Contains(lastEvent(later), "replaces the switchover to node b scheduled for 2026-01-31T10:00:00Z") {
 		t.Errorf("%+v: %s", later.Operations, lastEvent(later))
 	}
 	none := cancel(t, later)
-	want := "planned info: the switchover to c scheduled for 2026-01-31T11:00:00Z is cancelled; by bob"
+	want := "planned info: the switchover to node c scheduled for 2026-01-31T11:00:00Z is cancelled; by bob"
 	if switchover.Scheduled(none) != nil || lastEvent(none) != want {
 		t.Errorf("%+v: %s", none.Operations, lastEvent(none))
 	}
@@ -231,7 +231,7 @@ func TestAScheduledSwitchoverBeginsOnce(t *testing.T) {
 	if switchover.Scheduled(begun) != nil || f.Kind != state.KindSwitchover || f.Target != "c" || !f.StoppingOldPrimary || f.By != "ann" {
 		t.Errorf("operations %+v, failover %+v", begun.Operations, f)
 	}
-	want := "failover info: switchover in progress (term 2): node a shuts down, then a standby takes over; " +
+	want := "failover info: switchover in progress (term 2): node a shuts down, then a standby is promoted; " +
 		"it was scheduled for 2026-01-31T10:00:00Z"
 	if got := lastEvent(begun); got != want {
 		t.Errorf("%s, want %s", got, want)

@@ -193,7 +193,7 @@ func TestHealth(t *testing.T) {
 		"a run under way is not":       {busy, 1, "  ! run 7 is in progress\n"},
 		"a refused spec file is not":   {refused, 1, "  ! node b: spec file /etc/ram/cluster.hcl is not valid\n"},
 		"nor is an archive that fails": {unarchived, 1, "  ! WAL is not archived: the key file does not exist\n"},
-		"a failover blames no standby": {failover, 1, "not healthy:\n  ! there is no primary: a failover from a is in progress\n  ! node a: its ramd does not answer\n"},
+		"a failover blames no standby": {failover, 1, "not healthy:\n  ! there is no primary: a failover from node a is in progress\n  ! node a: its ramd does not answer\n"},
 		"something left to do is not":  {different, 1, "  ! the cluster does not match its spec: see ramctrl plan\n"},
 	}
 	for name, c := range cases {

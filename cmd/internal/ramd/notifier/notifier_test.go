@@ -239,8 +239,8 @@ func voter(t *testing.T, s *store, i *inbox) (setLeader func(known bool), end fu
 }
 
 const (
-	leaderLost  = "chat node a has known no Raft leader for 10s: there is no quorum, or this node is cut off"
-	leaderFound = "chat node a knows a Raft leader again"
+	leaderLost  = "chat node a has had no Raft leader for 10s: there is no quorum, or this node is cut off"
+	leaderFound = "chat node a has a Raft leader again"
 )
 
 func TestANodeWithoutALeaderSaysSoOnceAndWhenItIsOver(t *testing.T) {
