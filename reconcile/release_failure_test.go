@@ -110,7 +110,7 @@ func TestOperatorsAreToldWhomToPromoteDuringRelease(t *testing.T) {
 		c.change("c", func(v *state.NodeView) { v.Report.Server.LSN += test.moreOnC })
 		preview := failover.PreviewOf(c.rec, c.obs, state.KindFailover, "", failover.Consent{})
 		for _, text := range []string{failover.Decide(c.rec, c.obs).WaitingFor, strings.Join(preview.Refusals.Messages(), " ")} {
-			pause, promote := strings.Index(text, "ramctrl pause"), strings.Index(text, "pg_ctl promote on "+test.promote)
+			pause, promote := strings.Index(text, "ramctrl pause"), strings.Index(text, "pg_ctl promote on node "+test.promote)
 			if pause < 0 || promote < pause || strings.Contains(text, "ramctrl failover") || strings.Contains(text, "leave the cluster paused") != test.staysPaused {
 				t.Errorf("%q", text)
 			}

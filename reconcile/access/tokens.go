@@ -79,9 +79,11 @@ func (ts Tokens) Holder(secret string, now time.Time) (Holder, error) {
 		case t.Revoked():
 			return none, fmt.Errorf("token %s was revoked at %s", t.Name, stamp(t.RevokedAt))
 		case previous && !now.Before(t.PreviousUntil):
-			return none, fmt.Errorf("token %s was replaced at %s, and the old one is no longer valid: use the new one", t.Name, stamp(t.IssuedAt))
+			return none, fmt.Errorf("token %s was replaced at %s, and the old one is no longer valid: use the new one",
+				t.Name, stamp(t.IssuedAt))
 		case current && t.Expired(now):
-			return none, fmt.Errorf("token %s expired at %s: an admin can renew it with ramctrl token rotate %[1]s", t.Name, stamp(t.Expires))
+			return none, fmt.Errorf("token %s expired at %s: an admin can renew it with ramctrl token rotate %[1]s",
+				t.Name, stamp(t.Expires))
 		}
 		return Holder{Token: t.Name, Role: t.Role}, nil
 	}
@@ -182,7 +184,8 @@ func (ts Tokens) created(c Create, at time.Time, by string) (Tokens, error) {
 	}
 	switch {
 	case !validName(c.Name):
-		return ts, fmt.Errorf("%w: the name %q is not allowed: use up to %d letters, digits and . - _ @, beginning with a letter or digit", ErrInvalid, c.Name, maxName)
+		return ts, fmt.Errorf("%w: the name %q is not allowed: use up to %d letters, digits and . - _ @, beginning "+
+			"with a letter or digit", ErrInvalid, c.Name, maxName)
 	case !slices.Contains(Roles(), c.Role):
 		return ts, fmt.Errorf("%w: there is no role %q: use viewer, operator or admin", ErrInvalid, c.Role)
 	case c.ValidFor < 0 || c.Secret.Hash == "":

@@ -21,7 +21,8 @@ func (c *chooser) chooseByLease() {
 	case mayCommit != "" && !c.in.AcceptLoss && c.expectsPromises():
 		c.wait("%s", mayCommit)
 	case mayCommit != "" && !c.in.AcceptLoss:
-		c.wait("%s; PostgreSQL on node %s may run without a lease; start a missing node or node %[2]s, or accept data loss (ramctrl failover --accept-data-loss)", mayCommit, old.Node)
+		c.wait("%s; PostgreSQL on node %s may run without a lease; start a missing node or node %[2]s, or accept "+
+			"data loss (ramctrl failover --accept-data-loss)", mayCommit, old.Node)
 	case strict && c.awaitsSuccessor():
 		c.wait("the reachable standbys must disconnect from node %s first", old.Node)
 	case strict && len(c.promised) > 0 && c.in.HasShutdownCheckpoint(c.promised[0]):
@@ -31,16 +32,19 @@ func (c *chooser) chooseByLease() {
 	case strict && c.canRestartOldPrimary():
 		c.choose(old.Node, "synchronous replication was not active, so only this node is sure to have every acknowledged write")
 	case strict:
-		c.wait("synchronous replication was not active, so only node %[1]s is sure to have every acknowledged write; start node %[1]s, or accept data loss (ramctrl failover --accept-data-loss)", old.Node)
+		c.wait("synchronous replication was not active, so only node %[1]s is sure to have every acknowledged write; "+
+			"start node %[1]s, or accept data loss (ramctrl failover --accept-data-loss)", old.Node)
 	case c.expectsPromises():
 		c.wait("the reachable standbys must disconnect from node %s first", old.Node)
 	case len(c.promised) == 0 || !c.promised[0].CanBeChosen():
 		c.restartOldOrPromoteFormer("no standby can be promoted")
 	case c.in.Kind == state.KindSwitchover && c.canRestartOldPrimary() && c.mayLackLastWAL(c.promised[0]):
-		c.choose(old.Node, fmt.Sprintf("a switchover must lose nothing, and node %s, the standby with the most WAL, may lack the last writes", c.promised[0].Node))
+		c.choose(old.Node, fmt.Sprintf("a switchover must lose nothing, and node %s, the standby with the most WAL, "+
+			"may lack the last writes", c.promised[0].Node))
 	case !c.in.AcceptLoss && c.exceedsMaxLag(c.promised[0]) != "":
 		c.restartOldOrAskForLoss(c.exceedsMaxLag(c.promised[0]))
-	case c.canRestartOldPrimary() && !old.RestartedBefore && c.in.Kind == state.KindFailover && c.in.Target == "" && c.lag(c.promised[0]) > 0:
+	case c.canRestartOldPrimary() && !old.RestartedBefore && c.in.Kind == state.KindFailover && c.in.Target == "" &&
+		c.lag(c.promised[0]) > 0:
 		c.choose(old.Node, "it has every acknowledged write and can be restarted")
 	default:
 		c.chooseDespiteLoss("synchronous replication was not active")
@@ -97,7 +101,8 @@ func (c *chooser) exceedsMaxLag(n state.Candidate) string {
 	case c.in.OldPrimary.LSN == 0:
 		return fmt.Sprintf("the last WAL position of node %s is unknown, so the lag cannot be compared with max_lag", c.in.OldPrimary.Node)
 	case c.lag(n) > c.in.MaxLag:
-		return fmt.Sprintf("node %s, the standby with the most WAL, is %s behind, more than max_lag (%s)", n.Node, c.lag(n).Human(), c.in.MaxLag.Human())
+		return fmt.Sprintf("node %s, the standby with the most WAL, is %s behind, more than max_lag (%s)", n.Node,
+			c.lag(n).Human(), c.in.MaxLag.Human())
 	}
 	return ""
 }

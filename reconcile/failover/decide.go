@@ -114,7 +114,8 @@ func hasIntactData(rec *state.Record, obs state.Observed) bool {
 // because it had the most WAL. It returns nil until another standby has caught up.
 func evictRemovedPrimary(rec *state.Record, obs state.Observed) *state.BeginFailover {
 	primary := obs.Nodes[rec.Primary]
-	if _, inSpec := rec.Spec.Node(rec.Primary); inSpec || !rec.Spec.Failover.Automatic || !primary.Running() || primary.Report.Server.Recovery {
+	if _, inSpec := rec.Spec.Node(rec.Primary); inSpec || !rec.Spec.Failover.Automatic || !primary.Running() ||
+		primary.Report.Server.Recovery {
 		return nil
 	}
 	canTakeOver := func(n spec.Node) bool {
@@ -126,7 +127,8 @@ func evictRemovedPrimary(rec *state.Record, obs state.Observed) *state.BeginFail
 		return nil
 	}
 	return begin(rec, state.Failover{
-		Kind: state.KindSwitchover, OldPrimary: rec.Primary, StoppingOldPrimary: true, Reason: fmt.Sprintf("node %s is no longer in the spec", rec.Primary),
+		Kind: state.KindSwitchover, OldPrimary: rec.Primary, StoppingOldPrimary: true,
+		Reason: fmt.Sprintf("node %s is no longer in the spec", rec.Primary),
 	})
 }
 

@@ -47,7 +47,8 @@ func detectFailure(rec *state.Record, obs state.Observed) (reason string, dead b
 	crash := crashFailure(rec, obs)
 	switch {
 	case restarting && r.Activity.For >= limits.RestartLimit():
-		return fmt.Sprintf("the planned restart of PostgreSQL on node %s has exceeded failover.restart_timeout (%s)", name, limits.RestartLimit()), false
+		return fmt.Sprintf("the planned restart of PostgreSQL on node %s has exceeded failover.restart_timeout (%s)",
+			name, limits.RestartLimit()), false
 	case idle && stopped && r.Data.State == pg.DirAbsent:
 		return fmt.Sprintf("the data directory of node %s is gone", name), true
 	case idle && stopped && unreadable:
@@ -69,7 +70,8 @@ func detectFailure(rec *state.Record, obs state.Observed) (reason string, dead b
 	case cannotBePromoted(rec, obs):
 		return fmt.Sprintf("PostgreSQL on node %s cannot replay the WAL for which it was chosen", name), false
 	case obs.Primary.SinceContact > limits.Detect.Std() && obs.Primary.ProbesFailed:
-		return fmt.Sprintf("no heartbeat from node %s for more than %s, and no other node can reach its PostgreSQL", name, limits.Detect), false
+		return fmt.Sprintf("no heartbeat from node %s for more than %s, and no other node can reach its PostgreSQL",
+			name, limits.Detect), false
 	case obs.Primary.SinceContact > limits.Lease.Std() && !view.Reachable && promotionUnseen(rec, obs):
 		return fmt.Sprintf("no heartbeat from node %s since it was chosen, and its PostgreSQL has not been promoted", name), false
 	}

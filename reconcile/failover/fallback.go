@@ -42,7 +42,8 @@ func (c *chooser) restartOldOrPromoteFormer(problem string) {
 		if i := slices.IndexFunc(c.promised, func(n state.Candidate) bool { return !n.NeedsRewind && !n.Removed }); i >= 0 {
 			better = fmt.Sprintf("%s, give node %s a priority above 0", better, c.promised[i].Node)
 		}
-		c.wait("%s; %s, or lose everything that was written since node %[3]s was the primary (ramctrl failover --accept-data-loss --to %[3]s)", problem, better, former)
+		c.wait("%s; %s, or lose everything that was written since node %[3]s was the primary (ramctrl failover "+
+			"--accept-data-loss --to %[3]s)", problem, better, former)
 	}
 }
 

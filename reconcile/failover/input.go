@@ -47,7 +47,8 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 		c.SuspectedFault = fault
 	}
 	setReplay(&c, rec, r.Server)
-	usable := r.Data.State == pg.DirCluster && r.Data.SystemID == rec.SystemID && !r.Data.Rewinding && !rec.PredatesRestore(r.Data) && !isPutThere(r)
+	usable := r.Data.State == pg.DirCluster && r.Data.SystemID == rec.SystemID && !r.Data.Rewinding &&
+		!rec.PredatesRestore(r.Data) && !isPutThere(r)
 	unheard := awaitingFirstReport(rec, obs, n.Name)
 	c.Reachable = assigned.Detached() && (unheard || view.Reachable && usable && r.Problem == nil)
 	detached := assigned.Detached() && assigned.Term == rec.Term && r.Serial == assigned.Serial

@@ -90,5 +90,6 @@ func MayRunWithoutLease(rec *state.Record, node string) bool {
 	if len(rec.Members) == 1 {
 		return true
 	}
-	return rec.Spec.Replication.Mode == spec.ModeQuorum && !slices.ContainsFunc(rec.Sync.All(), func(s state.SyncSet) bool { return s.K == 0 })
+	return rec.Spec.Replication.Mode == spec.ModeQuorum &&
+		!slices.ContainsFunc(rec.Sync.All(), func(s state.SyncSet) bool { return s.K == 0 })
 }

@@ -46,7 +46,10 @@ func LostWithPrimary(found pg.PrimaryOnly) []NotSurviving {
 	}
 	lost = append(lost, LostByRestart(found)...)
 	for _, slot := range found.LogicalSlots {
-		lost = append(lost, NotSurviving{Kind: LogicalSlot, Name: slot, Text: fmt.Sprintf("logical replication slot %s, which no standby has", slot)})
+		lost = append(lost, NotSurviving{
+			Kind: LogicalSlot, Name: slot,
+			Text: fmt.Sprintf("logical replication slot %s, which no standby has", slot),
+		})
 	}
 	return lost
 }

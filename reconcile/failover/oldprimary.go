@@ -24,7 +24,8 @@ func oldPrimaryOf(rec *state.Record, obs state.Observed) state.OldPrimary {
 	case data.OfAnotherNode():
 		return old // the state of the old primary's data is unknown
 	}
-	old.DataIntact = old.Dead && data.State == pg.DirCluster && data.SystemID == rec.SystemID && !data.Rewinding && rec.Members[name].Name != ""
+	old.DataIntact = old.Dead && data.State == pg.DirCluster && data.SystemID == rec.SystemID && !data.Rewinding &&
+		rec.Members[name].Name != ""
 	if (old.Dead || shutDown(rec, obs)) && data.ControlState == "shut down" {
 		old.ShutDownCleanly, old.LSN, old.EndTimeline = true, data.Checkpoint, data.Timeline
 	}

@@ -24,7 +24,11 @@ func (p *previewer) predict() {
 	switch former := decision.PromoteDiverged; {
 	case former != "":
 		p.To = former
-		p.Loss = &Loss{Unknown: true, Text: fmt.Sprintf("everything that was written since node %s was the primary: no reachable node has it", former)}
+		p.Loss = &Loss{
+			Unknown: true,
+			Text: fmt.Sprintf("everything that was written since node %s was the primary: no reachable node has it",
+				former),
+		}
 		if p.obs.Nodes[former].Report.PromotedByHand != nil {
 			p.Loss.Text = fmt.Sprintf("everything that was written to node %s since node %s was promoted manually", p.Primary, former)
 		}
@@ -36,7 +40,9 @@ func (p *previewer) predict() {
 		p.Refusals.Add(state.CodeNoCandidate, "the %s could not complete now: %s%s", p.Kind, decision.Reason, p.ifLossAccepted())
 		return
 	case chosen == p.Primary:
-		p.Refusals.Add(state.CodeNoCandidate, "node %s would become the primary again: %s; see ramctrl status, and try again when this is resolved", chosen, whyOldPrimaryAgain(in, decision))
+		p.Refusals.Add(state.CodeNoCandidate,
+			"node %s would become the primary again: %s; see ramctrl status, and try again when this is resolved",
+			chosen, whyOldPrimaryAgain(in, decision))
 		return
 	case p.target != "" && chosen != p.target:
 		p.warn("node %s would be chosen instead of node %s: %s", chosen, p.target, noteOf(decision, p.target))
@@ -168,7 +174,11 @@ func (p *previewer) possibleLoss(in state.FailoverInput, decision state.Decision
 	}
 	if enoughPromises(in) {
 		missing := chosen.LSN.Behind(furthest.LSN)
-		return &Loss{Bytes: int64(missing), AtMost: true, Text: fmt.Sprintf("at most %s of WAL, which node %s has and node %s lacks", missing.Human(), furthest.Node, chosen.Node)}
+		return &Loss{
+			Bytes: int64(missing), AtMost: true,
+			Text: fmt.Sprintf("at most %s of WAL, which node %s has and node %s lacks", missing.Human(), furthest.Node,
+				chosen.Node),
+		}
 	}
 	missing := chosen.LSN.Behind(max(in.OldPrimary.LSN, furthest.LSN))
 	loss := &Loss{Bytes: int64(missing)}
@@ -184,7 +194,8 @@ func (p *previewer) possibleLoss(in state.FailoverInput, decision state.Decision
 	case missing == 0:
 		loss.Text = fmt.Sprintf("only the WAL that node %s wrote after its last heartbeat, an unknown amount", p.Primary)
 	default:
-		loss.Text = fmt.Sprintf("%s of WAL that node %s is known to have written, and an unknown amount that it wrote after its last heartbeat", missing.Human(), p.Primary)
+		loss.Text = fmt.Sprintf("%s of WAL that node %s is known to have written, and an unknown amount that it "+
+			"wrote after its last heartbeat", missing.Human(), p.Primary)
 	}
 	return loss
 }
@@ -196,7 +207,9 @@ func (p *previewer) checkOldPrimary(in state.FailoverInput) {
 	c := newChooser(in)
 	mayCommit := c.syncQuorumInForce() && !enoughPromises(in) || c.mayCommitWithoutLease() != ""
 	if !p.oldPrimaryStopped && p.Loss != nil && !p.obs.Nodes[p.Primary].Reachable && mayCommit {
-		p.Refusals.Add(state.CodePrimaryNotFenced, "PostgreSQL on node %[1]s may still run and accept writes, and then there would be two primaries: stop it there, or switch the host off, and then add --old-primary-stopped; writes made on node %[1]s until then are lost", p.Primary)
+		p.Refusals.Add(state.CodePrimaryNotFenced, "PostgreSQL on node %[1]s may still run and accept writes, and "+
+			"then there would be two primaries: stop it there, or switch the host off, and then add "+
+			"--old-primary-stopped; writes made on node %[1]s until then are lost", p.Primary)
 	}
 }
 
@@ -204,11 +217,14 @@ func (p *previewer) checkOldPrimary(in state.FailoverInput) {
 func (p *previewer) checkChosen(node string) {
 	for _, n := range p.Nodes {
 		if lag := pg.Bytes(n.Lag); n.Node == node && p.Kind == state.KindSwitchover && lag > maxSwitchoverLag {
-			p.Refusals.Add(state.CodeReplicationLag, "node %s is %s behind, and clients would have to wait until it has caught up: try again when it is less than %s behind (ramctrl status)", node, lag.Human(), maxSwitchoverLag.Human())
+			p.Refusals.Add(state.CodeReplicationLag, "node %s is %s behind, and clients would have to wait until it "+
+				"has caught up: try again when it is less than %s behind (ramctrl status)", node, lag.Human(),
+				maxSwitchoverLag.Human())
 		}
 	}
 	if certificateRefused(p.rec.Assignments[node], p.obs.Nodes[node].Report) {
-		p.warn("other nodes do not accept the certificate of node %s, so they cannot replicate from it: replace it first (ramctrl status)", node)
+		p.warn("other nodes do not accept the certificate of node %s, so they cannot replicate from it: replace it "+
+			"first (ramctrl status)", node)
 	}
 	server := p.obs.Nodes[node].Report.Server
 	if server.ReplayPaused {
@@ -232,7 +248,8 @@ func (p *previewer) checkSyncStandbys(primary string) {
 		if !n.Promotable() || n.Name == primary {
 			continue
 		}
-		if p.whyCannotPromise(view, p.rec.Assignments[n.Name]) == "" || n.Name == p.Primary && view.Running() && p.Kind == state.KindSwitchover {
+		if p.whyCannotPromise(view, p.rec.Assignments[n.Name]) == "" ||
+			n.Name == p.Primary && view.Running() && p.Kind == state.KindSwitchover {
 			standbys++
 		}
 	}
@@ -258,16 +275,21 @@ func (p *previewer) checkOngoingWork() {
 	}
 	archive := primary.Report.Archive
 	if p.leavesGap(archive) {
-		p.warn("archive_command on node %s has yet to archive %s, the oldest for %s. The new primary will not archive them, so the archive will have a gap if the command keeps failing: fix it first", p.Primary, state.Count(archive.Backlog, "WAL file"), archive.Oldest.Round(time.Second))
+		p.warn("archive_command on node %s has yet to archive %s, the oldest for %s. The new primary will not "+
+			"archive them, so the archive will have a gap if the command keeps failing: fix it first", p.Primary,
+			state.Count(archive.Backlog, "WAL file"), archive.Oldest.Round(time.Second))
 	} else if problem := state.ArchiveProblem(archive); problem != "" {
 		p.warn("some WAL of node %s is not archived yet, and the new primary has to archive it: %s", p.Primary, problem)
 	}
 	t := primary.Report.Server.Transactions
 	if t.PID != 0 && t.Age >= LongTransaction {
-		p.warn("the transaction of user %s on node %s (pid %d) has been open for %s, and would be rolled back: let it finish first", t.User, p.Primary, t.PID, t.Age.Truncate(time.Second))
+		p.warn("the transaction of user %s on node %s (pid %d) has been open for %s, and would be rolled back: let "+
+			"it finish first", t.User, p.Primary, t.PID, t.Age.Truncate(time.Second))
 	}
 	if t.Prepared > 0 && t.PreparedAge >= LongTransaction {
-		p.warn("prepared transactions stay prepared and keep their locks: there are %d, the oldest is from user %s and %s old; end them with COMMIT PREPARED or ROLLBACK PREPARED (see pg_prepared_xacts)", t.Prepared, t.PreparedBy, t.PreparedAge.Truncate(time.Second))
+		p.warn("prepared transactions stay prepared and keep their locks: there are %d, the oldest is from user %s "+
+			"and %s old; end them with COMMIT PREPARED or ROLLBACK PREPARED (see pg_prepared_xacts)", t.Prepared,
+			t.PreparedBy, t.PreparedAge.Truncate(time.Second))
 	}
 }
 

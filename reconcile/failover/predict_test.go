@@ -202,7 +202,7 @@ func TestPreviewPredicts(t *testing.T) {
 		},
 		{
 			name: "async mode refuses to lose more than max_lag", spec: "a b c; async", seen: "a silent, lsn 0/9000000", ask: "failover",
-			want: []string{"refused: the failover could not complete now: b, the standby with the most WAL, is 144 MB behind, more than max_lag (16 MB); start node a, or accept data loss (ramctrl failover --accept-data-loss); with --accept-data-loss, node b would become the primary, and this may be lost: 144 MB of WAL that node a is known to have written, and an unknown amount that it wrote after its last heartbeat"},
+			want: []string{"refused: the failover could not complete now: node b, the standby with the most WAL, is 144 MB behind, more than max_lag (16 MB); start node a, or accept data loss (ramctrl failover --accept-data-loss); with --accept-data-loss, node b would become the primary, and this may be lost: 144 MB of WAL that node a is known to have written, and an unknown amount that it wrote after its last heartbeat"},
 		},
 		{
 			name: "a loss of more than max_lag can be accepted", spec: "a b c; async", seen: "a silent, lsn 0/9000000", ask: "failover lossy",
@@ -230,7 +230,7 @@ func TestPreviewPredicts(t *testing.T) {
 			name: "a switchover warns of long transactions", spec: "a b c", ask: "switchover", look: longTransactions,
 			want: []string{
 				"a -> b",
-				"warning: the transaction of user report on a (pid 4711) has been open for 2h0m3s, and would be rolled back: let it finish first",
+				"warning: the transaction of user report on node a (pid 4711) has been open for 2h0m3s, and would be rolled back: let it finish first",
 				"warning: prepared transactions stay prepared and keep their locks: there are 2, the oldest is from user shop and 1m0s old; end them with COMMIT PREPARED or ROLLBACK PREPARED (see pg_prepared_xacts)",
 			},
 		},

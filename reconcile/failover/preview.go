@@ -85,10 +85,13 @@ type Consent struct {
 // PreviewOf predicts the outcome of BeginRequested. It rejects requests that are invalid, or that would leave the
 // cluster with no primary or with two. An empty target selects the best candidate.
 func PreviewOf(rec *state.Record, obs state.Observed, kind state.FailoverKind, target string, consent Consent) Preview {
-	p := previewer{rec: rec, obs: obs, target: target, acceptLoss: consent.Loss, oldPrimaryStopped: consent.OldPrimaryStopped, Preview: Preview{
-		Format: PreviewFormat, Kind: kind, Term: rec.Term, InProgress: rec.Failover != nil, Primary: rec.Primary,
-		Nodes: []PreviewNode{}, Refusals: state.Reasons{}, Warnings: []string{},
-	}}
+	p := previewer{
+		rec: rec, obs: obs, target: target, acceptLoss: consent.Loss, oldPrimaryStopped: consent.OldPrimaryStopped,
+		Preview: Preview{
+			Format: PreviewFormat, Kind: kind, Term: rec.Term, InProgress: rec.Failover != nil, Primary: rec.Primary,
+			Nodes: []PreviewNode{}, Refusals: state.Reasons{}, Warnings: []string{},
+		},
+	}
 	if rec.Failover != nil {
 		p.Primary = rec.Failover.OldPrimary
 	}
@@ -135,13 +138,16 @@ func (p *previewer) checkKind() {
 	current, primary := p.rec.Failover, p.obs.Nodes[p.Primary]
 	switch switchover := p.Kind == state.KindSwitchover; {
 	case switchover && current != nil:
-		p.Refusals.Add(state.CodeFailoverInProgress, "a %s is already in progress (term %d): wait until it is complete (ramctrl status), or intervene with ramctrl failover", current.Kind, p.rec.Term)
+		p.Refusals.Add(state.CodeFailoverInProgress, "a %s is already in progress (term %d): wait until it is "+
+			"complete (ramctrl status), or intervene with ramctrl failover", current.Kind, p.rec.Term)
 	case switchover && !primary.Running():
-		p.Refusals.Add(state.CodePrimaryUnreachable, "the primary %s does not respond, but a switchover needs it: use ramctrl failover instead", p.Primary)
+		p.Refusals.Add(state.CodePrimaryUnreachable,
+			"the primary %s does not respond, but a switchover needs it: use ramctrl failover instead", p.Primary)
 	case switchover && p.acceptLoss:
 		p.Refusals.Add(state.CodeInvalidRequest, "a switchover loses no data: omit --accept-data-loss")
 	case !switchover && current != nil && !p.changes(*current):
-		p.Refusals.Add(state.CodeFailoverInProgress, "a %s is already in progress (term %d), and only --to or --accept-data-loss would change it: ramctrl status shows what it waits for", current.Kind, p.rec.Term)
+		p.Refusals.Add(state.CodeFailoverInProgress, "a %s is already in progress (term %d), and only --to or "+
+			"--accept-data-loss would change it: ramctrl status shows what it waits for", current.Kind, p.rec.Term)
 	case !switchover && current == nil && primary.Running() && !primary.Report.Server.Recovery:
 		p.warn("node %s is healthy and accepts writes: ramctrl switchover would shut it down cleanly first", p.Primary)
 	}
@@ -210,7 +216,8 @@ func (p *previewer) wrongTarget() string {
 	case p.target == p.Primary && p.rec.Failover == nil:
 		return fmt.Sprintf("node %s is already the primary", p.target)
 	case p.target == p.Primary:
-		return fmt.Sprintf("node %s was the primary until now, and is restarted automatically if no standby can be promoted: name another node", p.target)
+		return fmt.Sprintf("node %s was the primary until now, and is restarted automatically if no standby can be "+
+			"promoted: name another node", p.target)
 	case n.Witness:
 		return fmt.Sprintf("node %s is a witness and holds no data: name one of %s", p.target, strings.Join(p.possibleTargets(), ", "))
 	case n.Priority == 0:

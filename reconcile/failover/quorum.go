@@ -79,7 +79,8 @@ func (c *chooser) missingFrom(sets []state.SyncSet, counts func(state.Candidate)
 		members, missing := strings.Join(s.Members, ", "), strings.Join(absent, ", ")
 		switch {
 		case damaged.Damaged():
-			return fmt.Sprintf("another standby must have the WAL up to %s (node %s may have acknowledged it, but its WAL is damaged after %s)",
+			return fmt.Sprintf("another standby must have the WAL up to %s (node %s may have acknowledged it, but "+
+				"its WAL is damaged after %s)",
 				damaged.DamagedUpTo, damaged.Node, damaged.LSN)
 		case need == len(s.Members):
 			return fmt.Sprintf("%s must disconnect from the old primary (missing: %s)", members, missing)
@@ -147,11 +148,13 @@ func (c *chooser) furthestMember() state.Candidate {
 func (c *chooser) chooseWithoutFurthest(best, furthest state.Candidate) {
 	switch {
 	case furthest.Removed && !c.canRestartOldPrimary():
-		c.choose(furthest.Node, fmt.Sprintf("it may have acknowledged writes that node %s lacks; it is no longer in the spec, so a switchover to another node follows", best.Node))
+		c.choose(furthest.Node, fmt.Sprintf("it may have acknowledged writes that node %s lacks; it is no longer in "+
+			"the spec, so a switchover to another node follows", best.Node))
 	case c.in.AcceptLoss && !c.canRestartOldPrimary():
 		c.chooseBehind(best, furthest, mostWAL+", and an operator accepted data loss")
 	default:
-		c.restartOldOrAskForLoss(fmt.Sprintf("node %s may have acknowledged writes that node %s lacks, but cannot be chosen: %s", furthest.Node, best.Node, furthest.WhyNeverChosen()))
+		c.restartOldOrAskForLoss(fmt.Sprintf("node %s may have acknowledged writes that node %s lacks, but cannot be "+
+			"chosen: %s", furthest.Node, best.Node, furthest.WhyNeverChosen()))
 	}
 }
 
@@ -159,7 +162,8 @@ func (c *chooser) chooseWithoutFurthest(best, furthest state.Candidate) {
 func (c *chooser) chooseBehind(n, furthest state.Candidate, reason string) {
 	c.choose(n.Node, reason)
 	if furthest.IsAheadOf(n) {
-		c.decision.PossibleLoss = fmt.Sprintf("WAL of node %s after %s, at most %s", furthest.Node, n.LSN, n.LSN.Behind(furthest.LSN).Human())
+		c.decision.PossibleLoss = fmt.Sprintf("WAL of node %s after %s, at most %s", furthest.Node, n.LSN,
+			n.LSN.Behind(furthest.LSN).Human())
 	}
 }
 

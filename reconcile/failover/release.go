@@ -19,7 +19,10 @@ func whileReleasing(rec *state.Record, obs state.Observed, failure string, canRe
 		return NextAction{WaitingFor: failure + "; " + promoteByHand(rec, obs)}
 	}
 	if other := otherPrimary(rec, obs); other != "" {
-		return NextAction{WaitingFor: fmt.Sprintf("%s; %s: to make it the primary again, run ramctrl restart %s", failure, other, rec.Primary)}
+		return NextAction{
+			WaitingFor: fmt.Sprintf("%s; %s: to make it the primary again, run ramctrl restart %s", failure, other,
+				rec.Primary),
+		}
 	}
 	return NextAction{Restart: restartPrimary(rec)}
 }
@@ -28,11 +31,13 @@ func whileReleasing(rec *state.Record, obs state.Observed, failure string, canRe
 // the reason why that is not possible. The request is not stored, because it could otherwise start the primary after an
 // operator has promoted another server.
 func RestartDuringRelease(rec *state.Record, obs state.Observed, nodes []string) (change *state.StateChange, whyNot string) {
-	if assigned := rec.Assignments[rec.Primary]; assigned.Role != state.RolePrimary || assigned.Release != nil && obs.Nodes[rec.Primary].Report.ReleasedTo != "" {
+	if assigned := rec.Assignments[rec.Primary]; assigned.Role != state.RolePrimary ||
+		assigned.Release != nil && obs.Nodes[rec.Primary].Report.ReleasedTo != "" {
 		return nil, "the servers are no longer managed by ram: restart them on their hosts"
 	}
 	if _, dead := detectFailure(rec, obs); !dead || !hasIntactData(rec, obs) || len(nodes) != 1 || nodes[0] != rec.Primary {
-		return nil, fmt.Sprintf("ram is releasing the servers, which restarts each of them: the only permitted restart is ramctrl restart %[1]s, if PostgreSQL on node %[1]s has stopped", rec.Primary)
+		return nil, fmt.Sprintf("ram is releasing the servers, which restarts each of them: the only permitted "+
+			"restart is ramctrl restart %[1]s, if PostgreSQL on node %[1]s has stopped", rec.Primary)
 	}
 	return restartPrimary(rec), ""
 }
@@ -47,7 +52,8 @@ func otherPrimary(rec *state.Record, obs state.Observed) string {
 		case view.Reachable && view.Report.Data.State == pg.DirCluster && !view.Report.Data.Standby:
 			return fmt.Sprintf("it is not started, because PostgreSQL on node %s is a primary now", n.Name)
 		case given && !view.Reachable:
-			return fmt.Sprintf("it is not started, because PostgreSQL on node %s may be a primary now, and its ramd does not respond", n.Name)
+			return fmt.Sprintf("it is not started, because PostgreSQL on node %s may be a primary now, and its ramd "+
+				"does not respond", n.Name)
 		}
 	}
 	return ""
@@ -67,10 +73,12 @@ func PromotedDuringRelease(rec *state.Record, obs state.Observed) string {
 // promoteByHand returns instructions for obtaining a primary during a release.
 func promoteByHand(rec *state.Record, obs state.Observed) string {
 	if len(rec.ToRelease()) == 0 {
-		return "ram is releasing the servers, so there is no failover: to enable failover again, return to the previous revision with ramctrl rollback"
+		return "ram is releasing the servers, so there is no failover: to enable failover again, return to the " +
+			"previous revision with ramctrl rollback"
 	}
 	if promoted := PromotedDuringRelease(rec, obs); promoted != "" {
-		return fmt.Sprintf("PostgreSQL on node %s is a primary now, and ram is releasing the remaining standbys: configure them to replicate from it", promoted)
+		return fmt.Sprintf("PostgreSQL on node %s is a primary now, and ram is releasing the remaining standbys: "+
+			"configure them to replicate from it", promoted)
 	}
 	better := func(a, b string) bool {
 		x, y := obs.Nodes[a].Report.Server, obs.Nodes[b].Report.Server
@@ -79,14 +87,16 @@ func promoteByHand(rec *state.Record, obs state.Observed) string {
 	}
 	best := ""
 	for _, n := range dataNodes(rec) {
-		if v := obs.Nodes[n.Name]; n.Name != rec.Primary && v.Running() && v.Report.Server.Recovery && (best == "" || better(n.Name, best)) {
+		if v := obs.Nodes[n.Name]; n.Name != rec.Primary && v.Running() && v.Report.Server.Recovery &&
+			(best == "" || better(n.Name, best)) {
 			best = n.Name
 		}
 	}
 	if best == "" {
 		return "ram is releasing the servers, so there is no failover, and no standby responds"
 	}
-	how := fmt.Sprintf("ram is releasing the servers, so there is no failover: make sure that PostgreSQL on node %s has stopped, run ramctrl pause, and then pg_ctl promote on node %s, which has the most WAL", rec.Primary, best)
+	how := fmt.Sprintf("ram is releasing the servers, so there is no failover: make sure that PostgreSQL on node %s "+
+		"has stopped, run ramctrl pause, and then pg_ctl promote on node %s, which has the most WAL", rec.Primary, best)
 	if rec.Assignments[best].Release == nil {
 		how += "; leave the cluster paused, because ram would otherwise stop that server"
 	}

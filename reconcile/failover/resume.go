@@ -57,7 +57,8 @@ func describeChoices(obs state.Observed, primary string, promoted []string) stri
 	for _, name := range promoted {
 		fmt.Fprintf(&facts, "Node %s was promoted manually, and primary %s lacks its commits: %s.\n",
 			name, primary, obs.Nodes[name].Report.PromotedByHand)
-		fmt.Fprintf(&choices, "  ramctrl resume --primary %[1]s   fail over to node %[1]s; commits that only node %[2]s has are lost, and their WAL is kept\n",
+		fmt.Fprintf(&choices, "  ramctrl resume --primary %[1]s   fail over to node %[1]s; commits that only node "+
+			"%[2]s has are lost, and their WAL is kept\n",
 			name, primary)
 	}
 	return fmt.Sprintf("the cluster stays paused.\n%[1]sChoose the data to continue with:\n%[2]s"+

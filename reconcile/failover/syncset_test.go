@@ -50,7 +50,7 @@ func TestAFailoverWaitsAMomentForTheLastPromise(t *testing.T) {
 	d.Report.AppliedSerial--
 	s.obs.Nodes["d"] = d
 	s.obs.Primary.PromisesRequestedFor = 10 * time.Millisecond
-	if next := failover.Decide(s.rec, s.obs); next.Complete != nil || next.WaitingFor != "d is about to disconnect from the old primary" {
+	if next := failover.Decide(s.rec, s.obs); next.Complete != nil || next.WaitingFor != "node d is about to disconnect from the old primary" {
 		t.Errorf("%+v", next)
 	}
 	s.obs.Primary.PromisesRequestedFor = 200 * time.Millisecond
@@ -70,7 +70,7 @@ func TestAFailoverDoesNotCountOnAStandbyThatWillNotStream(t *testing.T) {
 	e.Report.AppliedSerial--
 	s.obs.Nodes["e"] = e
 	s.obs.Primary.PromisesRequestedFor = 10 * time.Millisecond
-	if next := failover.Decide(s.rec, s.obs); next.Complete != nil || next.WaitingFor != "e is about to disconnect from the old primary" {
+	if next := failover.Decide(s.rec, s.obs); next.Complete != nil || next.WaitingFor != "node e is about to disconnect from the old primary" {
 		t.Errorf("%+v", next)
 	}
 }

@@ -42,7 +42,10 @@ func (m Message) alerts() []alert {
 		alerts = append(alerts, alert{Labels: label("RamdTest", "info"), Annotations: map[string]string{"summary": m.Text}})
 	}
 	if m.LeftOut > 0 {
-		alerts = append(alerts, alert{Labels: label("RamdEventsLeftOut", "warning"), Annotations: map[string]string{"summary": m.leftOut()}})
+		alerts = append(alerts, alert{
+			Labels:      label("RamdEventsLeftOut", "warning"),
+			Annotations: map[string]string{"summary": m.leftOut()},
+		})
 	}
 	active := slices.Concat(without(m.Firing, m.Events), without(m.Events, m.Resolved))
 	for i, e := range slices.Concat(active, m.Resolved) {

@@ -43,7 +43,9 @@ func LeaderKnown(before, rec *state.Record, n spec.Notify, node string, since ti
 	if rec.Spec == nil || !slices.ContainsFunc(rec.Spec.Notify, func(other spec.Notify) bool { return reflect.DeepEqual(n, other) }) {
 		return m, false
 	}
-	leaderTells := slices.ContainsFunc(rec.Events, func(e state.Event) bool { return e.Kind == state.EventLeader && e.Seq > before.LastEvent })
+	leaderTells := slices.ContainsFunc(rec.Events, func(e state.Event) bool {
+		return e.Kind == state.EventLeader && e.Seq > before.LastEvent
+	})
 	if leaderTells && n.Format != spec.NotifyAlertmanager {
 		return m, false
 	}

@@ -51,7 +51,9 @@ const (
 // Next returns the next message for a receiver at the given delivery position, and the position to record once the
 // receiver has accepted it (see state.SetNotified). It returns false if there is nothing to deliver.
 func Next(rec *state.Record, n spec.Notify, told state.Notified) (m Message, after state.Notified, ok bool) {
-	from, _ := slices.BinarySearchFunc(rec.Events, told.Event+1, func(e state.Event, seq uint64) int { return int(int64(e.Seq) - int64(seq)) })
+	from, _ := slices.BinarySearchFunc(rec.Events, told.Event+1, func(e state.Event, seq uint64) int {
+		return int(int64(e.Seq) - int64(seq))
+	})
 	var events []state.Event
 	for _, e := range rec.Events[from:] {
 		if e.Concerns(n) {
@@ -62,7 +64,10 @@ func Next(rec *state.Record, n spec.Notify, told state.Notified) (m Message, aft
 		return m, told, false
 	}
 	tooMany := max(0, len(events)-maxEvents)
-	m = Message{Format: messageFormat, Cluster: rec.Cluster, Notify: n.Name, LeftOut: told.LeftOut + tooMany, Events: append([]state.Event{}, events[tooMany:]...)}
+	m = Message{
+		Format: messageFormat, Cluster: rec.Cluster, Notify: n.Name, LeftOut: told.LeftOut + tooMany,
+		Events: append([]state.Event{}, events[tooMany:]...),
+	}
 	m.Text = strings.Join(m.lines(), "\n")
 	if n.SetsCommitStatus() && len(m.Events) > 0 {
 		m.Statuses = commitStatuses(rec.Events, m.Events[0].Seq)
@@ -128,7 +133,8 @@ func (m Message) lines() (lines []string) {
 }
 
 func (m Message) leftOut() string {
-	return fmt.Sprintf("%s before this could not be delivered; ramctrl events shows the latest 1000 events", state.Count(m.LeftOut, "event"))
+	return fmt.Sprintf("%s before this could not be delivered; ramctrl events shows the latest 1000 events",
+		state.Count(m.LeftOut, "event"))
 }
 
 func oneLine(text string) string { return strings.Join(strings.Fields(text), " ") }

@@ -43,7 +43,8 @@ func ArchiveProblem(a *ArchiveReport) string {
 	if a == nil || a.Backlog == 0 {
 		return ""
 	}
-	waiting := fmt.Sprintf("waiting in pg_wal: %s (%s), the oldest for %s", Count(a.Backlog, "file"), a.Bytes.Human(), a.Oldest.Round(time.Second))
+	waiting := fmt.Sprintf("waiting in pg_wal: %s (%s), the oldest for %s", Count(a.Backlog, "file"), a.Bytes.Human(),
+		a.Oldest.Round(time.Second))
 	switch {
 	case a.Failing > archiveDelayLimit:
 		return fmt.Sprintf("%s; %s; the disk will keep filling up until archiving succeeds", a.Failure, waiting)

@@ -33,7 +33,10 @@ func (r *Record) moveMember(at time.Time, move MoveMember) {
 	}
 	m.Host, m.APIPort, m.RaftPort = move.To.Host, move.To.APIPort, move.To.RaftPort
 	r.Members = withEntry(r.Members, m.Name, m)
-	r.addEvent(at, Event{Kind: EventMember, Severity: Info, Node: m.Name, Message: fmt.Sprintf("the ramd of node %s has moved to %s", m.Name, m.Host)})
+	r.addEvent(at, Event{
+		Kind: EventMember, Severity: Info, Node: m.Name,
+		Message: fmt.Sprintf("the ramd of node %s has moved to %s", m.Name, m.Host),
+	})
 }
 
 func asPending(steps []RunStep) []RunStep {
@@ -123,7 +126,10 @@ func (r *Record) setStepState(at time.Time, id string, to StepState) {
 		}
 		s.Finished = at
 		elapsed := at.Sub(s.Started).Round(10 * time.Millisecond)
-		r.addEvent(at, Event{Kind: EventStep, Severity: Info, Node: s.Node, Message: fmt.Sprintf("done: %s", s.Summary), Reason: fmt.Sprintf("took %s", elapsed)})
+		r.addEvent(at, Event{
+			Kind: EventStep, Severity: Info, Node: s.Node, Message: fmt.Sprintf("done: %s", s.Summary),
+			Reason: fmt.Sprintf("took %s", elapsed),
+		})
 	}
 }
 

@@ -105,7 +105,10 @@ func (r *Record) setReplication(at time.Time, by string, cmd SetReplication) err
 		message = "replication to node %s is stopped until an operator starts it again"
 		r.StoppedReplication = withEntry(r.StoppedReplication, cmd.Node, Pause{By: by, At: at})
 	}
-	r.addEvent(at, Event{Kind: EventPause, Severity: Warning, Node: cmd.Node, Message: fmt.Sprintf(message, cmd.Node), Reason: "requested by " + by})
+	r.addEvent(at, Event{
+		Kind: EventPause, Severity: Warning, Node: cmd.Node, Message: fmt.Sprintf(message, cmd.Node),
+		Reason: "requested by " + by,
+	})
 	return nil
 }
 

@@ -177,7 +177,10 @@ func (r *Record) overrideSource(at time.Time, by string, before *spec.Cluster) {
 			r.Source = Source{Version: r.Source.Version + 1}
 		}
 		if had {
-			r.addEvent(at, Event{Kind: EventSource, Severity: Warning, Message: "the cluster no longer follows a Git source", Reason: "removed by " + by})
+			r.addEvent(at, Event{
+				Kind: EventSource, Severity: Warning,
+				Message: "the cluster no longer follows a Git source", Reason: "removed by " + by,
+			})
 		}
 		return
 	}

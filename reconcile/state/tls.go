@@ -32,8 +32,14 @@ func (p TLSPhase) Towards(other TLSPhase) TLSPhase {
 func (p TLSPhase) DescribeChange(from TLSPhase) string {
 	switch {
 	case p > from:
-		return []string{TLSOffered: "PostgreSQL offers TLS", TLSVerified: "it connects to other nodes with TLS", TLSRequired: "other nodes connect only with TLS"}[p]
+		return []string{
+			TLSOffered: "PostgreSQL offers TLS", TLSVerified: "it connects to other nodes with TLS",
+			TLSRequired: "other nodes connect only with TLS",
+		}[p]
 	default:
-		return []string{TLSOff: "PostgreSQL offers no TLS", TLSOffered: "it connects to other nodes without TLS", TLSVerified: "other nodes may connect without TLS"}[p]
+		return []string{
+			TLSOff: "PostgreSQL offers no TLS", TLSOffered: "it connects to other nodes without TLS",
+			TLSVerified: "other nodes may connect without TLS",
+		}[p]
 	}
 }

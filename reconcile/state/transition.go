@@ -191,7 +191,8 @@ func (r *Record) addMember(at time.Time, cmd AddMember) error {
 func (r *Record) beginStep(at time.Time, cmd BeginStep) error {
 	change := cmd.Change
 	if change.Revision != r.Revision {
-		return fmt.Errorf("%w: step %s was planned for revision %d, but the current revision is %d", ErrStale, cmd.Step, change.Revision, r.Revision)
+		return fmt.Errorf("%w: step %s was planned for revision %d, but the current revision is %d", ErrStale, cmd.Step,
+			change.Revision, r.Revision)
 	}
 	if r.Pause != nil {
 		return fmt.Errorf("%w: the cluster is paused", ErrStale)
@@ -342,7 +343,8 @@ func (r *Record) changeSync(at time.Time, change StateChange) error {
 	case change.SyncActivated && (r.Sync.InForceAlone() || change.Sync != nil && !EqualSyncSets(*change.Sync, r.Sync.Target())):
 		return fmt.Errorf("%w: this is not the next sync set", ErrStale)
 	case change.Sync != nil && !change.SyncActivated:
-		if before := r.Sync.Next; before != nil && !slices.ContainsFunc(r.Sync.Superseded, func(s SyncSet) bool { return EqualSyncSets(s, *before) }) {
+		if before := r.Sync.Next; before != nil &&
+			!slices.ContainsFunc(r.Sync.Superseded, func(s SyncSet) bool { return EqualSyncSets(s, *before) }) {
 			r.Sync.Superseded = append(slices.Clip(r.Sync.Superseded), *before)
 		}
 		r.Sync.Next = change.Sync
@@ -386,7 +388,10 @@ func (r *Record) removeMember(at time.Time, node, remains string) {
 	delete(r.Assignments, node)
 	r.setRequest(node, Request{})
 	r.forgetStopped(node)
-	r.addEvent(at, Event{Kind: EventMember, Severity: Info, Node: node, Message: fmt.Sprintf("node %s left the cluster", node), Reason: remains})
+	r.addEvent(at, Event{
+		Kind: EventMember, Severity: Info, Node: node,
+		Message: fmt.Sprintf("node %s left the cluster", node), Reason: remains,
+	})
 }
 
 func (r *Record) setPause(at time.Time, by string, cmd SetPause) {
@@ -408,7 +413,8 @@ func (r *Record) requestAction(at time.Time, by string, cmd RequestAction) error
 			return fmt.Errorf("node %s is not a member", node)
 		}
 		if cmd.Trigger == TriggerReinit && node == r.Primary {
-			return fmt.Errorf("node %s is the primary, from which the other nodes are cloned: name a standby, or run ramctrl switchover first", node)
+			return fmt.Errorf("node %s is the primary, from which the other nodes are cloned: name a standby, or run "+
+				"ramctrl switchover first", node)
 		}
 		if r.Spec != nil {
 			if n, there := r.Spec.Node(node); !there || n.Witness {

@@ -64,7 +64,8 @@ func backupStatus(rec *state.Record, obs state.Observed) *BackupStatus {
 	}
 	s.Unusable = unusableBackups(rec, obs, false)
 	s.Next = upcoming(rec, obs.Now)
-	if last, ok := rec.LastJobOf(func(j state.Job) bool { return j.Schedule != "" && j.Kind != state.JobPrune }); ok && last.State == state.JobFailed {
+	scheduled := func(j state.Job) bool { return j.Schedule != "" && j.Kind != state.JobPrune }
+	if last, ok := rec.LastJobOf(scheduled); ok && last.State == state.JobFailed {
 		s.Failed = &last
 	}
 	return s
@@ -76,17 +77,20 @@ func unusableBackups(rec *state.Record, obs state.Observed, unauthenticated bool
 	for _, r := range rec.Spec.Repositories {
 		nodes := map[string][]string{} // by the reason
 		for name, view := range obs.Nodes {
-			if problem := view.Report.UnusableBackups[r.Name]; problem.Reason != "" && problem.Unauthenticated == unauthenticated && view.Reachable {
+			if problem := view.Report.UnusableBackups[r.Name]; problem.Reason != "" &&
+				problem.Unauthenticated == unauthenticated && view.Reachable {
 				nodes[problem.Reason] = append(nodes[problem.Reason], name)
 			}
 		}
 		for _, problem := range slices.Sorted(maps.Keys(nodes)) {
 			slices.Sort(nodes[problem])
-			advice := "If the key was changed, add the old key after the new one in the key file, or take a new backup with ramctrl backup create"
+			advice := "If the key was changed, add the old key after the new one in the key file, or take a new " +
+				"backup with ramctrl backup create"
 			if unauthenticated {
 				advice = "Take a new backup with ramctrl backup create"
 			}
-			list = append(list, fmt.Sprintf("the newest backup in repository %s cannot be restored on %s: %s. %s", r.Name, strings.Join(nodes[problem], ", "), problem, advice))
+			list = append(list, fmt.Sprintf("the newest backup in repository %s cannot be restored on %s: %s. %s",
+				r.Name, strings.Join(nodes[problem], ", "), problem, advice))
 		}
 	}
 	return list
@@ -147,11 +151,13 @@ func backupWarnings(rec *state.Record, obs state.Observed) []string {
 		}
 		if strange > 0 {
 			list = append(list, fmt.Sprintf("backups in repository %s that are not authenticated and will not be restored: %d. "+
-				"They were taken by an earlier version of ram, without the key, or with a different key; ramctrl backup list shows them", r.Name, strange))
+				"They were taken by an earlier version of ram, without the key, or with a different key; ramctrl "+
+				"backup list shows them", r.Name, strange))
 		}
 	}
 	if p, restoring := restore.InProgress(rec); restoring {
-		list = append(list, fmt.Sprintf("THE CLUSTER IS BEING RESTORED to %s on node %s, and accepts no writes until that is done", p.Source.Target, p.Node))
+		list = append(list, fmt.Sprintf("THE CLUSTER IS BEING RESTORED to %s on node %s, and accepts no writes until "+
+			"that is done", p.Source.Target, p.Node))
 	}
 	return list
 }

@@ -51,8 +51,10 @@ func balancerWarnings(obs state.Observed) (warnings []string) {
 		}
 	}
 	for _, address := range slices.Sorted(maps.Keys(intervals)) {
-		warnings = append(warnings, fmt.Sprintf("the load balancer at %s checks only every %s which node is the primary, so its clients wait for seconds after a failover or switchover: "+
-			"use the intervals that ramctrl example haproxy prints. If it is a monitoring system, point it at /health", address, intervals[address]))
+		warnings = append(warnings, fmt.Sprintf("the load balancer at %s checks only every %s which node is the "+
+			"primary, so its clients wait for seconds after a failover or switchover: "+
+			"use the intervals that ramctrl example haproxy prints. If it is a monitoring system, point it at "+
+			"/health", address, intervals[address]))
 	}
 	return warnings
 }

@@ -118,7 +118,8 @@ func checkWrites(c *spec.Cluster, r state.Report) (state.Severity, string) {
 			if !pgconf.IsReadOnly(pgconf.ReadOnlySetting, x.Have, c.Postgres.Version) {
 				return "", ""
 			}
-			return state.Failure, fmt.Sprintf("sessions are read-only because of %s, which the drift policy keeps", state.DescribeDrift([]state.Drift{x}))
+			return state.Failure, fmt.Sprintf("sessions are read-only because of %s, which the drift policy keeps",
+				state.DescribeDrift([]state.Drift{x}))
 		}
 	}
 	n, _ := c.Node(r.Node)

@@ -58,7 +58,8 @@ func spaceTaken(f state.FileSystem, r state.Report) []string {
 	if slices.Contains(f.Holds, state.UseData) && r.Server.Size > f.Size/worthNaming {
 		list = append(list, fmt.Sprintf("the databases take %s", r.Server.Size.Human()))
 	}
-	if wal := r.Server.OldestWAL.Behind(r.Server.LSN); slices.Contains(f.Holds, state.UseWAL) && r.Server.OldestWAL != 0 && wal > f.Size/worthNaming {
+	if wal := r.Server.OldestWAL.Behind(r.Server.LSN); slices.Contains(f.Holds, state.UseWAL) &&
+		r.Server.OldestWAL != 0 && wal > f.Size/worthNaming {
 		list = append(list, fmt.Sprintf("WAL takes %s%s", wal.Human(), whyWALIsKept(r, wal)))
 	}
 	if len(f.Copies) > 0 {

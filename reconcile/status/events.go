@@ -58,8 +58,9 @@ func Leaderless(rec *state.Record, obs state.Observed, led time.Duration) []stat
 	}
 	return []state.Event{{
 		Kind: state.EventLeader, Severity: state.Warning,
-		Message: fmt.Sprintf("there was no Raft leader from %s to %s (%s)", from.UTC().Format(time.RFC3339), to.UTC().Format(time.RFC3339), (since - led).Round(time.Second)),
-		Reason:  "no majority of the voters was running and connected, so the cluster could neither fail over nor change",
+		Message: fmt.Sprintf("there was no Raft leader from %s to %s (%s)", from.UTC().Format(time.RFC3339),
+			to.UTC().Format(time.RFC3339), (since - led).Round(time.Second)),
+		Reason: "no majority of the voters was running and connected, so the cluster could neither fail over nor change",
 	}}
 }
 
@@ -76,7 +77,10 @@ func WaitingWrites(rec *state.Record, obs state.Observed, waited time.Duration) 
 	why, reported := whyWritesWait(rec, obs), writesWaitReported(rec)
 	switch {
 	case why != "" && !reported && waited >= writesWaitLimit:
-		e := state.Event{Kind: state.EventSync, Severity: state.Failure, Message: writesWaitPrefix + why, Reason: "commits block until enough standbys replicate: start the others"}
+		e := state.Event{
+			Kind: state.EventSync, Severity: state.Failure, Message: writesWaitPrefix + why,
+			Reason: "commits block until enough standbys replicate: start the others",
+		}
 		if stopped := replicationStopped(rec); stopped != "" {
 			e.Reason += "; an operator " + stopped
 		}
@@ -113,7 +117,10 @@ func filesKept(rec *state.Record, obs state.Observed) []state.Event {
 	var events []state.Event
 	for _, name := range slices.Sorted(maps.Keys(obs.Nodes)) {
 		for _, k := range obs.Nodes[name].Report.Kept {
-			e := state.Event{Kind: state.EventNode, Severity: state.Info, Node: name, Message: "node " + name + keptInfix + k.Path, Reason: k.Reason}
+			e := state.Event{
+				Kind: state.EventNode, Severity: state.Info, Node: name, Message: "node " + name + keptInfix + k.Path,
+				Reason: k.Reason,
+			}
 			if k.WAL != nil {
 				e.Severity, e.Reason = state.Warning, fmt.Sprintf("%s: %s", k.Reason, k.WAL)
 			}
@@ -270,12 +277,16 @@ func (f finding) isFirstNews(rec *state.Record) bool {
 func findings(name string, v state.NodeView) []finding {
 	var list []finding
 	add := func(t topic, kind state.EventKind, severity state.Severity, message, reason string) {
-		list = append(list, finding{topicOf{name, t}, state.Event{Kind: kind, Severity: severity, Node: name, Message: message, Reason: reason}})
+		list = append(list, finding{
+			topicOf{name, t},
+			state.Event{Kind: kind, Severity: severity, Node: name, Message: message, Reason: reason},
+		})
 	}
 	if !v.Reachable {
 		if v.Reported || v.SinceReport >= state.FirstReportLimit {
 			add(topicRamd, state.EventNode, state.Warning, fmt.Sprintf("node %s does not respond", name),
-				fmt.Sprintf("the Raft leader has had no report from its ramd for %s: check the host and ramd", v.SinceReport.Round(time.Second)))
+				fmt.Sprintf("the Raft leader has had no report from its ramd for %s: check the host and ramd",
+					v.SinceReport.Round(time.Second)))
 		}
 		return list
 	}
@@ -308,14 +319,17 @@ func findings(name string, v state.NodeView) []finding {
 		add(topicSettings, state.EventNode, state.Info, "node "+name+assignedSuffix, "")
 	}
 	if r.PromotedByHand != nil {
-		add(topicByHand, state.EventNode, state.Failure, "node "+name+byHandSuffix, "the primary lacks the writes made on it since: "+r.PromotedByHand.String())
+		add(topicByHand, state.EventNode, state.Failure, "node "+name+byHandSuffix,
+			"the primary lacks the writes made on it since: "+r.PromotedByHand.String())
 	} else if settled {
 		add(topicByHand, state.EventNode, state.Info, "node "+name+notByHandSuffix, "")
 	}
 	if r.SpecFileProblem != "" {
-		add(topicSpecFile, state.EventSpecFile, state.Warning, fmt.Sprintf("the watched spec file on node %s is not applied", name), r.SpecFileProblem)
+		add(topicSpecFile, state.EventSpecFile, state.Warning,
+			fmt.Sprintf("the watched spec file on node %s is not applied", name), r.SpecFileProblem)
 	} else {
-		add(topicSpecFile, state.EventSpecFile, state.Info, fmt.Sprintf("the watched spec file on node %s no longer has a problem", name), "")
+		add(topicSpecFile, state.EventSpecFile, state.Info,
+			fmt.Sprintf("the watched spec file on node %s no longer has a problem", name), "")
 	}
 	if problem := state.ArchiveProblem(r.Archive); problem != "" {
 		add(topicArchive, state.EventArchive, state.Warning, "WAL of node "+name+" is not archived", problem)

@@ -39,8 +39,10 @@ func failoverStatus(rec *state.Record, obs state.Observed, raft RaftStatus) *Fai
 		return nil
 	}
 	s := &FailoverStatus{
-		Kind: current.Kind, OldPrimary: current.OldPrimary, Target: current.Target, Reason: current.Reason, By: current.By, Since: current.At,
-		ElapsedMS: obs.Primary.FailoverFor.Milliseconds(), AcceptLoss: current.AcceptLoss, StoppingOldPrimary: current.StoppingOldPrimary, Disconnected: []string{},
+		Kind: current.Kind, OldPrimary: current.OldPrimary, Target: current.Target, Reason: current.Reason,
+		By: current.By, Since: current.At,
+		ElapsedMS: obs.Primary.FailoverFor.Milliseconds(), AcceptLoss: current.AcceptLoss,
+		StoppingOldPrimary: current.StoppingOldPrimary, Disconnected: []string{},
 	}
 	for _, c := range failover.GatherInput(rec, obs).Nodes {
 		s.Standbys++
@@ -91,7 +93,8 @@ func clusterWarnings(rec *state.Record, obs state.Observed, raft RaftStatus) []s
 // withoutTLS returns a warning if a problem on one node keeps the cluster from enabling TLS.
 func withoutTLS(rec *state.Record, obs state.Observed) string {
 	for _, n := range spec.NodesByID(rec.Spec.Nodes) {
-		if problem := obs.Nodes[n.Name].Report.TLSProblem; problem != "" && rec.Assignments[n.Name].TLS == state.TLSOff && rec.Spec.ManagesTLS() {
+		if problem := obs.Nodes[n.Name].Report.TLSProblem; problem != "" &&
+			rec.Assignments[n.Name].TLS == state.TLSOff && rec.Spec.ManagesTLS() {
 			return fmt.Sprintf("CONNECTIONS BETWEEN THE NODES ARE NOT ENCRYPTED because of node %s: %s", n.Name, problem)
 		}
 	}
@@ -105,9 +108,11 @@ func syncQuorumReduced(rec *state.Record) string {
 	case r.Mode != spec.ModeQuorum || k >= r.SyncStandbys:
 		return ""
 	case k > 0:
-		return fmt.Sprintf("SYNCHRONOUS REPLICATION IS REDUCED: commits wait for %s, but sync_standbys is %d", state.Count(k, "standby"), r.SyncStandbys)
+		return fmt.Sprintf("SYNCHRONOUS REPLICATION IS REDUCED: commits wait for %s, but sync_standbys is %d",
+			state.Count(k, "standby"), r.SyncStandbys)
 	case r.WhenShort == spec.WhenShortDegrade:
-		return "SYNCHRONOUS REPLICATION IS OFF: commits wait for no standby (on_standby_loss is degrade), so a failover may lose acknowledged writes. It is on again when enough standbys have caught up"
+		return "SYNCHRONOUS REPLICATION IS OFF: commits wait for no standby (on_standby_loss is degrade), so a failover " +
+			"may lose acknowledged writes. It is on again when enough standbys have caught up"
 	}
 	return "SYNCHRONOUS REPLICATION IS NOT ON YET: until enough standbys have caught up, only the primary has the acknowledged writes"
 }

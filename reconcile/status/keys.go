@@ -40,13 +40,23 @@ func keyWarnings(rec *state.Record, obs state.Observed) []string {
 	case len(ids) == 0:
 		return nil
 	case len(without) > 0:
-		return []string{fmt.Sprintf("%s no cluster key: copy the file of another host, usually %s, to %s, and restart ramd there", have(without), file, theirHosts(without))}
+		return []string{
+			fmt.Sprintf("%s no cluster key: copy the file of another host, usually %s, to %s, and restart ramd there",
+				have(without), file, theirHosts(without)),
+		}
 	case len(ids) == 2 && len(behind) > 0:
-		return []string{fmt.Sprintf("%s the old cluster key: copy the latest file, usually %s, to %s", have(behind), file, theirHosts(behind))}
+		return []string{
+			fmt.Sprintf("%s the old cluster key: copy the latest file, usually %s, to %s", have(behind), file,
+				theirHosts(behind)),
+		}
 	case len(ids) > 1:
 		return []string{fmt.Sprintf("the nodes have different cluster keys: copy the latest file, usually %s, to every host", file)}
 	case len(keeping) > 0 && !silent:
-		return []string{fmt.Sprintf("all nodes have the new cluster key, and %s the old one too, which a host that joins with such a file would trust: run ramctrl keygen --drop-old %s on %s", have(keeping), file, theirHosts(keeping))}
+		return []string{
+			fmt.Sprintf("all nodes have the new cluster key, and %s the old one too, which a host that joins with "+
+				"such a file would trust: run ramctrl keygen --drop-old %s on %s", have(keeping), file,
+				theirHosts(keeping)),
+		}
 	}
 	return nil
 }

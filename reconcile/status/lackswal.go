@@ -21,7 +21,8 @@ func whyLacksWAL(node string, rec *state.Record, view, primary state.NodeView) s
 	case r.Server.ReplayPaused:
 		return fmt.Sprintf("it cannot connect to primary %s while replay is paused: run SELECT pg_wal_replay_resume() there", rec.Primary)
 	case r.Server.ReplayPending:
-		return fmt.Sprintf("it must replay %s of WAL before it connects to primary %s", r.Server.ReplayLSN.Behind(r.Server.LSN).Human(), rec.Primary)
+		return fmt.Sprintf("it must replay %s of WAL before it connects to primary %s",
+			r.Server.ReplayLSN.Behind(r.Server.LSN).Human(), rec.Primary)
 	}
 	starting := r.Server.State == pg.ServerStarting
 	needs := fmt.Sprintf("it needs WAL that primary %s no longer has", rec.Primary)

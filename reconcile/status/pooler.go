@@ -18,13 +18,18 @@ func poolerWarnings(rec *state.Record, obs state.Observed, nodes []NodeStatus) [
 			warnings = append(warnings, fmt.Sprintf("applications cannot use the pooler of node %s: %s", n.Name, p.Problem))
 		}
 		if p := obs.Nodes[n.Name].Report.PoolerHook; p != nil && p.Problem != "" {
-			warnings = append(warnings, fmt.Sprintf("clients of your poolers may notice planned changes, because the hook fails on node %s: %s", n.Name, p.Problem))
+			warnings = append(warnings,
+				fmt.Sprintf("clients of your poolers may notice planned changes, because the hook fails on node %s: %s",
+					n.Name, p.Problem))
 		}
 		if p := n.ReadPooler; p != nil && p.Problem != "" {
-			warnings = append(warnings, fmt.Sprintf("applications cannot use the read_port of the pooler of node %s: %s", n.Name, p.Problem))
+			warnings = append(warnings,
+				fmt.Sprintf("applications cannot use the read_port of the pooler of node %s: %s", n.Name, p.Problem))
 		}
 		if isFull(rec, n.Pooler) || isFull(rec, n.ReadPooler) {
-			warnings = append(warnings, fmt.Sprintf("the pooler of node %s is full and rejects new clients: raise pooler.max_client_conn, which is %d", n.Name, rec.Spec.Pooler.MaxClientConn))
+			warnings = append(warnings,
+				fmt.Sprintf("the pooler of node %s is full and rejects new clients: raise pooler.max_client_conn, "+
+					"which is %d", n.Name, rec.Spec.Pooler.MaxClientConn))
 		}
 	}
 	return warnings

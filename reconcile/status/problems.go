@@ -38,7 +38,8 @@ func (s Status) ProblemReasons() state.Reasons {
 	for _, n := range s.Nodes {
 		for _, c := range n.Certificates {
 			if c.Expired {
-				reasons.Add(state.CodeCertificateExpired, "node %s: the certificate %s expired on %s", n.Name, cmp.Or(c.File, "for "+string(c.Use)), c.NotAfter.Format(time.DateTime))
+				reasons.Add(state.CodeCertificateExpired, "node %s: the certificate %s expired on %s", n.Name,
+					cmp.Or(c.File, "for "+string(c.Use)), c.NotAfter.Format(time.DateTime))
 			}
 		}
 	}

@@ -57,7 +57,10 @@ type SlotStatus struct {
 // ReplicationOf returns the state of replication. The status must have been computed from rec and obs.
 func ReplicationOf(rec *state.Record, obs state.Observed, s Status) Replication {
 	primary, sync := obs.Nodes[rec.Primary].Report.Server, awaitedStandbys(rec, rec.Sync.Current)
-	r := Replication{Primary: rec.Primary, SyncStandbys: sync.K, Synchronous: append([]string{}, sync.Members...), Standbys: []StandbyStatus{}, Slots: []SlotStatus{}}
+	r := Replication{
+		Primary: rec.Primary, SyncStandbys: sync.K, Synchronous: append([]string{}, sync.Members...),
+		Standbys: []StandbyStatus{}, Slots: []SlotStatus{},
+	}
 	for _, n := range s.Nodes {
 		switch {
 		case n.Name == rec.Primary:

@@ -35,7 +35,8 @@ func slotWarnings(rec *state.Record, obs state.Observed, nodes []NodeStatus) []s
 //
 // See https://www.postgresql.org/docs/current/logicaldecoding-explanation.html.
 func slotsNotCopied(rec *state.Record, obs state.Observed) []string {
-	if rec.Spec == nil || !rec.Spec.SyncsSlots() || len(rec.Assignments[rec.Primary].MissingLogicalSlots(obs.Nodes[rec.Primary].Report.Server)) > 0 {
+	if rec.Spec == nil || !rec.Spec.SyncsSlots() ||
+		len(rec.Assignments[rec.Primary].MissingLogicalSlots(obs.Nodes[rec.Primary].Report.Server)) > 0 {
 		return nil
 	}
 	var list []string
@@ -47,7 +48,9 @@ func slotsNotCopied(rec *state.Record, obs state.Observed) []string {
 		for _, slot := range rec.Spec.Slots {
 			copied := slices.ContainsFunc(view.Report.Server.LogicalSlots, func(s pg.Slot) bool { return s.Name == slot.Name && s.Synced })
 			if slot.Logical() && !copied {
-				list = append(list, fmt.Sprintf("standby %s has no copy of logical slot %s yet, so the consumer would miss changes after a failover to it: PostgreSQL completes the copy when the consumer has received further changes", n.Name, slot.Name))
+				list = append(list, fmt.Sprintf("standby %s has no copy of logical slot %s yet, so the consumer "+
+					"would miss changes after a failover to it: PostgreSQL completes the copy when the consumer has "+
+					"received further changes", n.Name, slot.Name))
 			}
 		}
 	}

@@ -180,7 +180,9 @@ func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftSta
 	if raft.HasQuorum {
 		s.WritesWait = whyWritesWait(rec, obs)
 	}
-	s.Warnings = slices.Concat(clusterWarnings(rec, obs, raft), keyWarnings(rec, obs), poolerWarnings(rec, obs, s.Nodes), balancerWarnings(obs), slotWarnings(rec, obs, s.Nodes), ProgramWarnings(obs), backupWarnings(rec, obs))
+	s.Warnings = slices.Concat(clusterWarnings(rec, obs, raft), keyWarnings(rec, obs),
+		poolerWarnings(rec, obs, s.Nodes), balancerWarnings(obs), slotWarnings(rec, obs, s.Nodes), ProgramWarnings(obs),
+		backupWarnings(rec, obs))
 	s.Warnings = slices.Concat(s.Warnings, s.ConditionWarnings(), overrideWarnings(rec, obs))
 	s.Converged = rec.Revision > 0 && rec.Failover == nil && plan.Empty() && len(plan.Blocked) == 0 && healthy
 	if plan.AwaitsWindow() && len(plan.Blocked) == 0 && healthy {
@@ -215,9 +217,10 @@ func nodeStatus(n spec.Node, rec *state.Record, view, primary state.NodeView, ra
 	view.Report = view.Report.Current()
 	r := view.Report
 	s := NodeStatus{
-		Name: n.Name, Role: state.RoleUnknown, State: nodeState(view, rec.Assignments[n.Name]), Host: cmp.Or(rec.Assignments[n.Name].Server.Host, n.Host), Port: n.Ports.Postgres,
-		Zone: n.Zone, Tags: n.Tags, Activity: r.Activity, LastSeen: -1, PromotedByHand: r.PromotedByHand, Kept: r.Kept, Certificates: r.Certificates,
-		Pooler: r.Pooler, ReadPooler: r.ReadPooler,
+		Name: n.Name, Role: state.RoleUnknown, State: nodeState(view, rec.Assignments[n.Name]),
+		Host: cmp.Or(rec.Assignments[n.Name].Server.Host, n.Host), Port: n.Ports.Postgres,
+		Zone: n.Zone, Tags: n.Tags, Activity: r.Activity, LastSeen: -1, PromotedByHand: r.PromotedByHand, Kept: r.Kept,
+		Certificates: r.Certificates, Pooler: r.Pooler, ReadPooler: r.ReadPooler,
 	}
 	if view.Reported {
 		s.LastSeen = int64(view.SinceReport / time.Millisecond)
@@ -327,7 +330,8 @@ func whyUnhealthy(role state.Role, assigned state.Assignment, sinceReport time.D
 		return "it accepts writes until it has stopped for the failover"
 	case role == state.RolePrimary:
 		// The old primary's host is often lost, but is not considered unreachable until later.
-		return fmt.Sprintf("it was the primary when it last reported, %s ago, and is now assigned to be a standby", sinceReport.Round(100*time.Millisecond))
+		return fmt.Sprintf("it was the primary when it last reported, %s ago, and is now assigned to be a standby",
+			sinceReport.Round(100*time.Millisecond))
 	case assigned.StopReceiver:
 		return state.ReplicationStopped
 	case assigned.Detached():
