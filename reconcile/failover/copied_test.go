@@ -9,7 +9,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// While b was off, somebody has put a copy of the old primary's data there. It may lack commits that b has acknowledged.
+// While b was down, its data directory was replaced with a clone of the old primary. It may lack commits that b has
+// acknowledged.
 func TestACopyThatSomebodyHasMadeConfirmsNothing(t *testing.T) {
 	s := newCluster(t, "a b c", "a silent 1m")
 	s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginFailover: failover.BeginRequested(s.rec, state.KindFailover, "", false)})
@@ -27,7 +28,7 @@ func TestACopyThatSomebodyHasMadeConfirmsNothing(t *testing.T) {
 	}
 }
 
-// Somebody has put a copy of b's data in the place of the old primary's. Whoever is to be the next primary may still need what a had.
+// The old primary's data directory was replaced with a clone of b. The next primary may still need the WAL that a had.
 func TestACopyIsNotTheDataOfTheOldPrimary(t *testing.T) {
 	s := newCluster(t, "a b c", "")
 	s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginFailover: failover.BeginRequested(s.rec, state.KindFailover, "", false)})

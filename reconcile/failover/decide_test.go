@@ -15,8 +15,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// cluster has a leader that calls Decide, and agents that do at once what they are assigned, as far
-// as their servers allow it.
+// cluster has a leader that calls Decide, and agents that apply their assignments immediately, as far as their servers
+// allow.
 type cluster struct {
 	t   *testing.T
 	rec *state.Record
@@ -141,8 +141,8 @@ func TestAPrimaryThatCannotStartIsReplaced(t *testing.T) {
 	}
 }
 
-// Standbys may promise while the last processes of the old server are still ending. In async mode
-// nobody is chosen before they have, because nothing else prevents two primaries.
+// Standbys may promise while the last processes of the old server are still exiting. In async mode no node is chosen
+// until they have exited, because nothing else prevents two primaries.
 func TestAFailoverBeginsAsSoonAsThePostmasterHasExited(t *testing.T) {
 	for spec, want := range map[string]string{"a b c": "choose c: ", "a b; async": "wait: "} {
 		s := newCluster(t, spec, "b lsn 0/400", "a")
@@ -204,7 +204,7 @@ func restartedInPlace(a state.Assignment) state.Assignment {
 	return a
 }
 
-// The cluster was restored on a, which fails before b has a new copy.
+// The cluster was restored on a, which fails before b has been re-cloned.
 func TestDataFromBeforeARestoreIsNeverPromoted(t *testing.T) {
 	s := newCluster(t, "a b; async", "b lsn 0/900")
 	s.rec.MinGeneration = s.obs.Nodes["a"].Report.Data.Generation + 1
@@ -330,7 +330,7 @@ func TestAPrimaryThatCannotBePromotedIsReplaced(t *testing.T) {
 	}
 }
 
-// PostgreSQL on the chosen node still answers, as a standby.
+// PostgreSQL on the chosen node still responds, as a standby.
 func TestAPrimaryWhoseRamdFailsBeforeThePromotionIsReplaced(t *testing.T) {
 	const lost = "no heartbeat from node b since it was chosen, and its PostgreSQL has not been promoted"
 	for text, want := range map[string][]string{

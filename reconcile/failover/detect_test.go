@@ -10,7 +10,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// firstDecision describes what the leader does about primary a, after change was applied to its report.
+// firstDecision describes the leader's decision about primary a, after change was applied to its report.
 func firstDecision(t *testing.T, spec, seen string, change func(*state.Report)) string {
 	t.Helper()
 	w := reconciletest.SettledWorld(t, spec)

@@ -55,7 +55,7 @@ func TestAPrimaryWithAFullDiskHandsOver(t *testing.T) {
 
 // followPrimary makes all other nodes standbys of the primary, as the planner does after a switchover.
 func (s *cluster) followPrimary() {
-	s.rec.Sync.Previous = nil // the sync set of the new primary is in force
+	s.rec.Sync.Previous = nil // the sync set of the new primary is active
 	host, port := s.rec.Assignments[s.rec.Primary].Server.Host, s.rec.Assignments[s.rec.Primary].Server.Port
 	for name, v := range s.obs.Nodes {
 		v.Report.Server.Receiver = nil
@@ -70,8 +70,8 @@ func (s *cluster) followPrimary() {
 	}
 }
 
-// The disks fill up one after the other: each node is left once, and none gets the role back before
-// it has room.
+// The disks fill up one after another. Each node steps down once, and none becomes the primary again until it has free
+// space.
 func TestFullDisksAreNotLeftInCircles(t *testing.T) {
 	s := newCluster(t, "a b c d", "")
 	left := map[string]int{}

@@ -24,7 +24,7 @@ func replayPaused(obs state.Observed) state.Observed {
 	return obs
 }
 
-// expiredCertificate has the others refuse to connect to b.
+// expiredCertificate makes the other nodes reject the certificate of b.
 func expiredCertificate(obs state.Observed) state.Observed {
 	v := obs.Nodes["b"]
 	v.Report.TLSProblem = "its certificate has expired"
@@ -40,19 +40,19 @@ func withoutTLS(rec *state.Record) {
 	}
 }
 
-// longTransactions gives a transactions that have been open for long.
+// longTransactions adds long-running transactions to node a.
 func longTransactions(obs state.Observed) state.Observed {
 	return withTransactions(obs, pg.Transactions{
 		PID: 4711, User: "report", Age: 2*time.Hour + 3*time.Second + 4, Prepared: 2, PreparedAge: time.Minute, PreparedBy: "shop",
 	})
 }
 
-// shortTransactions gives a transactions that have been open for a short time.
+// shortTransactions adds recently started transactions to node a.
 func shortTransactions(obs state.Observed) state.Observed {
 	return withTransactions(obs, pg.Transactions{PID: 4711, User: "shop", Age: time.Minute - 1, Prepared: 2, PreparedAge: time.Second, PreparedBy: "shop"})
 }
 
-// unarchived gives a WAL that cannot be archived.
+// unarchived gives node a WAL that cannot be archived.
 func unarchived(obs state.Observed) state.Observed {
 	v := obs.Nodes["a"]
 	v.Report.Archive = &state.ArchiveReport{Backlog: 3, Bytes: 48 * pg.MB, Oldest: 4 * time.Minute, Failure: "access denied", Failing: 4 * time.Minute}

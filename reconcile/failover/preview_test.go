@@ -44,7 +44,7 @@ func previewOf(t *testing.T, c previewCase) failover.Preview {
 	})
 }
 
-// previewLines returns the new primary, then the data loss, the refusals and the warnings.
+// previewLines returns the new primary, then the data loss, the rejections and the warnings.
 func previewLines(p failover.Preview) []string {
 	var parts []string
 	if !p.Refused() {

@@ -15,7 +15,7 @@ func TestWorkQueuedForAStandbyIsCancelledByItsPromotion(t *testing.T) {
 		trigger  state.Trigger
 		nodes    []string
 		assigned bool // the restart is in the assignment already
-		// cancelled is the step that the run reports as incomplete, and left what stays requested.
+		// cancelled is the step that the run reports as incomplete, and left the remaining request.
 		cancelled string
 		left      state.Request
 	}{

@@ -14,7 +14,8 @@ func TestResumeAfterAManualPromotion(t *testing.T) {
 	for _, rule := range []struct {
 		name, seen, keep string
 		promoted         bool
-		// refusal is a part of the error. Otherwise primary is the record's after the command; empty in a failover.
+		// refusal is a substring of the expected error. Otherwise primary is the primary after the command; empty in a
+		// failover.
 		refusal, primary string
 	}{
 		{name: "needs no choice if there was none", seen: "a stopped", primary: "a"},

@@ -59,7 +59,7 @@ func TestAFailoverWaitsAMomentForTheLastPromise(t *testing.T) {
 	}
 }
 
-// Three promises are there. Commits need two standbys, and c will not stream for now.
+// Three nodes have promised. Commits need two standbys, and c will not stream for now.
 func TestAFailoverDoesNotCountOnAStandbyThatWillNotStream(t *testing.T) {
 	s := newCluster(t, "a b c d e; k=2", "b lsn 0/9000", "a")
 	s.rec.StoppedReplication = map[string]state.Pause{"c": {}}

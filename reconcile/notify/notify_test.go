@@ -16,7 +16,7 @@ import (
 
 var noon = time.Date(2026, 12, 20, 12, 0, 0, 0, time.UTC)
 
-// record returns a formed record whose spec has the notify block.
+// record returns the state of a formed cluster whose spec has the notify block.
 func record(t *testing.T, n spec.Notify) *state.Record {
 	t.Helper()
 	c := spec.NewCluster("orders")
@@ -79,7 +79,7 @@ func TestAReceiverIsToldWhatIsForItAndOnce(t *testing.T) {
 	}
 }
 
-// What the block did not ask for before is not sent afterwards, and did not fail to be delivered.
+// Events from before the block subscribed to them are not sent later, and do not count as undelivered.
 func TestAReceiverThatIsToHearMoreIsNotToldOfThePast(t *testing.T) {
 	for _, rule := range []struct {
 		name   string
@@ -116,8 +116,8 @@ func TestPlannedChangesOfThePrimaryAreForThoseWhoAsk(t *testing.T) {
 	}
 }
 
-// A receiver that was down for long gets the latest events, and the exact number of the others, also of those that the record has
-// forgotten.
+// A receiver that was down for a long time gets the latest events, and an exact count of the others, including those
+// that were dropped from the log.
 func TestALongBacklogIsCut(t *testing.T) {
 	oncall := spec.NewNotify("oncall")
 	rec := record(t, oncall)
@@ -170,7 +170,7 @@ func TestBodiesAreWhatReceiversUnderstand(t *testing.T) {
 	}
 }
 
-// Alertmanager takes the alerts of all nodes for one, because their labels are the same.
+// Alertmanager deduplicates the alerts of all nodes, because their labels are identical.
 func TestNodesWithoutALeaderSayTheSame(t *testing.T) {
 	rec := record(t, spec.NewNotify("oncall"))
 	if _, ok := notify.Leaderless(rec, spec.Notify{Events: []string{spec.NotifyDisk}}, "a", noon); ok {

@@ -10,8 +10,8 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the expected JSON in testdata")
 
-// Records and commands are on disks, in Raft's log and in its snapshots; reports pass between
-// ramds of different versions. A field that gets another name there is lost without an error.
+// The cluster state and commands are stored on disk, in the Raft log and in snapshots, and reports are exchanged
+// between different versions of ramd. A field whose encoded name changes is silently lost.
 func TestEncodedNamesDoNotChange(t *testing.T) {
 	reconciletest.CheckEncoding[state.Record](t, "testdata/record.json", *update)
 	reconciletest.CheckEncoding[state.Command](t, "testdata/command.json", *update)

@@ -10,7 +10,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// propose encodes a command with one record and applies the entry to another, as a leader and a follower do.
+// propose encodes a command against one state and applies the entry to another, as a leader and a follower do.
 func propose(t *testing.T, leader, follower *state.Record, cmd state.Command) *state.Record {
 	t.Helper()
 	entry, err := state.EncodeEntry(leader, cmd)
@@ -38,8 +38,7 @@ func event(message string) state.Command {
 	}}
 }
 
-// A follower of another version may write other texts, or decide by other rules. That
-// makes no difference to its record.
+// A follower of another version may have different messages or rules. Its state must be identical anyway.
 func TestFollowersGetWhatTheLeaderComputed(t *testing.T) {
 	w := reconciletest.SettledWorld(t, "a b c")
 	leader := w.Record

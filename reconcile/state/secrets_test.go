@@ -13,8 +13,8 @@ func generation(n string) Secrets {
 	return Secrets{AdminToken: "admin" + n, PeerToken: "peer" + n, Superuser: "super" + n, Replication: "replication" + n}
 }
 
-// TestNoMemberMeetsASecretThatItRefuses goes through a rotation. At each change, members with the record before and
-// after it have to understand each other.
+// At each step of a rotation, members with the previous state and members with the next must accept each other's
+// secrets.
 func TestNoMemberMeetsASecretThatItRefuses(t *testing.T) {
 	rec := &Record{Format: RecordFormat, Revision: 1, Secrets: generation("1")}
 	next := func(cmd Command) *Record {

@@ -24,7 +24,7 @@ func slotsAssignment(role state.Role) state.Assignment {
 
 func TestWhatBecomesOfEachSlot(t *testing.T) {
 	for _, c := range []struct {
-		rule, slot           string // the slot's name and what is special about it
+		rule, slot           string // the slot's name and attributes
 		onPrimary, onStandby string // "undeclared", "unwanted", or empty if the slot stays
 	}{
 		{"that of a node stays", "ram_b", "", ""},

@@ -17,7 +17,7 @@ func TestStatusSaysThatTheNewestBackupCannotBeRestored(t *testing.T) {
 	const advice = ". If the key was changed, add the old key after the new one in the key file, or take a new backup with ramctrl backup create"
 	for _, rule := range []struct {
 		name  string
-		nodes map[string]string // what they report
+		nodes map[string]string // the nodes' reports
 		want  []string
 	}{
 		{"nothing while all can", nil, nil},

@@ -27,8 +27,8 @@ func eventLines(events []state.Event) string {
 	return strings.Join(lines, "; ")
 }
 
-// Each look is compared with the events that the record has, and not with what a leader remembers:
-// any of them may be that of a new leader.
+// Each observation is compared with the stored events, not with the leader's memory, because any of them may be made by
+// a new leader.
 func TestEveryObservationIsReportedOnce(t *testing.T) {
 	w := reconciletest.SettledWorld(t, "a b")
 	rec := w.Record
@@ -74,7 +74,7 @@ func TestEveryObservationIsReportedOnce(t *testing.T) {
 	}
 }
 
-// Here, too, any look may be that of a new leader.
+// Here, too, any observation may be made by a new leader.
 func TestWritesThatWaitAreReportedOnce(t *testing.T) {
 	const waiting = "WRITES WAIT: commits need 1 of b, and 0 of them replicate (commits block until enough standbys replicate: start the others)"
 	w := reconciletest.SettledWorld(t, "a b w(witness)")
@@ -117,7 +117,7 @@ func TestWritesThatWaitAreReportedOnce(t *testing.T) {
 	}
 }
 
-// The record keeps only the latest events.
+// Only the latest events are stored.
 func TestForgottenEventsAreNotRepeated(t *testing.T) {
 	w := reconciletest.SettledWorld(t, "a b")
 	rec := *w.Record
@@ -164,7 +164,7 @@ func TestWhatANodeHasForItselfIsReportedOnce(t *testing.T) {
 func TestATimeWithoutALeaderIsReportedByTheNextOne(t *testing.T) {
 	for _, rule := range []struct {
 		name  string
-		since map[string]time.Duration // since each node knew the leader before
+		since map[string]time.Duration // since each node last observed the previous leader
 		want  string
 	}{
 		{"an election", map[string]time.Duration{"a": 4 * time.Second, "b": 4 * time.Second, "c": 4 * time.Second}, ""},

@@ -18,7 +18,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// describe returns the name, role, state and sync of a node, then what is unusual.
+// describe returns the name, role, state and sync of a node, followed by any anomalies.
 func describe(n status.NodeStatus) string {
 	line := fmt.Sprintf("%s %s %s", n.Name, n.Role, n.State)
 	if n.Sync != "" {
@@ -109,7 +109,7 @@ func statusOf(t *testing.T, spec, seenText string, prepare func(*state.Record)) 
 	return status.Of(&rec, obs, reconcile.Diff(rec.Spec, &rec, obs), status.RaftStatus{Leader: "a", HasQuorum: true})
 }
 
-// failoverFromA begins a failover from a in which all nodes are told to disconnect.
+// failoverFromA begins a failover from a in which all nodes are assigned to disconnect.
 func failoverFromA(rec *state.Record) {
 	reconciletest.BeginFailover(rec)
 	rec.Assignments = maps.Clone(rec.Assignments)
@@ -283,7 +283,7 @@ func TestStatusSaysWhyAFailedPrimaryIsNotReplaced(t *testing.T) {
 	}
 }
 
-// The reports of two nodes are from different moments. Only the primary knows both positions at one.
+// Two nodes report at different times. Only the primary's report has both positions at the same time.
 func TestLagAndPositionAreOfOneMoment(t *testing.T) {
 	for _, rule := range []struct {
 		name, seen string
@@ -329,7 +329,7 @@ func TestAnUnhealthyNodeIsNeverOnlyRunning(t *testing.T) {
 	}
 }
 
-// For some seconds after its host was lost, the last report of a former primary says that it runs.
+// For a few seconds after its host is lost, the old primary's last report still shows it as running.
 func TestAFormerPrimaryWasOneWhenItLastReported(t *testing.T) {
 	w := reconciletest.SettledWorld(t, "a b")
 	obs := reconciletest.Observe(t, w, "")

@@ -12,7 +12,7 @@ func TestAClusterWhoseWritesWaitIsNotHealthy(t *testing.T) {
 	for seen, waits := range map[string]bool{
 		"":                             false,
 		"b silent; a without-sender b": true,
-		"b silent":                     false, // its ramd does not answer, and the primary still sends it WAL
+		"b silent":                     false, // its ramd is unreachable, but the primary still sends it WAL
 		"b idle":                       true,
 		"a stopped; b silent":          false,
 	} {
