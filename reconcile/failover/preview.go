@@ -49,7 +49,7 @@ type Preview struct {
 	NotSurviving []NotSurviving `json:"does_not_survive,omitempty"`
 }
 
-// Refused reports whether the failover or switchover would be rejected.
+// Rejected reports whether the failover or switchover would be rejected.
 func (p Preview) Refused() bool { return len(p.Refusals) > 0 }
 
 // PreviewNode is one data node other than the primary.

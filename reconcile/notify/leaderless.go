@@ -62,7 +62,7 @@ func leaderlessID(rec *state.Record) string {
 	return fmt.Sprintf("%s-leaderless-after-%d", rec.Cluster, rec.LastEvent)
 }
 
-// alone returns a message sent by a node that is not the leader.
+// nodeMessage returns a message sent by a node that is not the leader.
 func alone(rec *state.Record, n spec.Notify, e state.Event, id string) Message {
 	m := Message{Format: messageFormat, Cluster: rec.Cluster, Notify: n.Name, Events: []state.Event{e}, From: e.Node, ID: id}
 	m.Text = strings.Join(m.lines(), "\n")

@@ -97,7 +97,7 @@ func without(events, others []state.Event) []state.Event {
 	})
 }
 
-// Ahead returns a receiver's effective delivery position, given the recorded position and the deliveries that have not
+// EffectivePosition returns a receiver's delivery position, given the recorded position and the deliveries that have not
 // been recorded yet.
 func Ahead(recorded, unsaved state.Notified) state.Notified {
 	if unsaved.Event <= recorded.Event {

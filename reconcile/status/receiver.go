@@ -7,7 +7,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Receiver is the delivery status of one notify block.
+// ReceiverStatus is the delivery status of one notify block.
 type Receiver struct {
 	// Name is the name of the notify block.
 	Name string `json:"name"`
