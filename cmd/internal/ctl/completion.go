@@ -11,9 +11,9 @@ import (
 func completionCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "completion bash|zsh|fish",
-		Short: "Print a completion script for a shell",
-		Long: `Print a script that completes the commands of ramctrl. Load it in the running shell,
-or put it where the shell looks for completions.`,
+		Short: "Generate a shell completion script",
+		Long: `Print a completion script for the given shell. Source it in the current shell,
+or install it in the shell's completion directory.`,
 		Example: `  source <(ramctrl completion bash)
   ramctrl completion bash > /etc/bash_completion.d/ramctrl
   ramctrl completion zsh > "${fpath[1]}/_ramctrl"

@@ -18,18 +18,19 @@ import (
 func root(a *cli.App) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "ramctrl",
-		Short: "Plan, apply and operate a PostgreSQL cluster that ramd runs",
-		Long: `ramctrl operates a PostgreSQL cluster that ramd daemons run: it plans and applies the
-spec of the cluster, shows its state, and starts actions such as a switchover or a
-backup.
+		Short: "Plan, apply and operate PostgreSQL clusters managed by ramd",
+		Long: `ramctrl manages a PostgreSQL cluster that is run by ramd. It plans and applies
+the cluster's spec, shows its status, and starts operations such as switchovers
+and backups.
 
-On the host of a node it finds the ramd by itself, as ramd's user. From elsewhere it can
-talk to any node: give the addresses of some, separated by commas, with --addr or RAM_ADDR.
-It also needs a token then: a copy of admin.token from the --data-dir of a ramd, or one of
-ramctrl token create. Name its file with --token-file or RAM_TOKEN_FILE, or put the token
-or the name of its file into RAM_TOKEN.
+When run on a node as the ramd user, ramctrl connects to the local ramd
+automatically. From any other host, set --addr or RAM_ADDR to a comma-separated
+list of node addresses, and provide a token: either a copy of admin.token from a
+ramd data directory, or one created by "ramctrl token create". Pass the token
+file with --token-file or RAM_TOKEN_FILE, or set RAM_TOKEN to the token or its
+path.
 
-Exit codes: 0 done, 1 error, 2 wrong usage.`,
+Exit codes: 0 success, 1 error, 2 invalid usage.`,
 		Example: `  ramctrl validate cluster.hcl
   ramctrl plan cluster.hcl
   ramctrl apply cluster.hcl

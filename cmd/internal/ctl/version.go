@@ -15,9 +15,9 @@ func versionCommand(a *cli.App) *cobra.Command {
 	var clientOnly bool
 	cmd := &cobra.Command{
 		Use:   "version",
-		Short: "Show the versions of ramctrl and of every ramd",
-		Long: `Show the version of ramctrl, and of ramd on each node if the cluster answers. It is no
-error if the cluster does not.`,
+		Short: "Show the ramctrl and ramd versions",
+		Long: `Show the version of ramctrl and of ramd on each node. The command succeeds even
+if the cluster is unreachable.`,
 		Example: `  ramctrl version
   ramctrl version --client`,
 		Args: cobra.NoArgs,

@@ -16,18 +16,18 @@ func Command(of *cli.App) *cobra.Command {
 	a := app{of}
 	cmd := &cobra.Command{
 		Use:   "backup",
-		Short: "Take and verify backups, and restore from them",
-		Long: `The cluster keeps base backups, and the WAL that follows them, in the repositories
-that its spec names. It takes backups, verifies them by restoring them, and deletes
-old ones on the schedules of the backup blocks in the spec. These commands do the same
-by hand.
+		Short: "Create, verify and restore backups",
+		Long: `The cluster stores base backups and archived WAL in the repositories defined in
+its spec. It takes, verifies and prunes backups on the schedules set in the
+backup blocks. These commands perform the same tasks on demand.
 
-Whatever takes long is a job of the cluster, which runs one job at a time. Ctrl-C only
-stops showing a job; the job continues.
+Long-running tasks run in the cluster as jobs, one at a time. Ctrl-C stops the
+progress display but does not cancel the job.
 
-ID is the ID of a backup, as ramctrl backup list shows it, or latest, or the name that
-a backup was given, which stands for the newest one with that name. To delete backups,
-name their IDs. If the spec has several repositories, name one with --repository.`,
+ID is a backup ID as shown by "ramctrl backup list", the word latest, or a
+backup name, which selects the newest backup with that name. Backups can only be
+deleted by ID. If the spec has several repositories, select one with
+--repository.`,
 		Example: `  ramctrl backup create
   ramctrl backup list
   ramctrl backup verify latest

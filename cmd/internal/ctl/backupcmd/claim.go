@@ -16,19 +16,18 @@ func (a app) claimCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "claim",
 		Short: "Claim the repository of a cluster that no longer exists",
-		Long: `A repository belongs to one cluster, and only that cluster writes to it. A cluster that
-was created from a backup (bootstrap) has the same origin as the cluster that took the
-backup. It may claim the repository once the other cluster is gone for good. From
-then on the former owner is refused. If it still runs, it can no longer archive its WAL,
-which then fills its disk.
+		Long: `A repository is owned by one cluster, and only the owner can write to it. A
+cluster that was bootstrapped from a backup can claim the repository once the
+original cluster is permanently gone. The previous owner then loses write
+access: if it is still running, its WAL archiving fails and its disk fills up.
 
-If a repository was emptied on purpose, ramd takes it for a file system that is not
-mounted. This command lets the cluster use it again.`,
+ramd treats a repository that has been emptied as an unmounted file system. If
+you emptied it intentionally, run this command to use it again.`,
 		Example: `  ramctrl backup claim
   ramctrl backup claim --repository main --auto-approve`,
 		Args: cobra.NoArgs,
 	}
-	cmd.Flags().BoolVar(&approve, "auto-approve", false, "do not ask for confirmation")
+	cmd.Flags().BoolVar(&approve, "auto-approve", false, "skip interactive approval")
 	names.AddRepositoryFlag(a.App, cmd, &repository)
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
 		client, err := a.Client()

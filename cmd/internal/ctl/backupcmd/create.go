@@ -18,15 +18,16 @@ func (a app) createCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "create",
 		Short: "Take a backup now",
-		Long: `Take a base backup now, besides those on a schedule, and show the progress. The backup
-appears in ramctrl backup list once it is stored completely. A backup that fails or is
-cancelled never appears there.
+		Long: `Take an on-demand base backup and show its progress. The backup appears in
+"ramctrl backup list" once it is complete. Failed and cancelled backups are
+never listed.
 
-The backup block of the spec says in which repository the backup is stored and which
-server it is read from; flags override that. If no standby is fit to be read, the
-primary is. A backup with a --name of its own is kept until somebody deletes it.
+The repository and the source server default to those in the spec's backup
+block. If no standby is suitable, the backup is taken from the primary. A backup
+with a custom --name is kept until you delete it.
 
-Ctrl-C only stops showing the progress. Exit code 1 also means that the backup failed.`,
+Ctrl-C stops the progress display but does not cancel the backup. The exit code
+is 1 if the backup fails.`,
 		Example: `  ramctrl backup create
   ramctrl backup create --name before-migration
   ramctrl backup create --from primary --detach`,
@@ -55,18 +56,21 @@ func (a app) verifyCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "verify [ID|latest]",
 		Short: "Verify a backup by restoring it",
-		Long: `Restore a backup into a temporary directory on a node with enough free space, and
-start PostgreSQL there without network. Recover to the end of the backup, then check
-the checksum of every page and, if the extension amcheck is installed, every index.
-Afterwards remove the copy. The result is kept with the backup. The data of the
-cluster is not touched. The default, latest, is the newest backup that is not on a
-timeline that a restore has abandoned.
+		Long: `Restore a backup into a temporary directory on a node with enough free space,
+start PostgreSQL on it without networking, and recover to the end of the backup.
+Then verify all page checksums and, if the amcheck extension is installed, all
+indexes. The temporary directory is removed and the result is stored with the
+backup. The cluster's data is not affected.
 
---quick restores nothing: it reads the stored data and compares checksums. This finds
-damage in the repository, but does not show whether the backup can be restored.
+The default is latest: the newest backup that is not on a timeline abandoned by
+a restore.
 
-Ctrl-C only stops showing the progress. Exit code 1 also means that the verification
-failed.`,
+With --quick, only the checksums of the stored data are verified. This detects
+corruption in the repository, but does not prove that the backup can be
+restored.
+
+Ctrl-C stops the progress display but does not cancel the job. The exit code is
+1 if verification fails.`,
 		Example: `  ramctrl backup verify
   ramctrl backup verify 20261122T030000Z-daily --node c
   ramctrl backup verify latest --quick`,
@@ -94,10 +98,10 @@ func (a app) pointCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "point NAME",
 		Short: "Create a named restore point",
-		Long: `Write a named restore point into the WAL, for example before a migration or a large
-delete. The cluster can be restored to exactly this moment as soon as that WAL is in
-the repository. The command waits for that, and warns if the WAL is not archived, if
-there is no backup, or if WAL since the backup is missing or damaged.`,
+		Long: `Write a named restore point to the WAL, for example before a migration or a bulk
+delete. The cluster can be restored to this point once the WAL is archived. The
+command waits for that, and warns if the WAL is not archived, if there is no
+backup, or if any WAL since the backup is missing or corrupt.`,
 		Example: `  ramctrl backup point before-migration
   ramctrl backup restore --to-point before-migration`,
 		Args:              cobra.ExactArgs(1),

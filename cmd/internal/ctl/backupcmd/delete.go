@@ -18,12 +18,12 @@ func (a app) deleteCommand() *cobra.Command {
 	var repository string
 	cmd := &cobra.Command{
 		Use:   "delete ID...",
-		Short: "Delete backups, and the WAL that only they need",
-		Long: `Delete backups, and the WAL that no other backup needs. This cannot be undone. The
-keep settings of the spec delete old backups of the schedules automatically. Use this
-command for backups with a name of their own, and for broken ones.
+		Short: "Delete backups and the WAL that only they need",
+		Long: `Delete the given backups, and any WAL that no other backup needs. This cannot be
+undone. Scheduled backups are pruned automatically according to the keep
+settings in the spec; use this command for named or broken backups.
 
-Without a terminal, ramctrl deletes nothing unless --auto-approve is given.`,
+In a non-interactive session, --auto-approve is required.`,
 		Example: `  ramctrl backup delete 20261122T101500Z-before-migration
   ramctrl backup delete --auto-approve 20261101T030000Z-daily 20261102T030000Z-daily`,
 		Args:              cobra.MinimumNArgs(1),

@@ -32,11 +32,11 @@ func (a app) jobsCommand() *cobra.Command {
 	var f jobsFlags
 	cmd := &cobra.Command{
 		Use:   "jobs",
-		Short: "List backup jobs, or follow one",
-		Long: `List the latest jobs, the oldest first: backups, verifications, deletions and restore
-points that a schedule or an operator has started, and how each of them ended.
+		Short: "List or follow backup jobs",
+		Long: `List recent scheduled and manual jobs with their outcomes, oldest first. Jobs
+are backups, verifications, deletions and restore points.
 
---follow shows one job until it ends, as the command did that started it.`,
+With --follow, show the progress of one job until it finishes.`,
 		Example: `  ramctrl backup jobs
   ramctrl backup jobs --kind verify --limit 5
   ramctrl backup jobs --follow 12`,
@@ -102,10 +102,9 @@ func (a app) cancelCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "cancel [JOB]",
 		Short: "Cancel the running job",
-		Long: `Cancel a backup, a verification or a deletion, and wait until its node has stopped it.
-JOB is the number of the job; the default is the job that is running. A cancelled
-backup does not appear in ramctrl backup list, and what it has stored is removed
-later.`,
+		Long: `Cancel a backup, verification or deletion, and wait for it to stop. JOB is the
+job number, and defaults to the running job. A cancelled backup does not appear
+in "ramctrl backup list", and its partial data is removed later.`,
 		Example: `  ramctrl backup cancel
   ramctrl backup cancel 12`,
 		Args:              cobra.MaximumNArgs(1),

@@ -17,15 +17,16 @@ func (a app) keygenCommand() *cobra.Command {
 	var out string
 	cmd := &cobra.Command{
 		Use:   "keygen",
-		Short: "Create a key that encrypts backups",
-		Long: `Create a new key for the encryption block of a repository. It is printed on standard
-output, or written to a new file that only its owner can read. No cluster is asked.
+		Short: "Generate a backup encryption key",
+		Long: `Generate a key for the encryption block of a repository. The key is printed to
+standard output, or written to a new file readable only by its owner. This
+command does not contact the cluster.
 
-Every node that holds data needs the key in the file that key_file names, readable
-only by the user of ramd (mode 0600). Keep a copy on another machine, with your other
-secrets: WITHOUT THE KEY, NOBODY CAN RESTORE the backups that it has encrypted.
+Install the key on every data node at the path set by key_file, readable only by
+the ramd user (mode 0600). Keep a copy outside the cluster: ENCRYPTED BACKUPS
+CANNOT BE RESTORED WITHOUT THE KEY.
 
-The key is an age identity: the age program can also decrypt the backups.`,
+The key is an age identity, so the backups can also be decrypted with age.`,
 		Example: `  ramctrl backup keygen --out /etc/ram/backup.key
   ramctrl backup keygen | ssh root@db-2 'umask 077; cat > /etc/ram/backup.key'`,
 		Args: cobra.NoArgs,
@@ -43,7 +44,7 @@ The key is an age identity: the age program can also decrypt the backups.`,
 			return a.PrintJSON(keyOutput{Format: cli.OutputFormat, Key: key})
 		}
 		if _, err := fmt.Fprint(a.Sys.Stdout, key); err != nil {
-			return fmt.Errorf("write output: %w", err)
+			return fmt.Errorf("could not write output: %w", err)
 		}
 		a.adviseKey()
 		return nil

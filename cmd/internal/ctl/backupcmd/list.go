@@ -16,10 +16,10 @@ func (a app) listCommand() *cobra.Command {
 	var repository string
 	cmd := &cobra.Command{
 		Use:   "list",
-		Short: "List the backups",
-		Long: `List the backups in the repositories of the spec, the oldest first. VERIFIED is when a
-backup was last restored without an error. A backup that cannot be restored is marked
-as broken, with the reason.`,
+		Short: "List backups",
+		Long: `List the backups in all repositories, oldest first. VERIFIED shows when a backup
+was last restored successfully. A backup that cannot be restored is marked as
+broken, with the reason.`,
 		Example: `  ramctrl backup list
   ramctrl backup list -o json | jq -r '.backups[-1].id'`,
 		Args: cobra.NoArgs,
@@ -62,10 +62,10 @@ func (a app) showCommand() *cobra.Command {
 	var objects bool
 	cmd := &cobra.Command{
 		Use:   "show [ID|latest]",
-		Short: "Show everything about one backup",
-		Long: `Show one backup: when, where and from which server it was taken, how large it is,
-whether it was verified, and to which times the cluster can be restored from it with
-the WAL in the repository. -v also lists the objects in which it is stored.`,
+		Short: "Show the details of a backup",
+		Long: `Show when and from which server a backup was taken, its location, size and
+verification status, and the time range that can be recovered from it with the
+archived WAL. With --verbose, also list its objects in the repository.`,
 		Example: `  ramctrl backup show
   ramctrl backup show 20261122T030000Z-daily -v`,
 		Args:              cobra.MaximumNArgs(1),

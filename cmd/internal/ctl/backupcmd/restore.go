@@ -28,28 +28,28 @@ func (a app) restoreCommand() *cobra.Command {
 	var f restoreFlags
 	cmd := &cobra.Command{
 		Use:   "restore",
-		Short: "Restore the whole cluster to a point in time",
-		Long: `Restore the whole cluster to a point in time. Writes stop, one node is restored from a
-backup and recovers to the target, and becomes the primary on a new timeline. The
-other nodes are copied from it. The old data directories are kept under another name.
-Everything that was written after the target is gone from the cluster; another
-restore, to a later time, brings it back as long as the repository has it.
+		Short: "Restore the cluster to a point in time",
+		Long: `Perform a point-in-time recovery of the whole cluster. Writes stop, and one node
+is restored from a backup, recovers to the target and becomes the primary on a
+new timeline. The other nodes are cloned from it. The old data directories are
+renamed and kept. All changes after the target are discarded; a second restore
+to a later target can recover them while they remain in the repository.
 
-The target is what one of the --to flags says, by default the end of all WAL in the
-repository. A time without a zone is in the time zone of this machine. The restore
-begins with the newest backup that can reach the target, unless --backup names
-another.
+Set the recovery target with one of the --to flags. The default is the end of
+the archived WAL. A time without a zone is interpreted as local time. Unless
+--backup is given, the newest backup that can reach the target is used.
 
-ramctrl first shows what would happen and what would be lost. It refuses a target that
-cannot be reached, and says which times can. You then have to type the name of the
-cluster. Without a terminal, ramctrl changes nothing unless --auto-approve is given.
+ramctrl first shows the plan and the data that would be lost, and prompts for
+the cluster name as confirmation. An unreachable target is rejected, and the
+recoverable time ranges are shown. In a non-interactive session, --auto-approve
+is required.
 
-Ctrl-C only stops showing the progress. --abort aborts a restore that is still
-running, and the cluster continues with the data from before. This is possible until
-the restored data is in place.
+Ctrl-C stops the progress display but does not cancel the restore. Use --abort
+to cancel it and return to the previous data. This is possible until the
+restored data directory is in place.
 
-To create a new cluster from a backup, write bootstrap { restore { ... } } into its
-spec. To restore a single node, use ramctrl reinit NODE --from backup.`,
+To create a new cluster from a backup, add bootstrap { restore { ... } } to its
+spec. To restore a single node, use "ramctrl reinit NODE --from backup".`,
 		Example: `  ramctrl backup restore --to-time "2026-11-22 14:05:00"
   ramctrl backup restore --to-time 2026-11-22T13:05:00Z --node b
   ramctrl backup restore --to-point before-migration

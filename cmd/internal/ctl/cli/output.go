@@ -53,7 +53,7 @@ func (a *App) PrintJSON(v any) error {
 	encoder.SetEscapeHTML(false)
 	encoder.SetIndent("", "  ")
 	if err := encoder.Encode(v); err != nil {
-		return fmt.Errorf("write output: %w", err)
+		return fmt.Errorf("could not write output: %w", err)
 	}
 	return nil
 }

@@ -24,16 +24,17 @@ func (a app) auditCommand() *cobra.Command {
 	request, follow := api.AuditRequest{}, false
 	cmd := &cobra.Command{
 		Use:   "audit",
-		Short: "Show who asked for which change",
-		Long: `Show what the audit logs of all nodes say, the oldest first: who asked for a change or for
-a secret, from which address, and with which result. What was refused is there too. Who
-is the name of a token (see ramctrl token), with the user of ramctrl in brackets, whom nobody
-checks. The role admin is needed.
+		Short: "Show the audit log",
+		Long: `Show the merged audit logs of all nodes, oldest first. Each entry records a
+request for a change or a secret, including rejected requests, with its caller,
+source address and result. The caller is the token name (see "ramctrl token"),
+followed in brackets by the unverified user name sent by ramctrl. Requires the
+admin role.
 
-Every node keeps the requests that it has answered in audit.log in its --data-dir. Files
-that logrotate has made of it are read too. A node that does not answer is named.
+Each node logs the requests that it handles to audit.log in its --data-dir.
+Files rotated by logrotate are included. Unreachable nodes produce a warning.
 
-With -o json, every line is one entry.`,
+With -o json, each entry is printed on its own line.`,
 		Example: `  ramctrl audit --since 1h
   ramctrl audit --follow
   ramctrl audit --node b --limit 1000
@@ -109,7 +110,7 @@ func (a app) showAudit(entries []api.AuditEntry, more bool) error {
 	encoder.SetEscapeHTML(false)
 	for _, e := range entries {
 		if err := encoder.Encode(e); err != nil {
-			return fmt.Errorf("write output: %w", err)
+			return fmt.Errorf("could not write output: %w", err)
 		}
 	}
 	return nil

@@ -17,15 +17,15 @@ func (a app) cleanCommand() *cobra.Command {
 	var approve bool
 	cmd := &cobra.Command{
 		Use:   "clean NODE",
-		Short: "Delete what a node keeps on disk and does not use",
-		Long: `Delete the data directories, tablespaces and WAL that ram has kept on a node for safety,
-and that its PostgreSQL no longer uses. ramctrl status lists them. What is deleted cannot
-be brought back.`,
+		Short: "Delete unused data retained on a node",
+		Long: `Delete the old data directories, tablespaces and WAL that ram retained on a node
+as a precaution and that PostgreSQL no longer uses. "ramctrl status" lists them.
+This cannot be undone.`,
 		Example: `  ramctrl status
   ramctrl nodes clean b`,
 		Args: cobra.ExactArgs(1),
 	}
-	cmd.Flags().BoolVar(&approve, "auto-approve", false, "do not ask for confirmation")
+	cmd.Flags().BoolVar(&approve, "auto-approve", false, "skip interactive approval")
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
 		return a.clean(ctx, args[0], approve)
 	})

@@ -30,22 +30,24 @@ func (a app) dsnCommand() *cobra.Command {
 	var f dsnFlags
 	cmd := &cobra.Command{
 		Use:   "dsn",
-		Short: "Print a connection string that finds the primary",
-		Long: `Print a libpq URI with every node that holds data. psql and most drivers try these
-nodes in turn and stay with the primary or, with --read-only, with a standby if there
-is one. The URI contains no password.
+		Short: "Print a connection string for the cluster",
+		Long: `Print a libpq URI that lists all data nodes. psql and most drivers try each host
+in turn until they find the primary or, with --read-only, a standby if one is
+available. The URI contains no password.
 
-If the servers have certificates of the cluster, the client checks them with the ca.crt
-that is in the same directory as admin.token. Clients on other machines need a copy of it.
+If the servers use certificates issued by the cluster, the client verifies them
+against the ca.crt next to admin.token. Copy that file to clients on other
+hosts.
 
-With --pooled, the URI leads to the poolers of the spec. Any of them connects its clients
-to the primary, and planned changes of the primary do not end their connections. With
---read-only too, it leads to their read_port, and so to a standby if one is usable.
+With --pooled, the URI points to the connection poolers. Each pooler routes to
+the primary and keeps client connections open during a switchover. With both
+--pooled and --read-only, the URI points to the poolers' read_port, which routes
+to a standby if one is available.
 
-It stays valid after a failover. When a server or its host shuts down, its clients
-notice at once. When a host vanishes, they get no answer and have to give up by
-themselves: set a time limit in the client or, with libpq, keepalives_idle,
-keepalives_interval, keepalives_count and tcp_user_timeout.`,
+The URI remains valid after a failover. Clients detect a clean shutdown
+immediately, but can only detect an unresponsive host by a timeout. Set one in
+the client or, with libpq, set keepalives_idle, keepalives_interval,
+keepalives_count and tcp_user_timeout.`,
 		Example: `  psql "$(ramctrl dsn --user app --dbname orders)"
   ramctrl dsn --pooled --user app --dbname orders
   ramctrl dsn --pooled --read-only --user app --dbname orders

@@ -25,12 +25,11 @@ func (a app) eventsCommand() *cobra.Command {
 	var f eventsFlags
 	cmd := &cobra.Command{
 		Use:   "events",
-		Short: "Show what happened, with reasons",
-		Long: `Show the latest events with their reasons, the oldest first: specs that were applied,
-steps that began and ended, drift that was found and corrected, members that joined
-and left.
+		Short: "Show cluster events",
+		Long: `Show recent events and their reasons, oldest first: applied specs, started and
+finished steps, detected and corrected drift, and membership changes.
 
-With -o json, every line is one event.`,
+With -o json, each event is printed on its own line.`,
 		Example: `  ramctrl events
   ramctrl events --follow
   ramctrl events --node b --limit 200
@@ -131,7 +130,7 @@ func (a app) showEvents(events []state.Event) error {
 	encoder.SetEscapeHTML(false)
 	for _, e := range events {
 		if err := encoder.Encode(e); err != nil {
-			return fmt.Errorf("write output: %w", err)
+			return fmt.Errorf("could not write output: %w", err)
 		}
 	}
 	return nil

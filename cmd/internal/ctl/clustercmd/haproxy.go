@@ -17,7 +17,7 @@ import (
 func (a app) exampleCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "example",
-		Short: "Print configurations of other programs for this cluster",
+		Short: "Generate configuration for third-party software",
 		Args:  cobra.NoArgs,
 		RunE:  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
@@ -29,12 +29,12 @@ func (a app) haproxyCommand() *cobra.Command {
 	p := haproxy{}
 	cmd := &cobra.Command{
 		Use:   "haproxy",
-		Short: "Print a configuration for HAProxy",
-		Long: `Print a configuration for HAProxy with one port that leads to the primary, and one that
-leads to the standbys. HAProxy asks the ramd of each node which one that is.
+		Short: "Generate an HAProxy configuration",
+		Long: `Print an HAProxy configuration with one port for the primary and one for the
+standbys. HAProxy discovers each node's role through ramd's health checks.
 
-Add it to the end of haproxy.cfg. When nodes of the cluster have changed, print it again, and
-put it in the place of the former one.`,
+Append the output to haproxy.cfg. Regenerate and replace it whenever the
+cluster's nodes change.`,
 		Example: `  ramctrl example haproxy >> /etc/haproxy/haproxy.cfg
   haproxy -c -f /etc/haproxy/haproxy.cfg && systemctl reload haproxy`,
 		Args: cobra.NoArgs,

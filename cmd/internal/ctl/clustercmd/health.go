@@ -14,13 +14,16 @@ import (
 func (a app) healthCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "health",
-		Short: "Exit with 0 if the cluster is healthy, otherwise with 1",
-		Long: `Say in one line whether the cluster is healthy: the Raft group has a quorum, every
-node is healthy, the cluster matches its spec, a watched spec file is applied, WAL is
-archived, and the newest backup can be read. Otherwise list the reasons, and exit with 1.
-A disk that fills up is named, and counts as a reason once it is full. So does a certificate
-that ends within ten days, once it has expired. So do the conditions of a running server,
-such as an approaching transaction ID wraparound, once they are critical.`,
+		Short: "Check whether the cluster is healthy",
+		Long: `Exit with 0 if the cluster is healthy. Otherwise, list the problems and exit
+with 1. A cluster is healthy if Raft has a quorum, all nodes are healthy, the
+cluster matches its spec, any watched spec file is applied, WAL archiving works,
+and the newest backup is readable.
+
+Low disk space, certificates that expire within ten days, and server conditions
+such as approaching transaction ID wraparound are reported as warnings. They
+fail the check once the disk is full, the certificate has expired or the
+condition is critical.`,
 		Example: `  ramctrl health
   until ramctrl health; do sleep 1; done`,
 		Args: cobra.NoArgs,

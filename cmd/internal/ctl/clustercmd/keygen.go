@@ -16,17 +16,21 @@ func (a app) keygenCommand() *cobra.Command {
 	var rotate, dropOld bool
 	cmd := &cobra.Command{
 		Use:   "keygen FILE",
-		Short: "Create the key with which the hosts of a cluster know each other",
-		Long: `Create the key of a cluster in a new file that only its owner can read. No cluster is asked.
-Every host of the cluster needs a copy: /etc/ram/CLUSTER.key, or what ramd start --key-file
-names, owned by the user of ramd, mode 0600. With it the hosts prove themselves to each other
-when the cluster is formed and when a node joins. Members then encrypt all that they say to
-each other with secrets of their own, which ramctrl secrets rotate replaces.
+		Short: "Generate or rotate the cluster key",
+		Long: `Generate a cluster key and write it to a new file readable only by its owner.
+This command does not contact the cluster.
 
---rotate puts a new key into an existing file, and keeps the one before. Copy the file to
-every host again; ramd sees that it has changed. Once all nodes have the new key, the cluster
-lets nobody join with the old one. Then --drop-old deletes that from the file, on every host.
-ramctrl status says which hosts are left. Do this after a host was removed that has a copy.`,
+Install the key on every host as /etc/ram/CLUSTER.key, or at the path given to
+"ramd start --key-file", owned by the ramd user with mode 0600. Hosts use it to
+authenticate each other when the cluster is formed and when a node joins.
+Traffic between members is encrypted with separate secrets, which
+"ramctrl secrets rotate" replaces.
+
+Rotate the key after removing a host that has a copy. --rotate adds a new key to
+the file and keeps the previous one. Copy the file to every host; ramd reloads
+it automatically. Once all nodes have the new key, the old key can no longer be
+used to join, and you can remove it with --drop-old on every host.
+"ramctrl status" lists the hosts that still need updating.`,
 		Example: `  ramctrl keygen /etc/ram/orders.key
   ramctrl keygen --rotate /etc/ram/orders.key
   ramctrl keygen --drop-old /etc/ram/orders.key`,

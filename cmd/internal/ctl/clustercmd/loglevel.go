@@ -18,12 +18,13 @@ func (a app) logLevelCommand() *cobra.Command {
 	request := api.LogLevelRequest{}
 	cmd := &cobra.Command{
 		Use:   "log-level [COMPONENT] LEVEL",
-		Short: "Change how much ramd writes to its log",
-		Long: `Set the log level of ramd on all nodes: trace, debug, info, warn, error, or default for that
-of its --log-level. It stays until ramd is started again, or the level is set to default.
+		Short: "Change the log level of ramd",
+		Long: `Set the log level of ramd on all nodes to trace, debug, info, warn or error. The
+change lasts until ramd restarts. The level default restores the value of ramd's
+--log-level flag.
 
-COMPONENT is a part of ramd, as the log names it: daemon, raft, leader, agent, postgres,
-archive, console or pooler. Without it, all parts get the level.`,
+COMPONENT limits the change to one of daemon, raft, leader, agent, postgres,
+archive, console or pooler.`,
 		Example: `  ramctrl log-level debug
   ramctrl log-level raft debug --node b
   ramctrl log-level default`,

@@ -15,10 +15,10 @@ import (
 func (a app) nodesCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "nodes",
-		Short: "List addresses, votes, versions and data directories of the nodes",
-		Long: `List what seldom changes: the addresses and ports of every node, whether it votes in
-Raft, its priority, the version of its ramd, and its data directory. ramctrl status
-shows the state of the nodes. -o json adds the whole report of every node.`,
+		Short: "List nodes with their addresses, versions and data directories",
+		Long: `List each node's addresses and ports, Raft voting status, priority, ramd version
+and data directory. With -o json, the output includes each node's full report.
+For the current state of the nodes, use "ramctrl status".`,
 		Example: `  ramctrl nodes
   ramctrl nodes -o json | jq '.nodes[] | {name, ramd}'`,
 		Args: cobra.NoArgs,

@@ -15,7 +15,7 @@ import (
 func (a app) notifyCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "notify",
-		Short: "Try the receivers of notifications",
+		Short: "Test notification receivers",
 		Args:  cobra.NoArgs,
 	}
 	cmd.AddCommand(a.notifyTestCommand())
@@ -25,10 +25,10 @@ func (a app) notifyCommand() *cobra.Command {
 func (a app) notifyTestCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "test [NAME]",
-		Short: "Send a test message and show what the receiver answers",
-		Long: `Send a test message to the receiver of the notify block NAME in the spec in force, or to
-all of them, and show what it answers. The ramd that leads the cluster sends it, as it
-sends what happens. This needs the role operator.`,
+		Short: "Send a test notification",
+		Long: `Send a test message to the receiver of the notify block NAME in the current
+spec, or to all receivers, and show the responses. Like any notification, the
+message is sent by the Raft leader. Requires the operator role.`,
 		Example: `  ramctrl notify test
   ramctrl notify test chat`,
 		Args:              cobra.MaximumNArgs(1),

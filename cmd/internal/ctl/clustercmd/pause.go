@@ -15,7 +15,7 @@ func (a app) pauseCommand() *cobra.Command {
 	var reason string
 	cmd := &cobra.Command{
 		Use:     "pause",
-		Short:   "Stop the cluster from changing anything by itself",
+		Short:   "Suspend automatic failover and reconciliation",
 		Long:    render.PauseEffects + " ramctrl status shows that the cluster is paused.",
 		Example: `  ramctrl pause --reason "moving the rack"`,
 		Args:    cobra.NoArgs,
@@ -38,13 +38,14 @@ func (a app) resumeCommand() *cobra.Command {
 	var request api.ResumeRequest
 	cmd := &cobra.Command{
 		Use:   "resume",
-		Short: "End a pause",
-		Long: `End a pause. The cluster then compares itself with its spec and corrects the
-differences; ramctrl plan shows them beforehand.
+		Short: "Resume a paused cluster",
+		Long: `Resume a paused cluster. The cluster then corrects any differences from its
+spec; run "ramctrl plan" first to preview them.
 
-If a standby was promoted by hand and has commits that the primary lacks, the cluster
-stays paused until --primary names the node to continue with. The commits that only
-the other node has are then lost to the cluster, but stay on that node's disk.`,
+If a standby was promoted manually and has commits that the primary lacks, the
+cluster stays paused until you select the node to keep with --primary. Commits
+that exist only on the other node are lost to the cluster, but remain on that
+node's disk.`,
 		Example: `  ramctrl plan
   ramctrl resume
   ramctrl resume --primary b`,

@@ -31,12 +31,11 @@ func (a app) psqlCommand() *cobra.Command {
 	var f psqlFlags
 	cmd := &cobra.Command{
 		Use:   "psql [-- ARGS...]",
-		Short: "Open psql as superuser on the primary or on another node",
-		Long: `Run psql as the superuser of the cluster. It connects to the primary, with --node to
-that node, or with --read-only to a standby if there is one. psql gets the password
-through its environment, never as an argument.
+		Short: "Open a superuser psql session",
+		Long: `Run psql as the cluster's superuser. By default, it connects to the primary. The
+password is passed in the environment, never on the command line.
 
-Arguments after -- go to psql unchanged.`,
+Arguments after -- are passed to psql unchanged.`,
 		Example: `  ramctrl psql
   ramctrl psql -- -c 'select pg_is_in_recovery()'
   ramctrl psql --node b --dbname orders`,

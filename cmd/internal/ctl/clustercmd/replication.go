@@ -15,7 +15,7 @@ import (
 func (a app) replicationCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "replication",
-		Short: "Show, stop and start the replication to standbys",
+		Short: "Show, stop and start replication to standbys",
 		Args:  cobra.NoArgs,
 		RunE:  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
@@ -35,13 +35,13 @@ Meanwhile the primary keeps all WAL that the standby lacks, which fills its disk
 func (a app) replicationStatusCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "status",
-		Short: "Say what the standbys receive, and what the replication slots keep",
-		Long: `Say for which standbys commits wait, what each standby has received and replayed, and how
-much WAL the primary keeps for each replication slot.
+		Short: "Show replication lag and replication slots",
+		Long: `Show which standbys are synchronous, how much WAL each standby has received and
+replayed, and how much WAL the primary retains for each replication slot.
 
-RECEIVE LAG is how much of the primary's WAL a standby has not received, and REPLAY LAG how
-much it has not replayed. REPLAY DELAY is how long the latest WAL took until readers of the
-standby could see it.`,
+RECEIVE LAG is the amount of WAL that a standby has not yet received, and REPLAY
+LAG the amount that it has not yet replayed. REPLAY DELAY is the time that
+recent WAL took to become visible to queries on the standby.`,
 		Example: `  ramctrl replication status
   ramctrl replication status -o json | jq '.standbys[] | {node, lag_bytes}'`,
 		Args: cobra.NoArgs,

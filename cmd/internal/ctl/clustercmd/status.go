@@ -19,16 +19,17 @@ func (a app) statusCommand() *cobra.Command {
 	var values specfile.Options
 	cmd := &cobra.Command{
 		Use:   "status",
-		Short: "Show the state of the cluster and of every node",
-		Long: `Show the primary, the Raft group, the role, state, WAL position and lag of every node,
-and everything that keeps the cluster from matching its spec.
+		Short: "Show the status of the cluster and its nodes",
+		Long: `Show the primary, the Raft group, each node's role, state, WAL position and lag,
+and anything that prevents the cluster from matching its spec.
 
-LAST SEEN is the time since the last report of a node. SYNC says whether commits wait
-for the standby (quorum) or not (async). Scripts can rely on the output of -o json.
+LAST SEEN is the time since the node's last report. SYNC shows whether commits
+wait for the standby (quorum) or not (async). Use -o json for stable,
+machine-readable output.
 
-With --recursive, ramctrl shows one line for every cluster whose spec is below a
-directory. It contacts the hosts of each spec, with a token from --tokens-file. The exit
-code is then 1 unless all clusters are healthy, as ramctrl health defines it.`,
+With --recursive, show one line for each cluster whose spec is under the given
+directory. ramctrl connects to the hosts in each spec, using a token from
+--tokens-file, and exits with 1 unless all clusters pass "ramctrl health".`,
 		Example: `  ramctrl status
   ramctrl status --watch
   ramctrl status -o json | jq -r .primary

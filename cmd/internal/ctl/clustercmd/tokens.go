@@ -20,15 +20,16 @@ import (
 func (a app) tokenCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "token",
-		Short: "Make tokens with roles, for people and programs",
-		Long: `Make, list, replace and revoke tokens. What a token is good for depends on its role:
+		Short: "Manage API tokens",
+		Long: `Create, list, rotate and revoke API tokens. Each token has one of these roles:
 
-  viewer    reads everything except credentials
-  operator  also switches over, restarts, reloads, reinitialises, pauses, backs up
-  admin     also changes the spec, restores, deletes, reads credentials, makes tokens
+  viewer     read everything except credentials
+  operator   also switch over, restart, reload, reinitialize, pause and back up
+  admin      also change the spec, restore, delete, read credentials and
+             manage tokens
 
-The cluster keeps no token, only a hash by which it knows it again. These commands need
-the role admin, as the admin.token in the data directory of every ramd has it.`,
+The cluster stores only a hash of each token. These commands require the admin
+role, which the admin.token in each ramd data directory has.`,
 		Args: cobra.NoArgs,
 	}
 	cmd.AddCommand(a.tokenCreateCommand(), a.tokenListCommand(), a.tokenRotateCommand(), a.tokenRevokeCommand())
@@ -73,12 +74,13 @@ func (a app) tokenCreateCommand() *cobra.Command {
 	var expires days
 	cmd := &cobra.Command{
 		Use:   "create NAME --role ROLE",
-		Short: "Make a token and print it",
-		Long: `Make a token and print it to standard output, this one time. Write it to a file that only
-its user can read, and name the file with --token-file or RAM_TOKEN_FILE.
+		Short: "Create a token",
+		Long: `Create a token and print it to standard output. It cannot be shown again. Save
+it to a file readable only by its user, and pass that file with --token-file or
+RAM_TOKEN_FILE.
 
-The name appears in the audit log, so give every person and every program a token of
-their own. ramctrl secrets rotate leaves these tokens valid.`,
+The token name appears in the audit log, so create a separate token for each
+user and application. These tokens are not affected by "ramctrl secrets rotate".`,
 		Example: `  (umask 077; ramctrl token create grafana --role viewer > grafana.token)
   ramctrl token create ann --role operator --expires 90d`,
 		Args: cobra.ExactArgs(1),
@@ -120,7 +122,7 @@ func (a app) printToken(made api.TokenMade) error {
 func (a app) tokenListCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "list",
-		Short:   "List the tokens with their roles",
+		Short:   "List tokens and their roles",
 		Example: `  ramctrl token list`,
 		Args:    cobra.NoArgs,
 	}
@@ -151,11 +153,11 @@ func (a app) tokenRotateCommand() *cobra.Command {
 	keepOld := days(24 * time.Hour)
 	cmd := &cobra.Command{
 		Use:   "rotate NAME",
-		Short: "Replace a token by a new one with the same name and role",
-		Long: `Make a new token with the same name and role, and print it. The old one stays valid for
-a day, or as long as --keep-old says, so that its user has time to take the new one. With
---keep-old 0s it ends at once, as it should when somebody else may know it. A token that
-expires is valid for as long again as it was at first.`,
+		Short: "Replace a token, keeping its name and role",
+		Long: `Create and print a new token with the same name and role. The old token stays
+valid for the grace period set by --keep-old, one day by default. If the old
+token may be compromised, use --keep-old 0s to revoke it immediately. The new
+token has the same lifetime as the original.`,
 		Example: `  ramctrl token rotate ann
   ramctrl token rotate grafana --keep-old 0s > grafana.token`,
 		Args:              cobra.ExactArgs(1),
@@ -191,8 +193,8 @@ func tokenNames(ctx context.Context, client *api.Client) ([]string, error) {
 func (a app) tokenRevokeCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:               "revoke NAME",
-		Short:             "Make a token invalid",
-		Long:              `Make a token invalid at once, also its predecessor if it was replaced.`,
+		Short:             "Revoke a token",
+		Long:              `Revoke a token immediately. If it was rotated, the old token is revoked too.`,
 		Example:           `  ramctrl token revoke ann`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: names.CompleteArgs(a.App, 1, tokenNames),

@@ -44,14 +44,14 @@ func Command(s Env) *cobra.Command {
 	d := &dev{Env: s}
 	cmd := &cobra.Command{
 		Use:   "dev",
-		Short: "Run a whole cluster on this machine, to try things out",
-		Long: `Run every node of a spec on this machine: one ramd for each node, on the loopback
-address that the spec gives it. These are real ramds and real PostgreSQL servers;
-plan, apply and all other commands work as with several hosts.
+		Short: "Run a local cluster for development and testing",
+		Long: `Run every node of a spec on this machine, with one ramd per node on the loopback
+address given in the spec. The cluster uses real ramd and PostgreSQL processes,
+so plan, apply and all other commands work as they do in production.
 
-Everything is kept in one directory, and dev down removes it. The directory is
-/var/lib/ram-dev/CLUSTER for root and ~/.local/state/ram-dev/CLUSTER for other users,
-or the one that --dir names.`,
+All data is stored in one directory, which "ramctrl dev down" deletes. The
+default is /var/lib/ram-dev/CLUSTER for root and ~/.local/state/ram-dev/CLUSTER
+for other users; override it with --dir.`,
 		Example: `  ramctrl dev up examples/quickstart.hcl
   eval "$(ramctrl dev env)"
   ramctrl apply examples/quickstart.hcl
@@ -73,13 +73,13 @@ func (d *dev) upCommand() *cobra.Command {
 	f := upFlags{timeout: time.Minute}
 	cmd := &cobra.Command{
 		Use:   "up SPEC",
-		Short: "Start a ramd for every node of a spec, and wait for the cluster",
-		Long: `Start a ramd for every node of the spec in the background, and wait until they have
-formed the cluster. Ramds that already run are left alone, so this command also starts
-what is missing, such as a node that was added to the spec or a ramd that was killed.
-Flags that are not given keep their values from the last time.
+		Short: "Start a dev cluster",
+		Long: `Start a ramd in the background for each node of the spec, and wait for the
+cluster to form. Running nodes are left alone, so you can rerun this command to
+start a node that was added to the spec or killed. Omitted flags keep their
+values from the previous run.
 
-PostgreSQL is set up by ramctrl apply, or at once with --watch.`,
+PostgreSQL is set up by "ramctrl apply", or immediately with --watch.`,
 		Example: `  ramctrl dev up examples/quickstart.hcl
   ramctrl dev up --watch cluster.hcl
   ramctrl dev up --var version=16 --dir /tmp/try examples/five-nodes.hcl`,
@@ -102,9 +102,9 @@ PostgreSQL is set up by ramctrl apply, or at once with --watch.`,
 func (d *dev) statusCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "status [SPEC]",
-		Short: "Show the ramds and the status of a dev cluster",
-		Long: `Show every ramd of the dev cluster with its process, address and log, then the status
-of the cluster if one of them answers. Without SPEC, show every dev cluster in the
+		Short: "Show the processes and status of a dev cluster",
+		Long: `Show the process ID, address and log file of each ramd, followed by the cluster
+status if a node is reachable. Without SPEC, show all dev clusters in the
 default directory.`,
 		Args: cobra.MaximumNArgs(1),
 	}
@@ -115,9 +115,9 @@ default directory.`,
 func (d *dev) envCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "env [SPEC]",
-		Short: "Print shell variables that connect ramctrl to a dev cluster",
-		Long: `Print shell commands that set RAM_ADDR and RAM_TOKEN_FILE, so that ramctrl finds the
-dev cluster. SPEC can be left out if there is only one.`,
+		Short: "Print the environment variables for a dev cluster",
+		Long: `Print shell commands that set RAM_ADDR and RAM_TOKEN_FILE for the dev cluster.
+SPEC is optional if there is only one dev cluster.`,
 		Example: `  eval "$(ramctrl dev env)"`,
 		Args:    cobra.MaximumNArgs(1),
 	}
@@ -129,10 +129,10 @@ func (d *dev) downCommand() *cobra.Command {
 	var keep bool
 	cmd := &cobra.Command{
 		Use:   "down [SPEC]",
-		Short: "Stop a dev cluster, and delete its data",
-		Long: `Stop every ramd and every PostgreSQL server of the dev cluster, even those that a
-killed ramd has left behind, and delete the directory with all data. Nothing else is
-touched. SPEC can be left out if there is only one dev cluster.`,
+		Short: "Stop a dev cluster and delete its data",
+		Long: `Stop all ramd and PostgreSQL processes of the dev cluster, including any left
+behind by a killed ramd, and delete its directory with all data. Nothing else is
+affected. SPEC is optional if there is only one dev cluster.`,
 		Example: `  ramctrl dev down
   ramctrl dev down --keep examples/quickstart.hcl`,
 		Args: cobra.MaximumNArgs(1),

@@ -22,17 +22,16 @@ import (
 func (a app) explainCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "explain [EVENT|FILE]",
-		Short: "Show why a node became the primary, and the others did not",
-		Long: `Show how a primary was chosen: why a new one was needed, which node was chosen, what
-may have been lost, and for every other node why it was not chosen. EVENT is the
-number of an event about a failover or switchover (see ramctrl events -o json).
-Without EVENT, ramctrl shows the latest choice or, during a failover, what the cluster
-waits for.
+		Short: "Explain how the primary was chosen",
+		Long: `Explain a failover decision: why a new primary was needed, which node was
+chosen, what data may have been lost, and why each other node was not chosen.
+EVENT is the number of a failover or switchover event (see
+"ramctrl events -o json"). Without EVENT, show the latest decision or, during a
+failover, what the cluster is waiting for.
 
--o json prints everything from which the choice was made, and the result. FILE is such
-output, or its "input" alone. ramctrl then makes the choice again on this machine,
-without asking a ramd, and ends with exit code 1 if the result is not the one in the
-file. - is standard input.`,
+With -o json, print the full input and result of the decision. To replay the
+decision offline, pass that output, or only its "input" field, as FILE; use -
+for standard input. The exit code is 1 if the result differs from the saved one.`,
 		Example: `  ramctrl explain
   ramctrl explain 41
   ramctrl explain 41 -o json > choice.json && ramctrl explain choice.json`,

@@ -36,29 +36,30 @@ func (a app) failoverCommand() *cobra.Command {
 	var f failoverFlags
 	cmd := &cobra.Command{
 		Use:   "failover",
-		Short: "Make a standby the primary when the primary has failed",
-		Long: `Make a standby the primary, whatever state the present primary is in. The cluster does
-this by itself when the primary fails, unless failover.automatic is false in its spec.
-Use this command when the primary is unhealthy but not dead, or when an automatic
-failover waits.
+		Short: "Promote a standby when the primary has failed",
+		Long: `Promote a standby regardless of the state of the current primary. The cluster
+fails over automatically unless failover.automatic is false in the spec. Use
+this command when the primary is running but unhealthy, or when an automatic
+failover is blocked.
 
-ramctrl first shows what would happen: which node would become the primary and why,
-the WAL position of every standby, and what may be lost. In quorum mode no
-acknowledged write is lost, and a failover that would lose one is refused.
---accept-data-loss allows it all the same; ramctrl says beforehand how much would be
-lost, as far as that can be known. Together with --accept-data-loss, --to insists on a
-node, even on a former primary whose data is the last that is left.
+ramctrl first shows which node would be promoted and why, the WAL position of
+each standby, and what data may be lost. In quorum mode, a failover that would
+lose an acknowledged write is rejected. --accept-data-loss overrides this, and
+ramctrl shows the expected loss where it can be determined. Combined with
+--accept-data-loss, --to forces the choice of node, even an old primary that
+holds the only remaining data.
 
-If the old primary does not answer, and too few standbys have disconnected from it, its
-PostgreSQL may still accept writes. Then --accept-data-loss is not enough: stop it, or
-switch its host off, and confirm that with --old-primary-stopped.
+If the old primary is unreachable and too few standbys have disconnected from
+it, it may still accept writes. In that case --accept-data-loss is not
+sufficient: stop PostgreSQL or power off the host, and confirm this with
+--old-primary-stopped.
 
-If a failover is already waiting, run this command with --to or --accept-data-loss to
-let it finish.
+To unblock a failover that is already waiting, run this command with --to or
+--accept-data-loss.
 
-Ctrl-C only stops showing the progress; the cluster continues. Without a terminal,
-ramctrl changes nothing unless --auto-approve is given. Exit code 1 also means that
-another node became the primary than the one that --to names.`,
+Ctrl-C stops the progress display but does not cancel the failover. In a
+non-interactive session, --auto-approve is required. The exit code is 1 on
+error, or if the promoted node is not the one given with --to.`,
 		Example: `  ramctrl failover
   ramctrl failover --to c
   ramctrl failover --accept-data-loss`,
@@ -77,29 +78,30 @@ func (a app) switchoverCommand() *cobra.Command {
 	var f failoverFlags
 	cmd := &cobra.Command{
 		Use:   "switchover",
-		Short: "Make a standby the primary while the primary is healthy",
-		Long: `Make a standby the primary in a controlled way. The primary writes a checkpoint and
-shuts down, so that the standbys receive everything that it wrote. Then one of them is
-promoted, and the old primary follows it. Meanwhile, sessions on the old primary end,
-and writes fail or wait. No data is lost, except the content of unlogged tables. If no
-standby can take over after all, the old primary starts again.
+		Short: "Switch the primary role to a standby without data loss",
+		Long: `Perform a planned change of primary. The primary runs a checkpoint and shuts
+down, so that the standbys receive all of its WAL. One standby is then promoted,
+and the old primary rejoins as a standby. Sessions on the old primary are
+closed, and writes fail or wait until the switchover completes. No data is lost,
+except the contents of unlogged tables. If no standby can be promoted, the old
+primary is started again.
 
-ramctrl first shows what would happen, and what could go wrong: a standby that is far
-behind or does not stream, a primary that does not answer, too few standbys. It also
-lists what only the primary has, and what therefore does not survive: the content of
-unlogged tables, temporary objects, LISTEN, advisory locks and logical replication slots.
+ramctrl first shows the plan and its risks, such as a lagging or disconnected
+standby, an unreachable primary, or too few standbys. It also lists the state
+that is not replicated and will be lost: unlogged table contents, temporary
+objects, LISTEN registrations, advisory locks and logical replication slots.
 
---at schedules the switchover, up to a week ahead. 15:04 is the next time at which the
-clock of this machine shows 15:04. At that time the cluster checks everything again.
-It then begins the switchover, or drops it and records the reason in ramctrl events;
-it does not try again. Without --to, it also drops the switchover if the primary has
-changed by then. ramctrl status shows the scheduled switchover, another --at replaces
-it, and --cancel cancels it.
+--at schedules the switchover up to a week ahead. A time such as 15:04 means its
+next occurrence in local time. At that time the cluster repeats its checks. If
+they fail, it drops the switchover without retrying and records the reason in
+"ramctrl events". Without --to, it also drops the switchover if the primary has
+changed. "ramctrl status" shows the scheduled switchover; use --at again to
+replace it, or --cancel to cancel it.
 
-Ctrl-C only stops showing the progress; the cluster continues. Without a terminal,
-ramctrl changes nothing unless --auto-approve is given. Exit code 1 also means that
-another node became the primary than the one that --to names, or that the old primary
-is the primary again.`,
+Ctrl-C stops the progress display but does not cancel the switchover. In a
+non-interactive session, --auto-approve is required. The exit code is 1 on
+error, if the promoted node is not the one given with --to, or if the old
+primary resumes its role.`,
 		Example: `  ramctrl switchover
   ramctrl switchover --to b --auto-approve
   ramctrl switchover --to b --at 03:00

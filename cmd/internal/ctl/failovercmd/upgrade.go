@@ -21,22 +21,25 @@ func (a app) upgradeCommand() *cobra.Command {
 	var f follow.Flags
 	cmd := &cobra.Command{
 		Use:   "upgrade --minor",
-		Short: "Have PostgreSQL run the minor release that is installed",
-		Long: `Restart every server that runs other programs or libraries than those that are
-installed on its host. Install the packages on all hosts first: that alone restarts
-nothing. ramctrl status shows which servers wait for this.
+		Short: "Upgrade PostgreSQL to the installed minor release",
+		Long: `Restart every server whose running binaries or libraries differ from those
+installed on its host. Install the packages on all hosts first; this restarts
+nothing by itself. "ramctrl status" shows which servers need a restart.
 
-First the standbys restart, one at a time, each healthy before the next one goes. Then
-one of them becomes the primary, and the old primary starts with the new programs when
-it comes back as a standby. Clients of the poolers wait for a moment, without an error;
-others are disconnected from the old primary. A cluster of one server restarts in place.
+The standbys restart one at a time, and each must be healthy before the next
+restarts. The cluster then switches over, and the old primary rejoins as a
+standby with the new binaries. Pooled clients see a short delay but no error;
+direct connections to the old primary are closed. A single-server cluster
+restarts in place.
 
-If the spec has maintenance windows, the restarts and the switchover wait for one, and
-ramctrl returns with exit code 0. --now does not wait, also if an upgrade already does.
+If the spec has maintenance windows, the restarts and the switchover wait for
+the next one, and ramctrl exits with 0. --now skips the wait, even for an
+upgrade that is already waiting.
 
-ramctrl first shows what would happen. The cluster then carries out the upgrade, also if
-ramctrl exits: see ramctrl operation. If an upgrade is in progress, this command follows
-it. Without a terminal, it changes nothing unless --auto-approve is given.`,
+ramctrl first shows the plan. The upgrade runs in the cluster and continues if
+ramctrl exits; see "ramctrl operation". If an upgrade is already in progress,
+this command follows it. In a non-interactive session, --auto-approve is
+required.`,
 		Example: `  ramctrl upgrade --minor
   ramctrl upgrade --minor --auto-approve`,
 		Args: cobra.NoArgs,

@@ -21,5 +21,5 @@ func (f *Flags) Add(cmd *cobra.Command) {
 
 // AddApprove adds --auto-approve.
 func (f *Flags) AddApprove(cmd *cobra.Command) {
-	cmd.Flags().BoolVar(&f.AutoApprove, "auto-approve", false, "do not ask for confirmation")
+	cmd.Flags().BoolVar(&f.AutoApprove, "auto-approve", false, "skip interactive approval")
 }

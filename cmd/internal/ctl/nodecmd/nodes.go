@@ -27,10 +27,10 @@ func (a app) restartCommand() *cobra.Command {
 	var f follow.Flags
 	cmd := &cobra.Command{
 		Use:   "restart [NODE...]",
-		Short: "Restart PostgreSQL on one node after the other",
-		Long: `Restart PostgreSQL on the named nodes, or on all: first the standbys, one at a time,
-then the primary. A node restarts only once the node before it is healthy again.
-Clients of the primary are disconnected while it restarts.`,
+		Short: "Perform a rolling restart of PostgreSQL",
+		Long: `Restart PostgreSQL on the given nodes, or on all nodes. Standbys restart first,
+one at a time, followed by the primary. Each node must be healthy before the
+next restarts. Clients of the primary are disconnected while it restarts.`,
 		Example: `  ramctrl restart b
   ramctrl restart --auto-approve`,
 	}
@@ -51,10 +51,10 @@ func (a app) reloadCommand() *cobra.Command {
 	var f follow.Flags
 	cmd := &cobra.Command{
 		Use:   "reload [NODE...]",
-		Short: "Reload the configuration of PostgreSQL",
-		Long: `Write the configuration files of PostgreSQL again and reload them, on the named nodes
-or on all. No client is disconnected. A changed spec needs no reload: ramctrl apply
-does it.`,
+		Short: "Reload the PostgreSQL configuration",
+		Long: `Rewrite and reload the PostgreSQL configuration files on the given nodes, or on
+all nodes. Clients stay connected. This is not needed after a spec change,
+because "ramctrl apply" reloads automatically.`,
 		Example: `  ramctrl reload
   ramctrl reload b c`,
 	}

@@ -27,11 +27,11 @@ func (a app) reinitCommand() *cobra.Command {
 	var from, repository string
 	cmd := &cobra.Command{
 		Use:   "reinit NODE",
-		Short: "Replace the data of a standby with a new copy",
-		Long: `Replace the data directory of a standby with a new copy from the primary. With --from
-backup, the copy comes from a backup in the repository and the WAL that follows it,
-which puts no load on the primary. The old directory is kept until the new standby
-streams. The primary itself cannot be replaced in this way.`,
+		Short: "Re-clone a standby from the primary or a backup",
+		Long: `Replace the data directory of a standby with a fresh clone of the primary. With
+--from backup, restore it from a backup and archived WAL instead, which puts no
+load on the primary. The old data directory is kept until the new standby is
+streaming. The primary cannot be reinitialized.`,
 		Example: `  ramctrl reinit b
   ramctrl reinit b --from backup
   ramctrl reinit b --from backup:20261122T030000Z-daily`,

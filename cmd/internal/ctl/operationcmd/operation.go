@@ -24,9 +24,9 @@ func Command(of *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "operation",
 		Short: "List, follow and cancel multi-step operations",
-		Long: `An operation is a workflow with several phases, such as a restore or an upgrade. The
-cluster carries it out, so it continues when ramctrl exits and when the Raft leader
-changes. The cluster keeps the latest 50 finished operations.`,
+		Long: `An operation is a workflow with several phases, such as a restore or an upgrade.
+It runs in the cluster, and continues if ramctrl exits or the Raft leader
+changes. The cluster keeps the 50 most recently finished operations.`,
 		Args: cobra.NoArgs,
 	}
 	cmd.AddCommand(a.listCommand(), a.showCommand(), a.followCommand(), a.cancelCommand())
@@ -36,9 +36,10 @@ changes. The cluster keeps the latest 50 finished operations.`,
 func (a app) listCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "list",
-		Short: "List the operations in progress and the latest finished ones",
-		Long: `List the operations, the oldest first. STATE is the current phase of an operation in
-progress, or its outcome: done, failed, cancelled or superseded.`,
+		Short: "List running and recent operations",
+		Long: `List operations, oldest first. STATE is the current phase of a running
+operation, or the outcome of a finished one: done, failed, cancelled or
+superseded.`,
 		Example: `  ramctrl operation list`,
 		Args:    cobra.NoArgs,
 	}
@@ -66,8 +67,9 @@ func (a app) showCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "show [ID]",
 		Short: "Show the phases and steps of an operation",
-		Long: `Show an operation with its phases, its steps, and what its current phase permits. The
-default is the newest operation in progress, or else the newest finished one.`,
+		Long: `Show the phases and steps of an operation, and the actions that its current
+phase permits. ID defaults to the newest running operation or, if there is none,
+the newest finished one.`,
 		Example: `  ramctrl operation show
   ramctrl operation show 12 -o json`,
 	}
@@ -90,10 +92,12 @@ func (a app) followCommand() *cobra.Command {
 	var o follow.Operation
 	cmd := &cobra.Command{
 		Use:   "follow [ID]",
-		Short: "Show the progress of an operation until it ends",
-		Long: `Show the progress of an operation until it ends. The default is the newest operation in
-progress, or else the newest finished one. The exit code is 1 if the operation fails, is
-cancelled or is stuck. Ctrl-C only stops showing the progress.`,
+		Short: "Follow the progress of an operation",
+		Long: `Show the progress of an operation until it finishes. ID defaults to the newest
+running operation or, if there is none, the newest finished one.
+
+Ctrl-C stops the progress display but does not cancel the operation. The exit
+code is 1 if the operation fails, is cancelled or is stuck.`,
 		Example: `  ramctrl operation follow
   ramctrl operation follow 12 --timeout 10m`,
 	}
@@ -110,9 +114,9 @@ func (a app) cancelCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "cancel [ID]",
 		Short: "Cancel an operation",
-		Long: `Cancel an operation, if its current phase permits that, and wait until it has rolled
-back. The default is the newest operation in progress. Without a terminal, ramctrl
-changes nothing unless --auto-approve is given.`,
+		Long: `Cancel an operation, if its current phase permits it, and wait for it to roll
+back. ID defaults to the newest running operation. In a non-interactive session,
+--auto-approve is required.`,
 		Example: `  ramctrl operation cancel
   ramctrl operation cancel 12 --auto-approve`,
 	}

@@ -25,10 +25,10 @@ func Commands(of *cli.App) []*cobra.Command {
 	a := app{of}
 	source := &cobra.Command{
 		Use:   "source",
-		Short: "Show and control how the cluster follows its Git source",
-		Long: `A cluster whose spec has a source block fetches a Git branch and applies its commits.
-These commands show the state of the source, start a fetch, suspend and resume the
-source, and approve a commit.`,
+		Short: "Manage synchronization with the Git source",
+		Long: `If the spec has a source block, the cluster fetches a Git branch and applies its
+commits. These commands show the sync status, trigger a fetch, suspend and
+resume synchronization, and approve commits.`,
 		Example: `  ramctrl source status
   ramctrl source suspend --for 4h`,
 		Args: cobra.NoArgs,
@@ -51,7 +51,7 @@ func (a app) withClient(action func(context.Context, *api.Client, []string) erro
 func (a app) statusCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "status",
-		Short: "Show the applied commit, and the plan of a commit that is not applied",
+		Short: "Show the sync status and any pending plan",
 		Long: `Show the state of the source, the applied commit, and the head of the branch. If the
 head is not applied, also show the reason and its plan.
 
@@ -107,8 +107,8 @@ func (a app) syncCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "sync",
 		Short: "Fetch the source now",
-		Long: `Fetch the source now, and show the result. The command does not wait for the rollout;
-ramctrl wait does. It ends neither a suspension nor an override.
+		Long: `Fetch the source now and show the result. This does not wait for the rollout;
+use "ramctrl wait" for that. It does not clear a suspension or an override.
 
 The exit code is 1 if the state is failed or unreachable.`,
 		Example: `  git push && ramctrl source sync
@@ -153,10 +153,11 @@ drift repair and a rollout in progress continue; ramctrl pause stops those.`,
 func (a app) resumeCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "resume",
-		Short: "End a suspension and an override",
-		Long: `End a suspension and an override, and apply the head of the branch. This undoes manual
-changes of the spec that were not committed; ramctrl source status shows the plan
-beforehand. The usual approval rules apply. Ending an override needs the role admin.`,
+		Short: "Resume applying commits and clear any override",
+		Long: `Clear any suspension or override, and apply the head of the branch. This reverts
+manual spec changes that were not committed; run "ramctrl source status" first
+to preview the plan. The usual approval rules apply. Clearing an override
+requires the admin role.`,
 		Example: `  ramctrl source status
   ramctrl source resume`,
 		Args: cobra.NoArgs,
@@ -173,15 +174,15 @@ func (a app) approveCommand() *cobra.Command {
 	var autoApprove bool
 	cmd := &cobra.Command{
 		Use:   "approve COMMIT",
-		Short: "Approve the commit that awaits approval",
-		Long: `Show the plan of the commit that awaits approval, ask for confirmation, and approve it.
-The approval is valid only for that commit and the effects that were shown. A newer
-commit, or a further effect, needs another one.`,
+		Short: "Approve a pending commit",
+		Long: `Show the plan of the commit that awaits approval, prompt for confirmation, and
+approve it. The approval covers only that commit and the effects shown. A newer
+commit or an additional effect requires a new approval.`,
 		Example: `  ramctrl source approve 3f9c2a1
   ramctrl source approve 3f9c2a1 --auto-approve`,
 		Args: cobra.ExactArgs(1),
 	}
-	cmd.Flags().BoolVar(&autoApprove, "auto-approve", false, "do not ask for confirmation")
+	cmd.Flags().BoolVar(&autoApprove, "auto-approve", false, "skip interactive approval")
 	cmd.RunE = a.withClient(func(ctx context.Context, client *api.Client, args []string) error {
 		commit, err := commitID(args[0])
 		if err != nil {

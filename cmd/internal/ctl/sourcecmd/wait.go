@@ -20,12 +20,13 @@ func (a app) waitCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "wait --commit COMMIT",
 		Short: "Wait until a commit is applied on all nodes",
-		Long: `Wait until a commit of the Git source, or a descendant of it, is applied on all nodes.
-The command keeps waiting while the commit awaits a fetch, an approval or a maintenance
-window, and while the cluster elects a leader. It needs only the role viewer.
+		Long: `Wait until a commit from the Git source, or one of its descendants, is applied
+on all nodes. The command keeps waiting while the commit awaits a fetch, an
+approval or a maintenance window, and during leader elections. Requires only the
+viewer role.
 
-The exit code is 0 if the commit is applied, and 1 if it is rejected, has failed, or
-the timeout has expired.`,
+The exit code is 0 if the commit is applied, and 1 if it is rejected, it fails,
+or the timeout expires.`,
 		Example: `  ramctrl wait --commit "$(git rev-parse HEAD)" --timeout 10m`,
 		Args:    cobra.NoArgs,
 	}

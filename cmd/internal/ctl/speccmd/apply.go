@@ -41,25 +41,25 @@ func (a app) applyCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "apply [SPEC|PLANFILE]",
 		Short: "Change the cluster to match the spec",
-		Long: `Show the plan, ask for confirmation, and have the cluster carry out the plan as a run.
-ramctrl follows the run until it ends, but the run does not depend on ramctrl: it
-continues after Ctrl-C, and when any single node fails. After the run, ramctrl waits
-until new poolers listen, and warns of those that cannot.
+		Long: `Show the plan, prompt for confirmation, and execute the plan as a run. ramctrl
+follows the run until it finishes, but the run executes in the cluster and
+survives Ctrl-C or the failure of any single node. Afterwards, ramctrl waits for
+new poolers to accept connections, and warns about any that do not.
 
-ramctrl finds SPEC as ramctrl plan does. PLANFILE is a plan that ramctrl plan --out
-has saved. It is applied as it was shown, or refused if the cluster or the file has
-changed since.
+SPEC is resolved as in "ramctrl plan". PLANFILE is a plan saved by
+"ramctrl plan --out". A saved plan is applied exactly as shown, and is rejected
+if the cluster or the file has changed since it was created.
 
-If ramd watches a spec file, and a change of it waits for approval because it destroys
-something, --allow-destroy without a SPEC applies that change.
+If ramd watches a spec file and a destructive change to it awaits approval,
+--allow-destroy without SPEC applies that change.
 
-If the spec has maintenance windows, restarts wait for the next one. ramctrl then
-returns with exit code 0 once the other steps are done. --now restarts at once, also
+If the spec has maintenance windows, restarts wait for the next one, and ramctrl
+exits with 0 once the other steps are complete. --now restarts immediately, even
 for a revision that is already waiting.
 
-Without a terminal, ramctrl changes nothing unless --auto-approve is given. Exit code
-1 also means that the run is stuck, because a step keeps failing or cannot begin:
-ramctrl says why, and the cluster keeps trying.`,
+In a non-interactive session, --auto-approve is required. The exit code is 1 on
+error, or if the run is stuck because a step keeps failing or cannot start.
+ramctrl then shows the reason, and the cluster keeps retrying.`,
 		Example: `  ramctrl apply cluster.hcl
   ramctrl apply cluster.hcl --auto-approve --message "more connections"
   ramctrl apply next.plan

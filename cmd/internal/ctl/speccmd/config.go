@@ -18,7 +18,7 @@ import (
 func (a app) configCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "config",
-		Short: "Make a spec from a ramd.conf of the older ramd",
+		Short: "Convert a legacy ramd.conf to a spec",
 		Args:  cobra.NoArgs,
 		RunE:  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
@@ -30,13 +30,14 @@ func (a app) importConfigCommand() *cobra.Command {
 	var version int
 	cmd := &cobra.Command{
 		Use:   "import FILE",
-		Short: "Print the spec for a ramd.conf, and what became of each key",
-		Long: `Print the spec for an INI file of the older ramd, which works with the extension pgraft. What
-became of each of its keys goes to standard error. Secrets in the file are left out: ramd
-makes passwords and tokens itself.
+		Short: "Convert a legacy ramd.conf to a spec",
+		Long: `Convert an INI file of the legacy, pgraft-based ramd to a spec. The spec is
+printed to standard output, and the mapping of each key to standard error.
+Secrets are omitted, because ramd generates its own passwords and tokens.
 
-The file of one host is enough, because it names the others. Who may connect to PostgreSQL is
-not in it: add that as hba. FILE may be -, for standard input.`,
+The file from any one host is sufficient, because it lists the others. It has no
+client authentication rules; add those to the spec as hba. Use - as FILE to read
+standard input.`,
 		Example: `  ramctrl config import /etc/ramd.conf > cluster.hcl
   ramctrl config import ramd.conf --postgres-version 16`,
 		Args: func(_ *cobra.Command, args []string) error {
@@ -77,7 +78,7 @@ func (a app) importConfig(path string, version int) error {
 		err = showKeys(a.Sys.Stderr, imported.Keys)
 	}
 	if err != nil {
-		return fmt.Errorf("write output: %w", err)
+		return fmt.Errorf("could not write output: %w", err)
 	}
 	return a.checkMade(made)
 }

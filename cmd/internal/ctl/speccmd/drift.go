@@ -35,16 +35,16 @@ func (a app) driftCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "drift",
 		Short: "Show manual changes to the servers",
-		Long: `Show manual changes to the servers, with the value in the spec and the value that was
-found. A change is "reported" if the spec's drift block keeps it, "pending" if it is
-about to be reverted, or "reverted". Changes that the drift block ignores, and those on
-unreachable nodes, are not shown. Sensitive values are masked.
+		Long: `Show manual changes to the servers, with the value in the spec and the actual
+value. A change is "reported" if the spec's drift block keeps it, "pending" if
+it is about to be reverted, or "reverted". Ignored changes and changes on
+unreachable nodes are not shown. Sensitive values are masked.
 
---patch prints the change of the spec that would accept the listed changes, as a diff
-of the spec in canonical form. Make the same change in your files, and apply them.
+With --patch, print a diff of the spec, in canonical format, that would accept
+the listed changes. Make the same edits in your spec files and apply them.
 
-With --detailed-exitcode, exit code 0 means that no change is reported or pending,
-2 that one is, and 1 an error.`,
+With --detailed-exitcode, the exit code is 0 if no change is reported or
+pending, 2 if one is, and 1 on error.`,
 		Example: `  ramctrl drift
   ramctrl drift --patch --since 10m
   ramctrl drift --detailed-exitcode -o json`,

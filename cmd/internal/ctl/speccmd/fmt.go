@@ -18,13 +18,13 @@ func (a app) fmtCommand() *cobra.Command {
 	var f fmtFlags
 	cmd := &cobra.Command{
 		Use:   "fmt [PATH...]",
-		Short: "Rewrite specs in the standard layout",
-		Long: `Rewrite specs in the standard layout: indentation, alignment and empty lines. Nothing
-else changes. ramctrl prints the names of the files that it has rewritten.
+		Short: "Rewrite spec files in the canonical format",
+		Long: `Rewrite spec files in the canonical format, and print the names of the changed
+files. Only indentation, alignment and blank lines are affected.
 
-Each PATH is a file, a directory (all *.hcl files in it), or - to read standard input
-and write the result to standard output. The default is the working directory. With
---check or --diff, ramctrl writes no file.`,
+Each PATH is a file, a directory of *.hcl files, or - to read standard input and
+write standard output. The default is the current directory. With --check or
+--diff, no files are modified.`,
 		Example: `  ramctrl fmt
   ramctrl fmt --check --diff examples
   ramctrl fmt - < cluster.hcl`,

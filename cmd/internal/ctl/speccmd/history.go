@@ -20,12 +20,12 @@ func (a app) historyCommand() *cobra.Command {
 	var diff bool
 	cmd := &cobra.Command{
 		Use:   "history [REV [REV]]",
-		Short: "List the revisions of the spec, or show one",
-		Long: `List the revisions of the spec that were applied: when, by whom, and why. With the
-number of a revision, print its spec as it was written.
+		Short: "List, show and compare spec revisions",
+		Long: `List the applied revisions of the spec with their time, author and message.
+Given a revision number, print the source of that revision.
 
-With --diff, show what changed between two revisions, or between one revision and the
-one before it: attributes, variables, and the files that file() has read.`,
+With --diff, compare two revisions, or one revision with its predecessor. The
+diff covers attributes, variables and files read by file().`,
 		Example: `  ramctrl history
   ramctrl history 3
   ramctrl history --diff 2 3`,

@@ -24,19 +24,22 @@ func (a app) importCommand() *cobra.Command {
 	var f importFlags
 	cmd := &cobra.Command{
 		Use:   "import CONNINFO | FILE...",
-		Short: "Print the spec for a PostgreSQL cluster that exists already",
-		Long: `Print the spec for PostgreSQL servers that run already, so that ram can take them over.
-Nothing is changed on them.
+		Short: "Generate a spec from an existing PostgreSQL cluster",
+		Long: `Generate a spec from running PostgreSQL servers, so that ram can adopt them. The
+servers are not modified.
 
-CONNINFO is a connection string of libpq. It names one server of the cluster, or several, and
-a superuser. The other servers are found through it, if they let the same role in.
+CONNINFO is a libpq connection string with one or more hosts and a superuser.
+The remaining servers are discovered through them, and must accept the same
+role.
 
-If Patroni runs the cluster, name the FILE with which it is started on one of the hosts. ramctrl
-asks Patroni and the servers for the rest. If they do not answer, name the files of all hosts, and
-what patronictl show-config printed. A ramd.conf of the older ramd gives the spec of a new cluster.
+For a Patroni cluster, pass the Patroni configuration FILE of one host; ramctrl
+queries Patroni and the servers for the rest. If they are unreachable, pass the
+files of all hosts, and the output of "patronictl show-config" with --dynamic. A
+legacy ramd.conf produces a spec for a new cluster.
 
-The spec has the parameters and the lines of pg_hba.conf as they are now. Its comments say where
-each of them comes from, what could not be carried over, and why. Passwords are never in it.`,
+The spec contains the current parameters and pg_hba.conf rules. Comments record
+the origin of each, and explain anything that could not be imported. Passwords
+are never included.`,
 		Example: `  ramctrl import "host=10.0.0.11 user=postgres" > orders.hcl
   ramctrl import postgresql://postgres@10.0.0.11,10.0.0.12/ --name orders
   ramctrl import /etc/patroni/config.yml > orders.hcl
@@ -114,7 +117,7 @@ func (a app) showDraft(draft specimport.Draft) error {
 		_, err = a.Sys.Stdout.Write(text)
 	}
 	if err != nil {
-		return fmt.Errorf("write output: %w", err)
+		return fmt.Errorf("could not write output: %w", err)
 	}
 	for _, why := range draft.Missing {
 		a.Warn("Not read: %s", why)

@@ -30,31 +30,30 @@ func (a app) planCommand() *cobra.Command {
 	var f planFlags
 	cmd := &cobra.Command{
 		Use:   "plan [SPEC]",
-		Short: "Show what ramctrl apply would change",
-		Long: `Show what ramctrl apply would do, and change nothing: which objects change (+ ~ -),
-the steps in their order with the reason for each, what restarts, what is cloned and
-how large it is, whether writes are interrupted, what is destroyed, and what prevents
-a step.
+		Short: "Show the changes required by the spec",
+		Long: `Show what "ramctrl apply" would do, without changing anything. The plan lists
+the changed objects (+ ~ -) and the steps in order, each with its reason. It
+also shows restarts, clones and their sizes, write interruptions, destructive
+changes and blockers.
 
-SPEC is a file or a directory of *.hcl files. Without SPEC, ramctrl takes --spec,
-RAM_SPEC or ./cluster.hcl, whichever it finds first. If there is none, it plans the
-spec that is in force, which shows drift.
+SPEC is a file or a directory of *.hcl files. It defaults to --spec, RAM_SPEC or
+./cluster.hcl, in that order. If there is none, ramctrl plans the current spec,
+which shows any drift.
 
-With --observed, ramctrl plans from a file that --save-observed has written, and asks
-no ramd.
+With --observed, plan offline against the state saved by --save-observed.
 
-With --base, ramctrl compares the Git work tree with a branch, tag or commit, and
-contacts no cluster. It plans for a healthy cluster that has the spec of that commit,
-so it cannot show drift, sizes, or backups that expire.
+With --base, plan offline by comparing the Git work tree with a branch, tag or
+commit. This assumes a healthy cluster running the spec of that commit, so the
+plan cannot show drift, sizes or expiring backups.
 
-With --recursive, ramctrl plans every cluster below a directory in parallel, and prints
-one summary. Without --base, it contacts the hosts of each spec, with a token from
---tokens-file.
+With --recursive, plan all clusters under a directory in parallel and print one
+summary. Unless --base is given, ramctrl connects to the hosts in each spec,
+using a token from --tokens-file.
 
--o markdown prints the result as a comment for a pull request.
+With -o markdown, format the result as a pull request comment.
 
-With --detailed-exitcode, exit code 0 means no changes, 2 means changes, and 1 an
-error, or changes of which none can be made now.`,
+With --detailed-exitcode, the exit code is 0 if there are no changes, 2 if there
+are changes, and 1 on error or if all changes are blocked.`,
 		Example: `  ramctrl plan cluster.hcl
   ramctrl plan cluster.hcl --out next.plan && ramctrl apply next.plan
   ramctrl plan --detailed-exitcode
@@ -166,7 +165,7 @@ func planOffline(path string, p proposal) (api.PlanAnswer, error) {
 		want = file.Record.Spec
 	}
 	if want == nil {
-		return api.PlanAnswer{}, cli.Usagef("%s has no spec in force: name the spec to plan", path)
+		return api.PlanAnswer{}, cli.Usagef("%s has no applied spec: name the spec to plan", path)
 	}
 	want = want.Redacted() // as the saved record is
 	plan := reconcile.Diff(want, file.Record, file.Observed)

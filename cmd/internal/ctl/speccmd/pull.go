@@ -21,7 +21,7 @@ import (
 func (a app) specCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "spec",
-		Short: "Bring a spec file up to date with the cluster",
+		Short: "Update local spec files from the cluster",
 		Args:  cobra.NoArgs,
 		RunE:  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
@@ -34,19 +34,21 @@ func (a app) pullCommand() *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
 		Use:   "pull [SPEC]",
-		Short: "Write the cluster's current spec into your spec files",
-		Long: `Write the cluster's current spec into your spec files, after it was changed in another
-way: over REST, in SQL, by ramctrl rollback, or from another copy of the files.
+		Short: "Write the cluster's current spec to your spec files",
+		Long: `Update your spec files to match the cluster's current spec. Use this after the
+spec was changed through REST, SQL, "ramctrl rollback" or another copy of the
+files.
 
-Only the attributes and blocks that differ are changed; comments and other expressions
-are kept. Modules and variable files are never changed: if a differing block comes from
-a module or from for_each, the command names it and writes nothing. If a single file
-cannot be edited for another reason, it gets the text of the current revision, and the
-former text is kept in a file whose name ends in ~.
+Only attributes and blocks that differ are rewritten; comments and other
+expressions are preserved. Modules and variable files are never modified: if a
+differing block comes from a module or for_each, the command reports it and
+writes nothing. If a single-file spec cannot be edited for another reason, it is
+replaced with the source of the current revision, and the original is saved with
+a ~ suffix.
 
-SPEC is a file or a directory. Without it, ramctrl takes --spec, RAM_SPEC or
-./cluster.hcl. A spec with changes that were never applied stays as it is, unless
---force is given. Sensitive values are neither compared nor written.`,
+SPEC is a file or a directory. It defaults to --spec, RAM_SPEC or ./cluster.hcl.
+A spec with unapplied changes is not modified unless --force is given. Sensitive
+values are neither compared nor written.`,
 		Example: `  ramctrl spec pull cluster.hcl
   ramctrl spec pull clusters/orders && git diff`,
 		Args: cobra.MaximumNArgs(1),

@@ -19,20 +19,21 @@ func (a app) releaseCommand() *cobra.Command {
 	var to string
 	cmd := &cobra.Command{
 		Use:   "release",
-		Short: "Give the PostgreSQL servers back to their hosts",
-		Long: `Make the servers ordinary ones that go on replicating without ram. No data is copied
-or deleted. Each server is restarted once, in place: first the standbys, then the
-primary. It has the settings of now, and nothing of ram is left in it but the
-certificate, if it had one of ram's. Servers that ram took over get their former
-postgresql.conf back.
+		Short: "Stop managing the PostgreSQL servers and leave them running",
+		Long: `Turn the servers into ordinary PostgreSQL servers that keep replicating without
+ram. No data is copied or deleted. Each server restarts once in place, standbys
+first and the primary last. It keeps its current settings, and everything
+specific to ram is removed except its certificate, if ram issued one. Adopted
+servers get their original postgresql.conf back.
 
-From then on ramd never starts or stops PostgreSQL, and there are no failovers. The
-output says what is left to do on each host. ram cannot have the servers back without
-taking them over again.
+Afterwards, ramd no longer starts or stops PostgreSQL, and there is no automatic
+failover. The output lists the remaining steps for each host. To manage the
+servers with ram again, you must adopt them.
 
-With --to patroni, each host also gets a configuration for Patroni, and the output has the
-commands with which Patroni takes the servers over as they run. The file has a password, and
-only root and PostgreSQL's system user can read it. Run the command again to see them again.`,
+With --to patroni, a Patroni configuration is also written to each host, and the
+output lists the commands that hand the running servers over to Patroni. The
+file contains a password, and is readable only by root and the PostgreSQL system
+user. Rerun the command to print the instructions again.`,
 		Example: `  ramctrl release
   ramctrl release --to patroni`,
 	}

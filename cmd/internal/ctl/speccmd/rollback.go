@@ -13,11 +13,12 @@ func (a app) rollbackCommand() *cobra.Command {
 	var f applyFlags
 	cmd := &cobra.Command{
 		Use:   "rollback REV",
-		Short: "Apply the spec of an earlier revision again",
-		Long: `Plan and apply the spec of an earlier revision, as ramctrl apply does. The history is
-kept: the old spec becomes a new revision. If ramd watches a spec file, the file still
-has the newer content: change it back as well. If the cluster follows a Git source, the
-rollback is an override: revert the commit as well.`,
+		Short: "Roll back to an earlier revision of the spec",
+		Long: `Plan and apply the spec of an earlier revision, as "ramctrl apply" does. History
+is preserved: the old spec becomes a new revision.
+
+If ramd watches a spec file, revert that file as well. If the cluster follows a
+Git source, the rollback is an override; revert the commit as well.`,
 		Example: `  ramctrl history
   ramctrl rollback 3`,
 		Args: cobra.ExactArgs(1),

@@ -17,17 +17,17 @@ func (a app) validateCommand() *cobra.Command {
 	var many fleet.Flags
 	cmd := &cobra.Command{
 		Use:   "validate [PATH...]",
-		Short: "Check specs without asking a cluster",
-		Long: `Check specs for every mistake that can be found without a cluster: syntax, unknown
-names, wrong types, settings that PostgreSQL or ram refuse. Each finding names the
-file, the line and the column, and says what to write instead.
+		Short: "Check whether specs are valid",
+		Long: `Check specs for all errors that can be detected without a cluster: invalid
+syntax, unknown names, wrong types, and settings that PostgreSQL or ram would
+reject. Each diagnostic gives the file, line and column, and suggests a fix.
 
-Each PATH is a spec of its own: a file, a directory of *.hcl files, or - for standard
-input. Without PATH, ramctrl checks --spec, RAM_SPEC or ./cluster.hcl, whichever it
-finds first. Exit code 1 means that a spec has errors; warnings alone give 0.
+Each PATH is a separate spec: a file, a directory of *.hcl files, or - for
+standard input. It defaults to --spec, RAM_SPEC or ./cluster.hcl, in that order.
+The exit code is 1 if any spec has errors; warnings do not affect it.
 
-With --recursive, ramctrl checks every spec below a directory in parallel, and prints
-the findings and one summary.`,
+With --recursive, check all specs under a directory in parallel, and print the
+diagnostics and one summary.`,
 		Example: `  ramctrl validate cluster.hcl
   ramctrl validate examples/*.hcl
   ramctrl validate --recursive clusters
