@@ -22,7 +22,7 @@ if the cluster is unreachable.`,
   ramctrl version --client`,
 		Args: cobra.NoArgs,
 	}
-	cmd.Flags().BoolVar(&clientOnly, "client", false, "show only the version of ramctrl, and ask no ramd")
+	cmd.Flags().BoolVar(&clientOnly, "client", false, "show only the ramctrl version, without contacting the cluster")
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
 		return showVersions(ctx, a, clientOnly)
 	})
@@ -62,7 +62,7 @@ func showVersions(ctx context.Context, a *cli.App, clientOnly bool) error {
 		a.Say("ramd on %s: %s", n.Node, n.Ramd)
 	}
 	if out.Unreached != "" {
-		a.Warn("The versions of ramd are not known: %s", out.Unreached)
+		a.Warn("Could not get the ramd versions: %s", out.Unreached)
 	}
 	return nil
 }

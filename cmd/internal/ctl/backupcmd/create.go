@@ -34,9 +34,9 @@ is 1 if the backup fails.`,
 		Args: cobra.NoArgs,
 	}
 	f.Add(cmd)
-	cmd.Flags().StringVar(&r.Name, "name", "", "`NAME` of the backup (default: that of the backup block)")
-	cmd.Flags().StringVar(&r.From, "from", "", "`SERVER` to read: standby, primary or the name of a node")
-	cmd.Flags().StringVar(&r.Schedule, "schedule", "", "backup `BLOCK` of the spec whose settings apply, if there are several")
+	cmd.Flags().StringVar(&r.Name, "name", "", "`NAME` of the backup (default: the name of the backup block)")
+	cmd.Flags().StringVar(&r.From, "from", "", "`SERVER` to back up: standby, primary or a node name")
+	cmd.Flags().StringVar(&r.Schedule, "schedule", "", "use the settings of this backup `BLOCK`, if the spec has several")
 	names.AddRepositoryFlag(a.App, cmd, &r.Repository)
 	names.CompleteSpecFlag(a.App, cmd, "from", a.backupSources)
 	names.CompleteSpecFlag(a.App, cmd, "schedule", names.BackupBlocks)
@@ -78,8 +78,8 @@ Ctrl-C stops the progress display but does not cancel the job. The exit code is
 		ValidArgsFunction: names.CompleteArgs(a.App, 1, names.BackupIDsOrLatest),
 	}
 	f.Add(cmd)
-	cmd.Flags().BoolVar(&r.Quick, "quick", false, "only compare the stored data with its checksums")
-	cmd.Flags().StringVar(&r.Node, "node", "", "`NODE` to restore it on (default: one with enough space, standbys first)")
+	cmd.Flags().BoolVar(&r.Quick, "quick", false, "only verify the checksums of the stored data")
+	cmd.Flags().StringVar(&r.Node, "node", "", "`NODE` to restore on (default: any with enough space, preferably a standby)")
 	names.AddRepositoryFlag(a.App, cmd, &r.Repository)
 	names.CompleteSpecFlag(a.App, cmd, "node", names.DataNodes)
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {

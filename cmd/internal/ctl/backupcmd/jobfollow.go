@@ -97,7 +97,7 @@ func (a app) tellJob(answer api.JobAnswer, end follow.End) error {
 	case follow.Detached:
 		return fmt.Errorf("stopped following; %s continues. %s", jobCalled(j), again)
 	case follow.TimedOut:
-		return fmt.Errorf("%s did not end before --timeout, and continues. %s", jobCalled(j), again)
+		return fmt.Errorf("%s did not finish before --timeout, and continues. %s", jobCalled(j), again)
 	}
 	if errors.Is(end.Err, api.ErrNotFound) {
 		return fmt.Errorf("%w: see ramctrl backup jobs", end.Err)

@@ -43,14 +43,14 @@ With --follow, show the progress of one job until it finishes.`,
 		Args: cobra.NoArgs,
 	}
 	cmd.Flags().StringVar(&f.kind, "kind", "", "show only jobs of this `KIND`: "+strings.Join(jobKinds, ", "))
-	cmd.Flags().IntVarP(&f.limit, "limit", "n", 20, "`NUMBER` of jobs to show, the latest ones (0: all)")
-	cmd.Flags().Uint64Var(&f.follow, "follow", 0, "list nothing, and follow the `JOB` with this number")
+	cmd.Flags().IntVarP(&f.limit, "limit", "n", 20, "show the last `NUMBER` jobs (0: all)")
+	cmd.Flags().Uint64Var(&f.follow, "follow", 0, "follow this `JOB` instead of listing jobs")
 	cmd.Flags().DurationVar(&f.Timeout, "timeout", 0, "stop following after `TIME`, such as 10m, with exit code 1; the job continues (0: never)")
 	_ = cmd.RegisterFlagCompletionFunc("kind", cobra.FixedCompletions(jobKinds, cobra.ShellCompDirectiveNoFileComp))
 	names.CompleteFlag(a.App, cmd, "follow", names.Jobs)
 	cmd.RunE = a.Do(func(ctx context.Context, cmd *cobra.Command, _ []string) error {
 		if f.kind != "" && !slices.Contains(jobKinds, f.kind) {
-			return cli.Usagef("--kind %s: write one of %s", f.kind, strings.Join(jobKinds, ", "))
+			return cli.Usagef("invalid --kind %s: must be one of %s", f.kind, strings.Join(jobKinds, ", "))
 		}
 		client, err := a.Client()
 		if err != nil {
@@ -91,7 +91,7 @@ func (a app) jobs(ctx context.Context, client *api.Client, f jobsFlags) error {
 		return a.PrintJSON(jobsOutput{cli.OutputFormat, append([]api.JobAnswer{}, jobs...)})
 	}
 	if len(jobs) == 0 {
-		a.Say("There are no such jobs yet. Take a backup with: ramctrl backup create")
+		a.Say("No matching jobs. Take a backup with: ramctrl backup create")
 		return nil
 	}
 	return render.Jobs(a.Sys.Stdout, jobs, a.Style())
@@ -116,7 +116,7 @@ in "ramctrl backup list", and its partial data is removed later.`,
 		if len(args) == 1 {
 			id, err := strconv.ParseUint(args[0], 10, 64)
 			if err != nil || id == 0 {
-				return cli.Usagef("%q is not the number of a job: see ramctrl backup jobs", args[0])
+				return cli.Usagef("invalid job number %q: see ramctrl backup jobs", args[0])
 			}
 			r.Job = id
 		}
@@ -147,7 +147,7 @@ func (a app) cancelJob(ctx context.Context, r api.CancelJobRequest, f follow.Fla
 		if err := a.printJob(last, end); err != nil {
 			return err
 		}
-		return fmt.Errorf("%s ended before it could be cancelled; its state is %s: see ramctrl backup jobs", jobCalled(last.Job), last.Job.State)
+		return fmt.Errorf("%s finished before it could be cancelled; its state is %s: see ramctrl backup jobs", jobCalled(last.Job), last.Job.State)
 	}
 	return a.tellJob(last, end)
 }

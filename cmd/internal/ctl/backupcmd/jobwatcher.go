@@ -65,7 +65,7 @@ func (w *jobWatcher) readPhase(answer api.JobAnswer) {
 	p := &w.phases[len(w.phases)-1]
 	p.task.Elapsed, p.task.Text = answer.Elapsed-p.start, render.JobPhase(report, w.rate.recent())
 	if answer.Job.Cancelled != "" {
-		p.task.Text += ", is being cancelled"
+		p.task.Text += ", cancelling"
 	}
 }
 
@@ -92,7 +92,7 @@ func (w *jobWatcher) work(answer api.JobAnswer) render.Work {
 		out.Tasks = append(out.Tasks, p.task)
 	}
 	if j := answer.Job; len(w.phases) == 0 && j.State == state.JobRunning && answer.Elapsed >= beginDelay {
-		waiting := "waits for its ramd to begin"
+		waiting := "waiting for ramd to start the job"
 		if j.Node != "" {
 			waiting = "node " + j.Node + ": " + waiting
 		}

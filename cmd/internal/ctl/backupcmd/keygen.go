@@ -31,7 +31,7 @@ The key is an age identity, so the backups can also be decrypted with age.`,
   ramctrl backup keygen | ssh root@db-2 'umask 077; cat > /etc/ram/backup.key'`,
 		Args: cobra.NoArgs,
 	}
-	cmd.Flags().StringVar(&out, "out", "", "write the key to a new `FILE` that only its owner can read")
+	cmd.Flags().StringVar(&out, "out", "", "could not write the key to a new `FILE` readable only by its owner")
 	cmd.RunE = a.Do(func(context.Context, *cobra.Command, []string) error {
 		if out != "" {
 			return a.writeKey(out)
@@ -68,10 +68,10 @@ func (a app) writeKey(path string) error {
 	}
 	err = secretfile.Create(path, key)
 	if errors.Is(err, fs.ErrExist) {
-		return fmt.Errorf("%s exists already and was not changed, because it may be the only copy of a key: name another file", path)
+		return fmt.Errorf("%s already exists and may be the only copy of a key: choose another file", path)
 	}
 	if err != nil {
-		return fmt.Errorf("write the key: %w", err)
+		return fmt.Errorf("could not write the key: %w", err)
 	}
 	if a.JSON() {
 		return a.PrintJSON(keyOutput{Format: cli.OutputFormat, File: path})
@@ -83,7 +83,7 @@ func (a app) writeKey(path string) error {
 
 func (a app) adviseKey() {
 	a.Warn(`
-Copy the key to the key_file of the encryption block on EVERY node that holds data, owned
-by the user of ramd, mode 0600. Keep another copy on a machine OUTSIDE the cluster: without
-the key, nobody can restore the backups that it has encrypted.`)
+Copy the key to the key_file of the encryption block on EVERY data node, owned
+by the ramd user with mode 0600. Keep another copy OUTSIDE the cluster:
+encrypted backups cannot be restored without the key.`)
 }

@@ -72,7 +72,7 @@ archived WAL. With --verbose, also list its objects in the repository.`,
 		ValidArgsFunction: names.CompleteArgs(a.App, 1, names.BackupIDsOrLatest),
 	}
 	names.AddRepositoryFlag(a.App, cmd, &repository)
-	cmd.Flags().BoolVarP(&objects, "verbose", "v", false, "also list its objects")
+	cmd.Flags().BoolVarP(&objects, "verbose", "v", false, "also list the backup's objects")
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
 		id, err := names.BackupArg(args)
 		if err != nil {

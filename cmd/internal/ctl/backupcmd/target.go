@@ -18,10 +18,10 @@ type targetFlags struct {
 }
 
 func (f *targetFlags) add(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.time, "to-time", "", "restore to `TIME`, as PostgreSQL or its log prints it; without a zone it is in that of this machine")
+	cmd.Flags().StringVar(&f.time, "to-time", "", "restore to `TIME`, a PostgreSQL timestamp (local time unless it has a zone)")
 	cmd.Flags().StringVar(&f.lsn, "to-lsn", "", "restore to `LSN`, such as 0/5000060")
 	cmd.Flags().StringVar(&f.point, "to-point", "", "restore to the restore point `NAME`")
-	cmd.Flags().BoolVar(&f.end, "to-backup-end", false, "restore only the backup, without the WAL that follows it")
+	cmd.Flags().BoolVar(&f.end, "to-backup-end", false, "stop recovery at the end of the backup")
 }
 
 func (f *targetFlags) any() bool { return f.time != "" || f.lsn != "" || f.point != "" || f.end }
@@ -39,7 +39,7 @@ func (f *targetFlags) target(zone *time.Location) (state.RecoveryTarget, error) 
 		}
 	}
 	if len(given) > 1 {
-		return t, cli.Usagef("%s cannot be combined: give one of them", strings.Join(given, " and "))
+		return t, cli.Usagef("%s cannot be combined: specify only one", strings.Join(given, " and "))
 	}
 	var err error
 	if f.time != "" {
@@ -56,7 +56,7 @@ func (f *targetFlags) target(zone *time.Location) (state.RecoveryTarget, error) 
 		}
 	}
 	if len(f.point) > maxPointName {
-		return t, cli.Usagef("--to-point: the name of a restore point has at most %d bytes", maxPointName)
+		return t, cli.Usagef("--to-point: a restore point name must be at most %d bytes", maxPointName)
 	}
 	t.RestorePoint, t.Immediate = f.point, f.end
 	return t, nil

@@ -57,8 +57,8 @@ func defaultTiming() Timing {
 // AddFlags adds the flags of all commands.
 func (a *App) AddFlags(root *cobra.Command) {
 	flags := root.PersistentFlags()
-	flags.StringVar(&a.addr, "addr", "", "`HOST:PORT` of one or more nodes, separated by commas (RAM_ADDR; default the ramd of this host)")
-	flags.StringVar(&a.tokenFile, "token-file", "", "`FILE` with the token (RAM_TOKEN_FILE, RAM_TOKEN)")
+	flags.StringVar(&a.addr, "addr", "", "comma-separated `HOST:PORT` addresses of nodes (RAM_ADDR; default: the local ramd)")
+	flags.StringVar(&a.tokenFile, "token-file", "", "read the API token from `FILE` (RAM_TOKEN_FILE, RAM_TOKEN)")
 	flags.StringVarP(&a.output, "output", "o", outputText, "output `FORMAT`: text or json")
 }
 

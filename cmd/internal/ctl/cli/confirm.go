@@ -21,7 +21,7 @@ func (a *App) ConfirmWord(ctx context.Context, question, word string, autoApprov
 		return nil
 	}
 	if !a.Sys.InteractiveIn {
-		return errors.New("nothing was changed, because there is no terminal to ask for confirmation: add --auto-approve to go ahead without it")
+		return errors.New("cannot prompt for confirmation without a terminal, so nothing was changed: add --auto-approve to skip the prompt")
 	}
 	fmt.Fprint(a.HumanOut(), question)
 	if a.answers == nil {

@@ -151,18 +151,18 @@ func (a *App) token() (string, error) {
 		return token, nil
 	}
 	if path == "" {
-		return "", errors.New("no token: name the admin.token in the data directory of a ramd with --token-file or RAM_TOKEN_FILE, or set RAM_TOKEN")
+		return "", errors.New("no token: set --token-file or RAM_TOKEN_FILE to the admin.token in a ramd data directory, or set RAM_TOKEN")
 	}
 	text, err := os.ReadFile(path)
 	if errors.Is(err, os.ErrPermission) {
-		return "", fmt.Errorf("this user may not read the token in %s: run ramctrl as the user of ramd, or copy the file", path)
+		return "", fmt.Errorf("permission denied for token file %s: run ramctrl as the ramd user, or copy the file", path)
 	}
 	if err != nil {
-		return "", fmt.Errorf("read the token: %w. ramd writes it to admin.token in its --data-dir once the cluster has formed: see ramd status on that host", err)
+		return "", fmt.Errorf("could not read the token: %w. ramd writes it to admin.token in its --data-dir once the cluster has formed: see ramd status on that host", err)
 	}
 	token = strings.TrimSpace(string(text))
 	if token == "" || strings.ContainsAny(token, " \t\r\n") {
-		return "", fmt.Errorf("%s does not contain a token: name the admin.token in the --data-dir of a ramd", path)
+		return "", fmt.Errorf("%s does not contain a token: use the admin.token in a ramd data directory", path)
 	}
 	return token, nil
 }
@@ -170,7 +170,7 @@ func (a *App) token() (string, error) {
 // Explained adds what to do to errors whose ramd could not know it.
 func Explained(err error) error {
 	if errors.Is(err, api.ErrUnauthorized) {
-		return fmt.Errorf("the cluster does not accept the token: %w", err)
+		return fmt.Errorf("the cluster rejected the token: %w", err)
 	}
 	return err
 }

@@ -42,9 +42,9 @@ func (a *App) checkOutput(cmd *cobra.Command) error {
 	case a.output == outputText, a.JSON(), a.Markdown() && markdown:
 		return nil
 	case markdown:
-		return Usagef("-o %s: write -o text, -o json or -o markdown", a.output)
+		return Usagef("invalid -o %s: must be text, json or markdown", a.output)
 	}
-	return Usagef("-o %s: write -o text or -o json", a.output)
+	return Usagef("invalid -o %s: must be text or json", a.output)
 }
 
 // PrintJSON writes a value to standard output.

@@ -41,13 +41,13 @@ With -o json, each entry is printed on its own line.`,
   ramctrl audit --since 7d -n 5000 -o json | jq -r 'select(.who == "ann") | .action'`,
 		Args: cobra.NoArgs,
 	}
-	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "keep showing new entries, until Ctrl-C")
-	cmd.Flags().Var(&since, "since", "only what was asked in the last `TIME`, such as 1h or 7d")
-	cmd.Flags().StringVar(&request.Node, "node", "", "only the log of this `NODE`")
-	cmd.Flags().IntVarP(&request.Limit, "limit", "n", 100, "`NUMBER` of entries, the latest ones; 5000 at most")
+	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "stream new entries until interrupted")
+	cmd.Flags().Var(&since, "since", "show only entries from the last `TIME`, such as 1h or 7d")
+	cmd.Flags().StringVar(&request.Node, "node", "", "show only the log of this `NODE`")
+	cmd.Flags().IntVarP(&request.Limit, "limit", "n", 100, "show the last `NUMBER` entries (at most 5000)")
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
 		if request.Limit < 1 {
-			return cli.Usagef("--limit %d: write 1 or more", request.Limit)
+			return cli.Usagef("invalid --limit %d: must be at least 1", request.Limit)
 		}
 		if since > 0 {
 			request.Since = time.Now().Add(-time.Duration(since))
@@ -67,7 +67,7 @@ func (a app) audit(ctx context.Context, request api.AuditRequest, follow bool) e
 		return err
 	}
 	if answer.More {
-		a.Warn("There are older entries: see them with a higher --limit.")
+		a.Warn("There are older entries: increase --limit to see them.")
 	}
 	if err := a.showAudit(answer.Entries, false); err != nil {
 		return err

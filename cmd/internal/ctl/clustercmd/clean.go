@@ -57,7 +57,7 @@ func (a app) clean(ctx context.Context, name string, approve bool) error {
 		}
 	}
 	if len(lines) > 0 {
-		question := fmt.Sprintf("Delete this on node %s of cluster %s for good?\n%s", name, cluster, strings.Join(lines, "\n"))
+		question := fmt.Sprintf("Permanently delete these files on node %s of cluster %s?\n%s", name, cluster, strings.Join(lines, "\n"))
 		if err := a.Confirm(ctx, question, approve); err != nil {
 			return err
 		}
@@ -71,7 +71,7 @@ func (a app) clean(ctx context.Context, name string, approve bool) error {
 	case a.JSON():
 		return a.PrintJSON(result)
 	case len(lines) == 0:
-		a.Say("Node %s keeps nothing that it does not use.", name)
+		a.Say("Node %s has no unused data.", name)
 	case result.InProgress:
 		a.Say("Node %s is deleting %s. ramctrl status shows what is left.", name, size.Human())
 	default:

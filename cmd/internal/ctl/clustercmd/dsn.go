@@ -55,8 +55,8 @@ keepalives_count and tcp_user_timeout.`,
 		Args: cobra.NoArgs,
 	}
 	cmd.Flags().BoolVar(&f.readOnly, "read-only", false, "connect to a standby if there is one")
-	cmd.Flags().BoolVar(&f.pooled, "pooled", false, "connect through the poolers (pooler block of the spec)")
-	cmd.Flags().StringVar(&f.user, "user", "", "`ROLE` to connect as (default: what the client chooses)")
+	cmd.Flags().BoolVar(&f.pooled, "pooled", false, "connect through the connection poolers")
+	cmd.Flags().StringVar(&f.user, "user", "", "`ROLE` to connect as (default: the client's default)")
 	cmd.Flags().StringVar(&f.dbname, "dbname", "postgres", "`NAME` of the database")
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
 		client, err := a.Client()
@@ -83,14 +83,14 @@ func (a app) dsn(ctx context.Context, client *api.Client, f dsnFlags) error {
 	info := conninfo(answer.Spec, dataNodes(answer.Spec), f.readOnly)
 	if f.pooled {
 		if answer.Spec.Pooler == nil {
-			return errors.New("the spec has no poolers: add the block pooler {} and apply it, or leave out --pooled")
+			return errors.New("the spec has no poolers: add the block pooler {} and apply it, or omit --pooled")
 		}
 		port := answer.Spec.Pooler.Port
 		if f.readOnly {
 			port = answer.Spec.Pooler.ReadPort
 		}
 		if port == 0 {
-			return errors.New("the poolers have no port for reading: add read_port to the pooler block of the spec and apply it, or leave out --pooled")
+			return errors.New("the poolers have no read port: add read_port to the pooler block of the spec and apply it, or omit --pooled")
 		}
 		info["port"] = strconv.Itoa(port)
 		delete(info, "target_session_attrs")
@@ -99,8 +99,8 @@ func (a app) dsn(ctx context.Context, client *api.Client, f dsnFlags) error {
 	checked := a.checkServers(info, answer)
 	onNetwork := func(n spec.Node) bool { return !transport.IsLoopback(n.Host) }
 	if answer.TLS && !checked && slices.ContainsFunc(answer.Spec.Nodes, onNetwork) {
-		missing := cmp.Or(answer.Spec.Postgres.TLSCAFile, "ca.crt from the data directory of a ramd to where admin.token is")
-		a.Warn("With this connection string, clients do not check who the server is. Copy %s, and run this again.", missing)
+		missing := cmp.Or(answer.Spec.Postgres.TLSCAFile, "ca.crt from a ramd data directory to the directory of admin.token")
+		a.Warn("With this connection string, clients do not verify the server's identity. Copy %s, and run this again.", missing)
 	}
 	info["dbname"] = f.dbname
 	if f.user != "" {

@@ -36,12 +36,12 @@ With -o json, each event is printed on its own line.`,
   ramctrl events -o json | jq -r 'select(.severity == "error") | .message'`,
 		Args: cobra.NoArgs,
 	}
-	cmd.Flags().BoolVarP(&f.follow, "follow", "f", false, "keep showing new events, until Ctrl-C")
-	cmd.Flags().StringVar(&f.node, "node", "", "only events about this `NODE`")
-	cmd.Flags().IntVarP(&f.limit, "limit", "n", 50, "`NUMBER` of events to begin with, the latest ones")
+	cmd.Flags().BoolVarP(&f.follow, "follow", "f", false, "stream new events until interrupted")
+	cmd.Flags().StringVar(&f.node, "node", "", "show only events for this `NODE`")
+	cmd.Flags().IntVarP(&f.limit, "limit", "n", 50, "show the last `NUMBER` events")
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
 		if f.limit < 1 {
-			return cli.Usagef("--limit %d: write 1 or more", f.limit)
+			return cli.Usagef("invalid --limit %d: must be at least 1", f.limit)
 		}
 		client, err := a.Client()
 		if err != nil {

@@ -39,8 +39,8 @@ cluster's nodes change.`,
   haproxy -c -f /etc/haproxy/haproxy.cfg && systemctl reload haproxy`,
 		Args: cobra.NoArgs,
 	}
-	cmd.Flags().IntVar(&p.Port, "port", 5000, "`PORT` that leads to the primary")
-	cmd.Flags().IntVar(&p.ReadPort, "read-port", 5001, "`PORT` that leads to the standbys, or to the primary while there is none")
+	cmd.Flags().IntVar(&p.Port, "port", 5000, "`PORT` for connections to the primary")
+	cmd.Flags().IntVar(&p.ReadPort, "read-port", 5001, "`PORT` for connections to the standbys, falling back to the primary")
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
 		client, err := a.Client()
 		if err != nil {

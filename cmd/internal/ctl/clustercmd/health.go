@@ -73,7 +73,7 @@ func (a app) health(ctx context.Context, client *api.Client) error {
 		a.Say("Cluster %s is not healthy:\n%s", status.Cluster, render.Alerts(out.Reasons))
 	}
 	if len(out.Disks) > 0 {
-		a.Say("Disks that fill up:\n%s", render.Alerts(out.Disks))
+		a.Say("Low disk space:\n%s", render.Alerts(out.Disks))
 	}
 	if len(out.Certificates) > 0 {
 		a.Say("Certificates to replace:\n%s", render.Alerts(out.Certificates))
@@ -82,7 +82,7 @@ func (a app) health(ctx context.Context, client *api.Client) error {
 		a.Say("Warnings:\n%s", render.Alerts(out.Warnings))
 	}
 	if out.Paused {
-		a.Say("The cluster is paused: it corrects nothing and does not fail over until ramctrl resume.")
+		a.Say("The cluster is paused: reconciliation and automatic failover are suspended until ramctrl resume.")
 	}
 	if err == nil && !out.Healthy {
 		err = cli.ExitError

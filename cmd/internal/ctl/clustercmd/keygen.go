@@ -36,17 +36,17 @@ used to join, and you can remove it with --drop-old on every host.
   ramctrl keygen --drop-old /etc/ram/orders.key`,
 		Args: cobra.ExactArgs(1),
 	}
-	cmd.Flags().BoolVar(&rotate, "rotate", false, "put a new key into an existing file")
-	cmd.Flags().BoolVar(&dropOld, "drop-old", false, "delete the key before the latest one from a file")
+	cmd.Flags().BoolVar(&rotate, "rotate", false, "add a new key to an existing file")
+	cmd.Flags().BoolVar(&dropOld, "drop-old", false, "remove the previous key from the file")
 	cmd.MarkFlagsMutuallyExclusive("rotate", "drop-old")
 	cmd.RunE = a.Do(func(_ context.Context, _ *cobra.Command, args []string) error {
 		switch {
 		case rotate:
-			return a.keygen(args[0], clusterkey.Rotate, "%s has a new key, and the one before. Copy the file to every other host of the cluster. ramctrl status says which are left.")
+			return a.keygen(args[0], clusterkey.Rotate, "%s now contains a new key and the previous one. Copy it to every other host; ramctrl status lists the remaining hosts.")
 		case dropOld:
-			return a.keygen(args[0], clusterkey.DropOld, "%s has only the latest key.")
+			return a.keygen(args[0], clusterkey.DropOld, "%s now contains only the latest key.")
 		}
-		return a.keygen(args[0], clusterkey.Create, "The key is in %s. Copy the file to every other host of the cluster, owned by the user of ramd, mode 0600.")
+		return a.keygen(args[0], clusterkey.Create, "The key is in %s. Copy the file to every other host of the cluster, owned by the ramd user with mode 0600.")
 	})
 	return cmd
 }
@@ -61,10 +61,10 @@ type keygenOutput struct {
 func (a app) keygen(path string, write func(string) error, done string) error {
 	err := write(path)
 	if errors.Is(err, fs.ErrExist) {
-		return fmt.Errorf("%s exists already and was not changed: name another file, or use --rotate to replace the key of a cluster", path)
+		return fmt.Errorf("%s already exists: choose another file, or use --rotate to replace the cluster key", path)
 	}
 	if err != nil {
-		return fmt.Errorf("write the cluster's key: %w", err)
+		return fmt.Errorf("could not write the cluster key: %w", err)
 	}
 	if a.JSON() {
 		return a.PrintJSON(keygenOutput{Format: cli.OutputFormat, File: path})

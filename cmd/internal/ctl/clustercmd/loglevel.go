@@ -30,7 +30,7 @@ archive, console or pooler.`,
   ramctrl log-level default`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 1 && len(args) != 2 {
-				return cli.Usagef("log-level takes a level, and before it a component if only that is meant")
+				return cli.Usagef("log-level requires a level, optionally preceded by a component")
 			}
 			return nil
 		},
@@ -42,7 +42,7 @@ archive, console or pooler.`,
 			return choices, cobra.ShellCompDirectiveNoFileComp
 		},
 	}
-	cmd.Flags().StringVar(&request.Node, "node", "", "only on this `NODE`")
+	cmd.Flags().StringVar(&request.Node, "node", "", "change the level only on this `NODE`")
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
 		request.Level = args[len(args)-1]
 		if len(args) == 2 {
@@ -77,8 +77,8 @@ func (a app) setLogLevel(ctx context.Context, request api.LogLevelRequest) error
 		a.Say("The log level has changed on %s.", strings.Join(answer.Nodes, ", "))
 	}
 	for _, node := range slices.Sorted(maps.Keys(answer.Missing)) {
-		a.Warn("Node %s still has the old one: %s", node, answer.Missing[node])
-		err = errors.New("the log level has not changed everywhere: try again, or use ramd log-level on these hosts")
+		a.Warn("Could not change the log level on node %s: %s", node, answer.Missing[node])
+		err = errors.New("the log level was not changed on all nodes: retry, or run ramd log-level on those hosts")
 	}
 	return err
 }

@@ -20,7 +20,7 @@ func (a app) pauseCommand() *cobra.Command {
 		Example: `  ramctrl pause --reason "moving the rack"`,
 		Args:    cobra.NoArgs,
 	}
-	cmd.Flags().StringVar(&reason, "reason", "", "`TEXT` that tells others why")
+	cmd.Flags().StringVar(&reason, "reason", "", "`TEXT` to record as the reason for the pause")
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
 		client, err := a.Client()
 		if err != nil {
@@ -29,7 +29,7 @@ func (a app) pauseCommand() *cobra.Command {
 		if err := client.Pause(ctx, api.PauseRequest{Reason: reason, By: a.Sys.User}); err != nil {
 			return err
 		}
-		return a.printPause(true, "Paused. The cluster changes nothing by itself until: ramctrl resume")
+		return a.printPause(true, "Paused. The cluster makes no automatic changes until you run: ramctrl resume")
 	})
 	return cmd
 }
@@ -52,7 +52,7 @@ node's disk.`,
 		Args: cobra.NoArgs,
 	}
 	cmd.Flags().StringVar(&request.Primary, "primary", "", "continue with the data of `NODE` after a manual promotion")
-	cmd.Flags().BoolVar(&request.OldPrimaryStopped, "old-primary-stopped", false, "confirm that PostgreSQL does not run on an unreachable primary")
+	cmd.Flags().BoolVar(&request.OldPrimaryStopped, "old-primary-stopped", false, "confirm that PostgreSQL is stopped on the unreachable primary")
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
 		client, err := a.Client()
 		if err != nil {

@@ -46,7 +46,7 @@ Arguments after -- are passed to psql unchanged.`,
 	cmd.MarkFlagsMutuallyExclusive("node", "read-only")
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if at := cmd.ArgsLenAtDash(); len(args) > 0 && at != 0 {
-			return fmt.Errorf("%q: write arguments for psql after --", args[0])
+			return fmt.Errorf("%q: psql arguments must follow --", args[0])
 		}
 		return nil
 	}
@@ -93,7 +93,7 @@ func psqlConninfo(c *spec.Cluster, f psqlFlags) (pg.Conninfo, error) {
 	if f.node != "" {
 		n, ok := c.Node(f.node)
 		if !ok || n.Witness {
-			return nil, cli.Usagef("there is no node %q that holds data: see ramctrl nodes", f.node)
+			return nil, cli.Usagef("there is no data node %q: see ramctrl nodes", f.node)
 		}
 		info = conninfo(c, []spec.Node{n}, false)
 		info["target_session_attrs"] = "any"
@@ -157,5 +157,5 @@ func findPsql(c *spec.Cluster) (string, error) {
 			return path, nil
 		}
 	}
-	return "", errors.New("psql is not installed on this machine: install the client of PostgreSQL, or use the output of ramctrl dsn on another machine")
+	return "", errors.New("psql is not installed on this machine: install the PostgreSQL client, or use the output of ramctrl dsn on another machine")
 }

@@ -59,8 +59,8 @@ func (a app) rotate(ctx context.Context, f follow.Flags) error {
 	if err != nil {
 		return err
 	}
-	question := fmt.Sprintf(`Replace all tokens and passwords that ramd has made for cluster %s?
-Programs elsewhere that have a copy of the admin token need the new one, from admin.token on any host. Those that check ramd with a copy of ca.crt, such as curl, need the new ca.crt at once, and clients of PostgreSQL soon.`, status.Cluster)
+	question := fmt.Sprintf(`Rotate all tokens and passwords that ramd generated for cluster %s?
+Clients that use the admin token need the new admin.token from any host. API clients that verify ramd with ca.crt, such as curl, need the new ca.crt immediately; PostgreSQL clients need it soon.`, status.Cluster)
 	if err := a.Confirm(ctx, question, f.AutoApprove); err != nil {
 		return err
 	}

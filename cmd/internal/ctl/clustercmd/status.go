@@ -36,10 +36,10 @@ directory. ramctrl connects to the hosts in each spec, using a token from
   ramctrl status --recursive clusters --tokens-file tokens`,
 		Args: cobra.NoArgs,
 	}
-	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "show it again every second until q or Ctrl-C")
+	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "refresh every second until you press q or Ctrl-C")
 	many.Add(cmd)
-	cmd.Flags().StringArrayVar(&values.Vars, "var", nil, "`NAME=VALUE` for a variable of the specs, for --recursive (repeatable)")
-	cmd.Flags().StringArrayVar(&values.VarFiles, "var-file", nil, "`FILE` with values of variables, for --recursive (repeatable)")
+	cmd.Flags().StringArrayVar(&values.Vars, "var", nil, "set a spec variable as `NAME=VALUE`, with --recursive (repeatable)")
+	cmd.Flags().StringArrayVar(&values.VarFiles, "var-file", nil, "load variable values from `FILE`, with --recursive (repeatable)")
 	cmd.MarkFlagsMutuallyExclusive("recursive", "watch")
 	cmd.RunE = a.Do(func(ctx context.Context, cmd *cobra.Command, args []string) error {
 		if err := many.Check(cmd, args); err != nil {

@@ -49,7 +49,7 @@ func (d *days) Set(text string) error {
 	}
 	duration, err := time.ParseDuration(text)
 	if err != nil || duration < 0 {
-		return fmt.Errorf("%q is not a time such as 90d, 12h or 30m", text)
+		return fmt.Errorf("%q is not a duration such as 90d, 12h or 30m", text)
 	}
 	*d = days(duration)
 	return nil
@@ -86,7 +86,7 @@ user and application. These tokens are not affected by "ramctrl secrets rotate".
 		Args: cobra.ExactArgs(1),
 	}
 	cmd.Flags().StringVar(&role, "role", "", "`ROLE` of the token: viewer, operator or admin")
-	cmd.Flags().Var(&expires, "expires", "`TIME` after which the token is no longer valid, such as 90d (default: never)")
+	cmd.Flags().Var(&expires, "expires", "`TIME` until the token expires, such as 90d (default: never)")
 	_ = cmd.MarkFlagRequired("role") // the only error is a flag that is not there
 	_ = cmd.RegisterFlagCompletionFunc("role", cobra.FixedCompletions([]string{"viewer", "operator", "admin"}, cobra.ShellCompDirectiveNoFileComp|cobra.ShellCompDirectiveKeepOrder))
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {

@@ -205,13 +205,13 @@ func (w *statusWatch) draw() error {
 	silence := time.Since(w.answered)
 	switch {
 	case w.answered.IsZero() && w.problem == nil:
-		text.WriteString("Asking the cluster.\n")
+		text.WriteString("Connecting to the cluster.\n")
 	case w.answered.IsZero():
 		fmt.Fprintf(&text, "%s\n", w.Style().Bad(w.problem.Error()))
 	case w.problem != nil:
 		fmt.Fprintf(&text, "%s\nThis was the state %s ago:\n\n", w.Style().Bad(w.problem.Error()), render.Elapsed(silence))
 	case silence > 2*w.Timing.Redraw:
-		fmt.Fprintf(&text, "%s\n\n", w.Style().Notice("No answer yet. This was the state "+render.Elapsed(silence)+" ago:"))
+		fmt.Fprintf(&text, "%s\n\n", w.Style().Notice("No response yet. This was the state "+render.Elapsed(silence)+" ago:"))
 	}
 	if !w.answered.IsZero() {
 		if err := render.Status(&text, w.last, w.Style()); err != nil {

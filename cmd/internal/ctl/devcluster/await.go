@@ -57,7 +57,7 @@ func (p *clusterDir) waitError(ctx context.Context, run []*started, why string) 
 	}
 	var tails strings.Builder
 	for _, s := range run {
-		fmt.Fprintf(&tails, "\nThe end of the log of node %s, %s:\n%s", s.node, p.log(s.node), p.tail(s.node, s.from))
+		fmt.Fprintf(&tails, "\nLast log lines of node %s, %s:\n%s", s.node, p.log(s.node), p.tail(s.node, s.from))
 	}
 	return fmt.Errorf("the cluster did not form before --timeout: %s%s", why, tails.String())
 }
@@ -89,7 +89,7 @@ func (p *clusterDir) notReady(ctx context.Context, c *spec.Cluster, run []*start
 	}
 	for _, s := range run {
 		if !p.listens(ask, s.node) {
-			return nil, fmt.Sprintf("ramd of node %s does not listen yet", s.node), nil
+			return nil, fmt.Sprintf("ramd of node %s is not listening yet", s.node), nil
 		}
 		if !slices.Contains(members, s.node) {
 			waiting = append(waiting, s.node)

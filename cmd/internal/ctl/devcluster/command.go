@@ -58,7 +58,7 @@ for other users; override it with --dir.`,
   ramctrl dev down`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				return fmt.Errorf("unknown command %q: write dev up, dev status, dev env or dev down", args[0])
+				return fmt.Errorf("unknown command %q: use dev up, dev status, dev env or dev down", args[0])
 			}
 			return nil
 		},
@@ -85,13 +85,13 @@ PostgreSQL is set up by "ramctrl apply", or immediately with --watch.`,
   ramctrl dev up --var version=16 --dir /tmp/try examples/five-nodes.hcl`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 1 {
-				return errors.New("name one spec: ramctrl dev up SPEC, a file or a directory")
+				return errors.New("specify one spec: ramctrl dev up SPEC, a file or a directory")
 			}
 			return nil
 		},
 	}
-	cmd.Flags().StringArrayVar(&f.vars, "var", nil, "`NAME=VALUE` for a variable of the spec (repeatable; put secrets into a --var-file)")
-	cmd.Flags().StringArrayVar(&f.varFiles, "var-file", nil, "`FILE` with values of variables (repeatable)")
+	cmd.Flags().StringArrayVar(&f.vars, "var", nil, "set a spec variable as `NAME=VALUE` (repeatable; use --var-file for secrets)")
+	cmd.Flags().StringArrayVar(&f.varFiles, "var-file", nil, "load variable values from `FILE` (repeatable)")
 	cmd.Flags().BoolVar(&f.watch, "watch", false, "apply the spec whenever its file changes")
 	cmd.Flags().DurationVar(&f.timeout, "timeout", f.timeout, "`TIME` to wait for the cluster to form")
 	f.given = cmd.Flags().Changed

@@ -111,14 +111,14 @@ func open(dir string) (*clusterDir, error) {
 	}
 	text, err := os.ReadFile(statePath(dir))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%w: run ramctrl as the user who made this dev cluster", err)
+		return nil, fmt.Errorf("%w: run ramctrl as the user who created this dev cluster", err)
 	}
 	p := &clusterDir{dir: dir}
 	if err != nil || json.Unmarshal(text, &p.savedState) != nil || p.Dir != dir {
-		return nil, fmt.Errorf("%s was not made by ramctrl dev, nothing in it is touched: choose another directory with --dir", dir)
+		return nil, fmt.Errorf("%s was not created by ramctrl dev and was left untouched: choose another directory with --dir", dir)
 	}
 	if p.Format > stateFormat {
-		return nil, fmt.Errorf("the dev cluster in %s was made by a newer ramctrl: use that one", dir)
+		return nil, fmt.Errorf("the dev cluster in %s was created by a newer ramctrl: use that version", dir)
 	}
 	return p, nil
 }
@@ -126,7 +126,7 @@ func open(dir string) (*clusterDir, error) {
 // create makes the directory of a new dev cluster. The user of PostgreSQL has access to it.
 func create(dir string, m savedState) (*clusterDir, error) {
 	if err := makeAll(dir); err != nil {
-		return nil, fmt.Errorf("make the dev directory: %w: choose another with --dir", err)
+		return nil, fmt.Errorf("could not create the dev directory: %w: choose another with --dir", err)
 	}
 	p := &clusterDir{dir: dir, savedState: m}
 	p.Format, p.Dir = stateFormat, dir
@@ -166,7 +166,7 @@ func (p *clusterDir) claim() (release func(), err error) {
 	}
 	if err := flock.Lock(dir, 0); err != nil {
 		dir.Close()
-		return nil, fmt.Errorf("another ramctrl dev is working in %s: try again when it has ended", p.dir)
+		return nil, fmt.Errorf("another ramctrl dev is running in %s: retry when it has finished", p.dir)
 	}
 	return func() { dir.Close() }, nil
 }
@@ -200,7 +200,7 @@ func checkAccess(dir, systemUser string) error {
 	for ; ; dir = filepath.Dir(dir) {
 		info, err := os.Stat(dir)
 		if err == nil && info.Mode()&0o001 == 0 && owner.Uid != fmt.Sprint(info.Sys().(*syscall.Stat_t).Uid) {
-			return fmt.Errorf("PostgreSQL runs as system user %s, who cannot pass through %s (%s): choose another directory with --dir, or chmod o+x %s",
+			return fmt.Errorf("PostgreSQL runs as system user %s, which cannot traverse %s (%s): choose another directory with --dir, or chmod o+x %s",
 				systemUser, dir, info.Mode(), dir)
 		}
 		if dir == filepath.Dir(dir) {

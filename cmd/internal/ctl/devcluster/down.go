@@ -105,7 +105,7 @@ func (p *clusterDir) stopRamds(ctx context.Context, ramds map[string]process) er
 			return nil
 		}
 	}
-	return fmt.Errorf("a ramd does not stop although it was killed: %w", ctx.Err())
+	return fmt.Errorf("a ramd did not exit after SIGKILL: %w", ctx.Err())
 }
 
 func (p *clusterDir) anyLeft(ramds map[string]process) bool {

@@ -51,7 +51,7 @@ func checkPort(n spec.Node, p port) error {
 	case err == nil:
 		return listener.Close()
 	case errors.Is(err, syscall.EADDRINUSE):
-		return fmt.Errorf("node %s: port %d (%s) of %s is taken%s: stop what listens there, or change host or ports.%s in the spec",
+		return fmt.Errorf("node %s: port %d (%s) of %s is in use%s: stop that process, or change host or ports.%s in the spec",
 			n.Name, p.number, p.name, n.Host, takenBy(instance.PortHolder(n.Host, p.number)), p.name)
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
 		return fmt.Errorf("node %s: this machine does not have the address %s: use an address such as 127.0.0.11", n.Name, n.Host)

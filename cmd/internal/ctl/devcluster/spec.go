@@ -32,7 +32,7 @@ func (d *dev) load(ctx context.Context, path string, f upFlags) (*spec.Cluster, 
 			return nil, err
 		}
 		fmt.Fprintln(d.Stderr)
-		return nil, errors.New("the spec has errors, so nothing was started: correct them, they are shown above")
+		return nil, errors.New("the spec has errors, so nothing was started: correct the errors above")
 	}
 	return loaded.Spec, nil
 }
@@ -46,7 +46,7 @@ func checkHere(c *spec.Cluster, dir string) error {
 			problems = append(problems, fmt.Errorf("node %s has host %s, but a dev cluster can only use loopback addresses: use an address such as 127.0.0.%d in a copy of the spec", n.Name, n.Host, 10+n.ID))
 		}
 		if n.DataDir != "" {
-			problems = append(problems, fmt.Errorf("node %s has data_dir %s, but a dev cluster keeps its data in %s, so that dev down can delete it: leave data_dir out", n.Name, n.DataDir, dir))
+			problems = append(problems, fmt.Errorf("node %s has data_dir %s, but a dev cluster keeps its data in %s, so that dev down can delete it: remove data_dir", n.Name, n.DataDir, dir))
 		}
 	}
 	if len(problems) > 0 {

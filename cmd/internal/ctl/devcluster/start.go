@@ -54,7 +54,7 @@ func inPath(path string) []string {
 // start runs a ramd in a session of its own, so that it keeps running when this process ends.
 func (p *clusterDir) start(program, node string, environ []string) (*started, error) {
 	if err := makeAll(p.data(node)); err != nil {
-		return nil, fmt.Errorf("make the directory of node %s: %w", node, err)
+		return nil, fmt.Errorf("could not create the directory of node %s: %w", node, err)
 	}
 	log, err := os.OpenFile(p.log(node), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o640)
 	if err != nil {
@@ -66,7 +66,7 @@ func (p *clusterDir) start(program, node string, environ []string) (*started, er
 		return nil, err
 	}
 	if err := os.WriteFile(p.hostFile(), []byte(hostfile.AllowAll), 0o644); err != nil {
-		return nil, fmt.Errorf("allow the spec all of this host: %w", err)
+		return nil, fmt.Errorf("could not write the host file: %w", err)
 	}
 	// Without a key, other users of this host could join in the name of a stopped node.
 	if err := clusterkey.Create(p.keyFile()); err != nil && !errors.Is(err, fs.ErrExist) {
@@ -133,7 +133,7 @@ func (s *started) alive() bool {
 
 // exitError says how a ramd ended, with the end of its log.
 func (p *clusterDir) exitError(s *started) error {
-	how := "it ended"
+	how := "exit status 0"
 	var exit *exec.ExitError
 	switch {
 	case errors.As(s.err, &exit):
@@ -141,7 +141,7 @@ func (p *clusterDir) exitError(s *started) error {
 	case s.err != nil:
 		how = s.err.Error()
 	}
-	return fmt.Errorf("ramd of node %s exited (%s). The end of its log %s:\n%s", s.node, how, p.log(s.node), p.tail(s.node, s.from))
+	return fmt.Errorf("ramd of node %s exited (%s). Last lines of its log %s:\n%s", s.node, how, p.log(s.node), p.tail(s.node, s.from))
 }
 
 // tailLines is how much of a log an error shows.

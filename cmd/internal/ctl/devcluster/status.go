@@ -120,10 +120,10 @@ func (d *dev) show(r report) error {
 	}
 	d.say("%s", text.String())
 	if stopped {
-		d.say("%s\n", style.Notice("Some ramds do not run. Start them with: "+d.command("dev", "up", relativePath(r.Spec))))
+		d.say("%s\n", style.Notice("Some ramds are not running. Start them with: "+d.command("dev", "up", relativePath(r.Spec))))
 	}
 	if r.Status == nil {
-		d.say("%s", style.Notice("The cluster does not answer: "+r.Reason))
+		d.say("%s", style.Notice("The cluster is not responding: "+r.Reason))
 		return nil
 	}
 	return render.Status(d.Stdout, *r.Status, style)

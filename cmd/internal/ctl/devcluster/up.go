@@ -84,7 +84,7 @@ func (d *dev) up(ctx context.Context, path string, f upFlags) error {
 	}
 	switch took := render.Elapsed(time.Since(began)); {
 	case len(run) == 0:
-		d.say("%s", d.Style().Good("Every ramd runs already."))
+		d.say("%s", d.Style().Good("All ramds are already running."))
 	case fresh:
 		d.say("%s", d.Style().Good("The cluster has formed, after "+took+"."))
 	default:
@@ -152,7 +152,7 @@ func (d *dev) startMissing(p *clusterDir, c *spec.Cluster, program string) ([]*s
 	var run []*started
 	for _, n := range c.Nodes {
 		if q, runs := running[n.Name]; runs {
-			d.say("  node %s  already runs at %s (pid %d)%s", n.Name, apiAddress(n), q.pid, p.watchHint(q))
+			d.say("  node %s  is already running at %s (pid %d)%s", n.Name, apiAddress(n), q.pid, p.watchHint(q))
 			continue
 		}
 		s, err := p.start(program, n.Name, d.Environ)
@@ -211,7 +211,7 @@ func (d *dev) printNextSteps(p *clusterDir) {
 	} else {
 		lines = append(lines,
 			[2]string{d.command(append([]string{"plan", path}, p.variables()...)...), "show what would be done"},
-			[2]string{d.command(append([]string{"apply", path}, p.variables()...)...), "do it"})
+			[2]string{d.command(append([]string{"apply", path}, p.variables()...)...), "apply the spec"})
 	}
 	lines = append(lines,
 		[2]string{d.command("dev", "status", path), "show the ramds, their logs and the cluster"},

@@ -43,7 +43,7 @@ for standard input. The exit code is 1 if the result differs from the saved one.
 		}
 		if event, err := strconv.ParseUint(args[0], 10, 64); err == nil {
 			if event == 0 {
-				return cli.Usagef("there is no event 0: leave the number out for the latest")
+				return cli.Usagef("there is no event 0: omit the number to explain the latest decision")
 			}
 			return a.explainEvent(ctx, event)
 		}
@@ -103,7 +103,7 @@ func (a app) explainFile(path string) error {
 	}
 	switch {
 	case hasDecision && !same:
-		return fmt.Errorf("the result differs from the one in the file, which is: %s. Another version of ram has made the file, or somebody has edited it", verdictLine(saved))
+		return fmt.Errorf("the result differs from the one in the file, which is: %s. The file was edited, or was written by another version of ram", verdictLine(saved))
 	case hasDecision && !a.JSON():
 		a.Say("\nThe result is the same as in the file.")
 	}
@@ -127,7 +127,7 @@ func (a app) readChoice(path string) (choice api.DecisionAnswer, hasDecision boo
 		text, err = os.ReadFile(path)
 	}
 	if err != nil {
-		return choice, false, fmt.Errorf("read a saved choice: %w; EVENT is a number, and FILE the output of ramctrl explain -o json", err)
+		return choice, false, fmt.Errorf("could not read the saved decision: %w; EVENT is a number, and FILE the output of ramctrl explain -o json", err)
 	}
 	var keys map[string]json.RawMessage
 	if json.Unmarshal(text, &keys) != nil {
@@ -150,18 +150,18 @@ func (a app) readChoice(path string) (choice api.DecisionAnswer, hasDecision boo
 func checkInput(path string, in state.FailoverInput) error {
 	switch {
 	case in.Format > state.FailoverFormat:
-		return fmt.Errorf("%s was saved by a newer ramctrl: explain it with that one", path)
+		return fmt.Errorf("%s was saved by a newer ramctrl: use that version", path)
 	case in.Format == 0 || in.Term == 0 || in.OldPrimary.Node == "":
 		return notAChoice(path)
 	}
 	for _, s := range in.SyncSets {
 		if s.K < 0 {
-			return fmt.Errorf("%s requires %d synchronous standbys: somebody has edited it", path, s.K)
+			return fmt.Errorf("%s requires %d synchronous standbys: the file was edited", path, s.K)
 		}
 	}
 	return nil
 }
 
 func notAChoice(path string) error {
-	return fmt.Errorf("%s is not the output of ramctrl explain -o json: name a file that is, or the number of an event", path)
+	return fmt.Errorf("%s is not the output of ramctrl explain -o json: specify such a file or an event number", path)
 }

@@ -29,7 +29,7 @@ type failoverFlags struct {
 func (f *failoverFlags) add(cmd *cobra.Command) {
 	f.Flags.Add(cmd)
 	f.AddApprove(cmd)
-	cmd.Flags().StringVar(&f.to, "to", "", "`NODE` that becomes the primary (default: the best one)")
+	cmd.Flags().StringVar(&f.to, "to", "", "`NODE` to promote (default: the best candidate)")
 }
 
 func (a app) failoverCommand() *cobra.Command {
@@ -66,8 +66,8 @@ error, or if the promoted node is not the one given with --to.`,
 		Args: cobra.NoArgs,
 	}
 	f.add(cmd)
-	cmd.Flags().BoolVar(&f.acceptLoss, "accept-data-loss", false, "go ahead even if acknowledged writes may be lost")
-	cmd.Flags().BoolVar(&f.oldStopped, "old-primary-stopped", false, "confirm that PostgreSQL of the old primary does not run")
+	cmd.Flags().BoolVar(&f.acceptLoss, "accept-data-loss", false, "proceed even if acknowledged writes may be lost")
+	cmd.Flags().BoolVar(&f.oldStopped, "old-primary-stopped", false, "confirm that PostgreSQL is stopped on the old primary")
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
 		return a.changePrimary(ctx, state.KindFailover, f)
 	})
@@ -109,7 +109,7 @@ primary resumes its role.`,
 		Args: cobra.NoArgs,
 	}
 	f.add(cmd)
-	cmd.Flags().StringVar(&f.at, "at", "", "begin at `TIME`, such as 03:00 or 2026-01-31T03:00:00Z (default: now)")
+	cmd.Flags().StringVar(&f.at, "at", "", "schedule for `TIME`, such as 03:00 or 2026-01-31T03:00:00Z (default: now)")
 	cmd.Flags().BoolVar(&f.cancel, "cancel", false, "cancel the scheduled switchover")
 	for _, other := range []string{"at", "to", "auto-approve", "detach", "timeout"} {
 		cmd.MarkFlagsMutuallyExclusive("cancel", other)
@@ -146,7 +146,7 @@ func (a app) changePrimary(ctx context.Context, cause state.FailoverKind, f fail
 	}
 	if p.Refused() {
 		result := follow.OperationResult{Outcome: follow.Refused, Reason: p.Refusals.String(), Plan: p}
-		return result.Print(a.App, fmt.Errorf("the cluster refuses this %s for the reasons above; nothing was changed", cause))
+		return result.Print(a.App, fmt.Errorf("the cluster rejected this %s for the reasons above; nothing was changed", cause))
 	}
 	if err := a.Confirm(ctx, "\n"+render.FailoverQuestion(p, a.Style()), f.AutoApprove); err != nil {
 		return err

@@ -23,7 +23,7 @@ func (a app) moment(text string, now time.Time) (time.Time, error) {
 	if err != nil {
 		at, err := pg.ParseTimestamp(text, zone)
 		if err != nil {
-			return at, cli.Usagef("--at %s; for the next time that the clock shows it, write only 15:04", err)
+			return at, cli.Usagef("--at %s; for the next occurrence of a time of day, use the form 15:04", err)
 		}
 		return at, nil
 	}
@@ -40,7 +40,7 @@ const scheduled = "planned"
 
 // tellScheduled tells of a switchover that the cluster begins by itself.
 func (a app) tellScheduled(p state.ScheduledSwitchover) error {
-	a.Say("Scheduled: %s, in %s. The cluster then checks everything again, and begins it or says why not in ramctrl events.", render.Planned(p, a.Style()), render.Elapsed(time.Until(p.At)))
+	a.Say("Scheduled: %s, in %s. The cluster repeats its checks at that time, and reports any failure in ramctrl events.", render.Planned(p, a.Style()), render.Elapsed(time.Until(p.At)))
 	a.Say("ramctrl status shows it. Cancel it with: ramctrl switchover --cancel")
 	return follow.OperationResult{Outcome: scheduled, Operation: &state.Operation{ID: p.ID}, Plan: p}.Print(a.App, nil)
 }

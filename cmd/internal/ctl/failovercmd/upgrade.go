@@ -50,7 +50,7 @@ required.`,
 	f.AddApprove(cmd)
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
 		if !minor {
-			return cli.Usagef("write ramctrl upgrade --minor: this version of ram does no major upgrades")
+			return cli.Usagef("this version of ram does not support major upgrades: use ramctrl upgrade --minor")
 		}
 		return a.upgradeMinor(ctx, f, now)
 	})
@@ -87,7 +87,7 @@ func (a app) upgradeMinor(ctx context.Context, f follow.Flags, now bool) error {
 		result := follow.OperationResult{Outcome: follow.Refused, Reason: plan.Refusals.String(), Plan: preview}
 		return result.Print(a.App, errors.New("the upgrade cannot begin for the reasons above; nothing was changed"))
 	case plan.Empty():
-		a.Say("\nNothing to do: every server runs what is installed.")
+		a.Say("\nNothing to do: every server runs the installed version.")
 		return follow.OperationResult{Outcome: follow.Nothing, Plan: preview}.Print(a.App, nil)
 	}
 	question := "\nUpgrade now?"

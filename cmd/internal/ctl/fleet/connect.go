@@ -50,7 +50,7 @@ type tokens struct {
 func readTokens(path string) (tokens, error) {
 	if path == "" {
 		return tokens{}, cli.Usagef(
-			`--recursive needs a token for each cluster: name a file with lines "CLUSTER TOKEN" with --tokens-file or RAM_TOKENS_FILE`)
+			`--recursive needs a token for each cluster: pass a file with lines "CLUSTER TOKEN" with --tokens-file or RAM_TOKENS_FILE`)
 	}
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -63,12 +63,12 @@ func readTokens(path string) (tokens, error) {
 			continue
 		}
 		if len(fields) != 2 {
-			return tokens{}, fmt.Errorf("%s:%d: write the name of a cluster, a space, and its token", path, i+1)
+			return tokens{}, fmt.Errorf("%s:%d: expected a cluster name, a space and a token", path, i+1)
 		}
 		key := filepath.Clean(fields[0])
 		if t.values[key] != "" {
-			return tokens{}, fmt.Errorf("%s:%d: this cluster has a token already; "+
-				"if two clusters have the same name, write the paths of their specs instead", path, i+1)
+			return tokens{}, fmt.Errorf("%s:%d: duplicate token for this cluster; "+
+				"if two clusters have the same name, use the paths of their specs instead", path, i+1)
 		}
 		t.values[key] = fields[1]
 	}

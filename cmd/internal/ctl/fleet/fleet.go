@@ -22,7 +22,7 @@ type Flags struct{ Dir, TokensFile string }
 
 // AddDir adds --recursive, for a command that contacts no cluster.
 func (f *Flags) AddDir(cmd *cobra.Command) {
-	cmd.Flags().StringVarP(&f.Dir, "recursive", "r", "", "act on every cluster whose spec is in `DIR` or below")
+	cmd.Flags().StringVarP(&f.Dir, "recursive", "r", "", "act on every cluster whose spec is under `DIR`")
 }
 
 // Add adds --recursive and --tokens-file.
@@ -38,9 +38,9 @@ func (f *Flags) Check(cmd *cobra.Command, args []string) error {
 	case f.Dir == "" && f.TokensFile != "":
 		return cli.Usagef("--tokens-file needs --recursive; for one cluster, use --token-file")
 	case f.Dir != "" && len(args) > 0:
-		return cli.Usagef("--recursive %s selects the specs: leave out %s", f.Dir, args[0])
+		return cli.Usagef("--recursive %s selects the specs: omit %s", f.Dir, args[0])
 	case f.Dir != "" && (cmd.Flags().Changed("addr") || cmd.Flags().Changed("token-file")):
-		return cli.Usagef("--recursive uses the hosts of each spec and --tokens-file: leave out --addr and --token-file")
+		return cli.Usagef("--recursive uses the hosts of each spec and --tokens-file: omit --addr and --token-file")
 	}
 	return nil
 }

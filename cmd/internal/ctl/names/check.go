@@ -33,7 +33,7 @@ func CheckBackupID(id string, orLatest bool) error {
 	case id == state.BackupLatest && orLatest:
 		return nil
 	case id == state.BackupLatest:
-		return cli.Usagef("latest cannot be used here: name backups by their IDs, see ramctrl backup list")
+		return cli.Usagef("latest cannot be used here: specify backup IDs from ramctrl backup list")
 	}
 	if err := ident.ValidID(id); err != nil {
 		return cli.Usagef("%s", err)

@@ -39,7 +39,7 @@ streaming. The primary cannot be reinitialized.`,
 	}
 	f.Add(cmd)
 	f.AddApprove(cmd)
-	cmd.Flags().StringVar(&from, "from", sourcePrimary, "`SOURCE` of the copy: primary, backup (the latest) or backup:ID")
+	cmd.Flags().StringVar(&from, "from", sourcePrimary, "`SOURCE` to clone from: primary, backup (the latest) or backup:ID")
 	names.AddRepositoryFlag(a.App, cmd, &repository)
 	names.CompleteFlag(a.App, cmd, "from", reinitSources)
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
@@ -75,7 +75,7 @@ func reinitOrder(from, repository string) (*state.RestoreSource, error) {
 	case from == sourcePrimary:
 		return nil, nil
 	case source != sourceBackup:
-		return nil, cli.Usagef("--from %q: write primary, backup or backup:ID", from)
+		return nil, cli.Usagef("invalid --from %q: must be primary, backup or backup:ID", from)
 	case !named:
 		id = state.BackupLatest
 	}
@@ -108,7 +108,7 @@ func findRepository(ctx context.Context, client *api.Client, order *state.Restor
 	case order.Repository != "":
 		return cli.Usagef("there is no repository %q: the spec has %s", order.Repository, strings.Join(names, ", "))
 	case len(names) > 1:
-		return cli.Usagef("the spec has several repositories: name one of %s with --repository", strings.Join(names, ", "))
+		return cli.Usagef("the spec has several repositories: select one of %s with --repository", strings.Join(names, ", "))
 	}
 	order.Repository = names[0]
 	return nil
@@ -132,7 +132,7 @@ func reinitQuestion(s status.Status, node string, order *state.RestoreSource) st
 	if n.LSN != "" {
 		at = fmt.Sprintf(" (%s, at %s)", n.State, n.LSN)
 	}
-	source := "a new copy from " + s.Primary
+	source := "a new clone of primary " + s.Primary
 	switch {
 	case order != nil && order.Backup == state.BackupLatest:
 		source = "the latest backup in repository " + order.Repository
@@ -141,8 +141,8 @@ func reinitQuestion(s status.Status, node string, order *state.RestoreSource) st
 	}
 	old := "The old data is deleted once the new standby streams."
 	if n.PromotedByHand != nil {
-		old = fmt.Sprintf("The cluster gives up %s, which only this node has. Its data directory is kept beside the new one.", n.PromotedByHand)
+		old = fmt.Sprintf("The cluster discards %s, which only this node has. Its data directory is kept beside the new one.", n.PromotedByHand)
 	}
-	return fmt.Sprintf("Replace the data of node %s of cluster %s%s with %s?\n%s Until then the cluster has one standby less.",
+	return fmt.Sprintf("Replace the data of node %s of cluster %s%s with %s?\n%s Until then the cluster has one fewer standby.",
 		node, s.Cluster, at, source, old)
 }

@@ -115,7 +115,7 @@ The exit code is 1 if the state is failed or unreachable.`,
   ramctrl source sync --retry`,
 		Args: cobra.NoArgs,
 	}
-	cmd.Flags().BoolVar(&retry, "retry", false, "try a failed commit again, after its cause was removed on the hosts")
+	cmd.Flags().BoolVar(&retry, "retry", false, "retry a failed commit after fixing the cause on the hosts")
 	cmd.RunE = a.withClient(func(ctx context.Context, client *api.Client, _ []string) error {
 		if err := client.SyncSource(ctx, api.SyncSourceRequest{Retry: retry, By: a.Sys.User}); err != nil {
 			return err
@@ -136,11 +136,11 @@ drift repair and a rollout in progress continue; ramctrl pause stops those.`,
 		Example: `  ramctrl source suspend --for 4h --reason "incident 4711"`,
 		Args:    cobra.NoArgs,
 	}
-	cmd.Flags().DurationVar(&duration, "for", 0, "`DURATION` after which the suspension ends, such as 4h (default: until ramctrl source resume)")
-	cmd.Flags().StringVar(&reason, "reason", "", "`TEXT` that is shown in the status")
+	cmd.Flags().DurationVar(&duration, "for", 0, "suspend for this `DURATION`, such as 4h (default: until ramctrl source resume)")
+	cmd.Flags().StringVar(&reason, "reason", "", "`TEXT` to show in the status as the reason")
 	cmd.RunE = a.withClient(func(ctx context.Context, client *api.Client, _ []string) error {
 		if cmd.Flags().Changed("for") && duration <= 0 {
-			return cli.Usagef("--for %s: write a positive duration, such as 4h", duration)
+			return cli.Usagef("invalid --for %s: must be a positive duration, such as 4h", duration)
 		}
 		if err := client.SuspendSource(ctx, api.SuspendSourceRequest{For: spec.Duration(duration), Reason: reason, By: a.Sys.User}); err != nil {
 			return err
@@ -220,5 +220,5 @@ func commitID(text string) (string, error) {
 	if id := strings.ToLower(text); gitsync.ValidID(id) {
 		return id, nil
 	}
-	return "", cli.Usagef("%q is not a commit ID: write at least seven hexadecimal digits, as git rev-parse HEAD prints them", text)
+	return "", cli.Usagef("%q is not a commit ID: use at least seven hexadecimal digits, as printed by git rev-parse HEAD", text)
 }

@@ -34,7 +34,7 @@ or the timeout expires.`,
 	cmd.Flags().DurationVar(&timeout, "timeout", 10*time.Minute, "`DURATION` after which to stop waiting (0: never)")
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
 		if commit == "" {
-			return cli.Usagef("--commit is missing: name the commit to wait for")
+			return cli.Usagef("--commit is missing: specify the commit to wait for")
 		}
 		id, err := commitID(commit)
 		if err != nil {

@@ -26,8 +26,8 @@ type applyFlags struct {
 func (f *applyFlags) add(cmd *cobra.Command) {
 	f.Flags.Add(cmd)
 	f.AddApprove(cmd)
-	cmd.Flags().BoolVar(&f.allowDestroy, "allow-destroy", false, "allow what the plan destroys")
-	cmd.Flags().StringVarP(&f.message, "message", "m", "", "`TEXT` that is kept with the revision and says why")
+	cmd.Flags().BoolVar(&f.allowDestroy, "allow-destroy", false, "allow destructive changes")
+	cmd.Flags().StringVarP(&f.message, "message", "m", "", "`TEXT` to record with the revision as its message")
 }
 
 func (f *applyFlags) addNow(cmd *cobra.Command) {
@@ -70,7 +70,7 @@ ramctrl then shows the reason, and the cluster keeps retrying.`,
 	s.add(cmd)
 	f.add(cmd)
 	f.addNow(cmd)
-	cmd.Flags().Uint64Var(&run, "follow", 0, "apply nothing, and follow the `RUN` with this number")
+	cmd.Flags().Uint64Var(&run, "follow", 0, "follow an existing `RUN` instead of applying")
 	for _, other := range []string{"spec", "var", "var-file", "allow-destroy", "auto-approve", "detach", "message", "now"} {
 		cmd.MarkFlagsMutuallyExclusive("follow", other)
 	}
@@ -158,7 +158,7 @@ func (a app) waitingSpec(ctx context.Context, client *api.Client, p proposal) (p
 		return p, err
 	}
 	p.spec, p.source = answer.Waiting.Spec, answer.Waiting.Source
-	a.Say("No spec was named. This is the change of the watched spec that waits for approval: %s.\n", answer.Waiting.Reason)
+	a.Say("No spec was given. Using the change to the watched spec that awaits approval: %s.\n", answer.Waiting.Reason)
 	return p, nil
 }
 
@@ -175,13 +175,13 @@ func (a app) confirmPlan(ctx context.Context, plan *reconcile.Plan, p proposal, 
 	}
 	switch {
 	case plan.Refused():
-		return nil, a.notApplied(plan, follow.Refused, "the cluster refuses this spec for the reasons above; nothing was changed")
+		return nil, a.notApplied(plan, follow.Refused, "the cluster rejected this spec for the reasons above; nothing was changed")
 	case plan.Empty() && len(plan.Blocked) > 0:
-		return nil, a.notApplied(plan, follow.Blocked, "nothing can be changed now for the reasons above. The cluster continues by itself once they are resolved")
+		return nil, a.notApplied(plan, follow.Blocked, "nothing can be changed now for the reasons above. The cluster continues automatically once they are resolved")
 	case plan.Empty():
 		return nil, follow.RunResult{Outcome: follow.Nothing, Revision: plan.Revision, Plan: plan}.Print(a.App)
 	case plan.Summary.Destructive && !f.allowDestroy:
-		return nil, a.notApplied(plan, follow.Refused, "nothing was changed, because the plan destroys something: read it above, and add --allow-destroy to allow it")
+		return nil, a.notApplied(plan, follow.Refused, "nothing was changed, because the plan is destructive: review it, and add --allow-destroy to proceed")
 	}
 	return plan, a.Confirm(ctx, "\nApply this plan?", f.AutoApprove)
 }
@@ -217,16 +217,16 @@ func (a app) followApplied(ctx context.Context, client *api.Client, answer api.A
 		if err := result.Print(a.App); err != nil {
 			return err
 		}
-		return fmt.Errorf("revision %d is in force, but nothing can be changed now: %s. The cluster continues by itself once this is resolved", answer.Revision, result.Reason)
+		return fmt.Errorf("applied revision %d, but nothing can be changed now: %s. The cluster continues automatically once this is resolved", answer.Revision, result.Reason)
 	case answer.Run == 0:
-		a.Say("Revision %d is in force. No node had to change.", answer.Revision)
+		a.Say("Applied revision %d. No node had to change.", answer.Revision)
 		result.Outcome = follow.Done
 		return result.Print(a.App)
 	case f.Detach:
-		a.Say("Revision %d is in force. Run %d has started; follow it with: ramctrl apply --follow %d", answer.Revision, answer.Run, answer.Run)
+		a.Say("Applied revision %d. Run %d has started; follow it with: ramctrl apply --follow %d", answer.Revision, answer.Run, answer.Run)
 		result.Outcome = follow.Detached
 		return result.Print(a.App)
 	}
-	a.Say("Revision %d is in force. Run %d:", answer.Revision, answer.Run)
+	a.Say("Applied revision %d. Run %d:", answer.Revision, answer.Run)
 	return follow.Run(ctx, a.App, client, result, f.Timeout)
 }

@@ -51,7 +51,7 @@ pending, 2 if one is, and 1 on error.`,
 		Args: cobra.NoArgs,
 	}
 	cmd.Flags().DurationVar(&f.since, "since", 24*time.Hour, "include changes that were reverted within this `TIME` (0: none)")
-	cmd.Flags().BoolVar(&f.patch, "patch", false, "print the change of the spec that would accept the changes")
+	cmd.Flags().BoolVar(&f.patch, "patch", false, "print a spec diff that would accept the changes")
 	cmd.Flags().BoolVar(&f.detailed, "detailed-exitcode", false, "exit with 2 if a change is reported or pending")
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error { return a.drift(ctx, f) })
 	return cmd

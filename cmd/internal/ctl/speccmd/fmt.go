@@ -29,8 +29,8 @@ write standard output. The default is the current directory. With --check or
   ramctrl fmt --check --diff examples
   ramctrl fmt - < cluster.hcl`,
 	}
-	cmd.Flags().BoolVar(&f.check, "check", false, "write nothing; exit with 1 if a file is not in the standard layout")
-	cmd.Flags().BoolVar(&f.diff, "diff", false, "write nothing; print the differences")
+	cmd.Flags().BoolVar(&f.check, "check", false, "do not modify files; exit with 1 if any is not formatted")
+	cmd.Flags().BoolVar(&f.diff, "diff", false, "do not modify files; print a diff of the formatting changes")
 	cmd.RunE = a.Do(func(_ context.Context, _ *cobra.Command, args []string) error {
 		return a.format(f, args)
 	})

@@ -31,7 +31,7 @@ diff covers attributes, variables and files read by file().`,
   ramctrl history --diff 2 3`,
 		Args: cobra.MaximumNArgs(2),
 	}
-	cmd.Flags().IntVarP(&limit, "limit", "n", 20, "`NUMBER` of revisions to show, the latest ones (0: all)")
+	cmd.Flags().IntVarP(&limit, "limit", "n", 20, "show the last `NUMBER` revisions (0: all)")
 	cmd.Flags().BoolVar(&diff, "diff", false, "show the difference between revisions")
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
 		switch {
@@ -132,7 +132,7 @@ func sourceOf(revision state.Revision) string {
 func revisionNumber(arg string) (uint64, error) {
 	number, err := strconv.ParseUint(arg, 10, 64)
 	if err != nil || number == 0 {
-		return 0, cli.Usagef("%q is not the number of a revision: see ramctrl history", arg)
+		return 0, cli.Usagef("invalid revision number %q: see ramctrl history", arg)
 	}
 	return number, nil
 }

@@ -47,16 +47,16 @@ are never included.`,
 		Args: func(_ *cobra.Command, args []string) error {
 			switch {
 			case len(args) == 0:
-				return cli.Usagef("import takes a connection string in quotes, such as \"host=10.0.0.11 user=postgres\", or files of Patroni")
+				return cli.Usagef("import takes a connection string in quotes, such as \"host=10.0.0.11 user=postgres\", or Patroni configuration files")
 			case len(args) > 1 && specimport.IsConninfo(args[0]):
-				return cli.Usagef("import takes one connection string: put it in quotes, and name several hosts with commas between them")
+				return cli.Usagef("import takes one connection string: put it in quotes, and separate hosts with commas")
 			}
 			return nil
 		},
 	}
-	cmd.Flags().StringVar(&f.name, "name", "", "`NAME` of the cluster in the spec (default made from cluster_name)")
-	cmd.Flags().StringVar(&f.dynamic, "dynamic", "", "`FILE` with the output of patronictl show-config (default: ask Patroni)")
-	cmd.Flags().IntVar(&f.version, "postgres-version", 0, "major `VERSION` of PostgreSQL, if files do not say it")
+	cmd.Flags().StringVar(&f.name, "name", "", "`NAME` of the cluster in the spec (default: derived from cluster_name)")
+	cmd.Flags().StringVar(&f.dynamic, "dynamic", "", "`FILE` with the output of patronictl show-config (default: query Patroni)")
+	cmd.Flags().IntVar(&f.version, "postgres-version", 0, "PostgreSQL major `VERSION`, if the files do not specify it")
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
 		if !specimport.IsConninfo(args[0]) {
 			return a.importFiles(ctx, args, f)
@@ -123,7 +123,7 @@ func (a app) showDraft(draft specimport.Draft) error {
 		a.Warn("Not read: %s", why)
 	}
 	if len(draft.LeftOut) > 0 {
-		a.Warn("Not all of the configuration is in the spec: its comments with \"Left out\" say what, and why.")
+		a.Warn("Some of the configuration was not imported: see the \"Left out\" comments in the spec.")
 	}
 	return a.checkMade(text)
 }

@@ -65,11 +65,11 @@ are changes, and 1 on error or if all changes are blocked.`,
 	}
 	f.add(cmd)
 	cmd.Flags().StringVar(&f.out, "out", "", "save the plan to `FILE`, for ramctrl apply FILE")
-	cmd.Flags().StringVar(&f.observed, "observed", "", "plan without a cluster, from a `FILE` that --save-observed has written")
-	cmd.Flags().StringVar(&f.saveObserved, "save-observed", "", "save the state of the cluster, from which plans are made, to `FILE`")
+	cmd.Flags().StringVar(&f.observed, "observed", "", "plan offline against a `FILE` written by --save-observed")
+	cmd.Flags().StringVar(&f.saveObserved, "save-observed", "", "save the observed cluster state to `FILE`")
 	cmd.Flags().BoolVar(&f.detailed, "detailed-exitcode", false, "exit with 2 if there are changes")
 	cmd.MarkFlagsMutuallyExclusive("observed", "save-observed")
-	cmd.Flags().StringVar(&f.base, "base", "", "plan without a cluster, from the specs in the Git commit `REF`")
+	cmd.Flags().StringVar(&f.base, "base", "", "plan offline against the specs in Git commit `REF`")
 	f.fleet.Add(cmd)
 	for _, single := range []string{"out", "observed", "save-observed"} {
 		cmd.MarkFlagsMutuallyExclusive("base", single)
@@ -105,7 +105,7 @@ func (a app) plan(ctx context.Context, f planFlags, args []string) error {
 		return err
 	}
 	if answer.Plan.Refused() {
-		return errors.New("the cluster refuses this spec for the reasons above")
+		return errors.New("the cluster rejected this spec for the reasons above")
 	}
 	if f.out != "" && f.observed != "" && answer.Spec.HasSensitive() {
 		return errors.New("the plan was not saved, because only the cluster can encrypt its sensitive values: plan without --observed")
@@ -155,17 +155,17 @@ func planOffline(path string, p proposal) (api.PlanAnswer, error) {
 		return api.PlanAnswer{}, fmt.Errorf("read the saved state of the cluster: %w", err)
 	}
 	if err := json.Unmarshal(text, &file); err != nil || file.Format == 0 || file.Record == nil {
-		return api.PlanAnswer{}, fmt.Errorf("%s was not written by ramctrl plan --save-observed: name a file that was", path)
+		return api.PlanAnswer{}, fmt.Errorf("%s was not written by ramctrl plan --save-observed: specify a file written by that command", path)
 	}
 	if file.Format > api.ObservedFormat || file.Record.Format > state.RecordFormat {
-		return api.PlanAnswer{}, fmt.Errorf("%s was saved by a newer ramctrl: plan with that one", path)
+		return api.PlanAnswer{}, fmt.Errorf("%s was saved by a newer ramctrl: use that version", path)
 	}
 	want := p.spec
 	if want == nil {
 		want = file.Record.Spec
 	}
 	if want == nil {
-		return api.PlanAnswer{}, cli.Usagef("%s has no applied spec: name the spec to plan", path)
+		return api.PlanAnswer{}, cli.Usagef("%s has no applied spec: specify the spec to plan", path)
 	}
 	want = want.Redacted() // as the saved record is
 	plan := reconcile.Diff(want, file.Record, file.Observed)

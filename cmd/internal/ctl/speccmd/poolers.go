@@ -31,9 +31,9 @@ func (a app) awaitPoolers(ctx context.Context, client *api.Client, c *spec.Clust
 		reasons, starting := now.PoolersMissing(c)
 		switch {
 		case ctx.Err() != nil:
-			return errors.New("stopped waiting for the poolers; the spec is in force. See ramctrl status")
+			return errors.New("stopped waiting for the poolers; the spec has been applied. See ramctrl status")
 		case err != nil:
-			a.Warn("could not find out whether the poolers listen: %s", err)
+			a.Warn("could not check whether the poolers are listening: %s", err)
 			return nil
 		case !starting || time.Now().After(deadline):
 			for _, reason := range reasons {

@@ -68,10 +68,10 @@ func readSavedPlan(path string) (savedPlan, bool, error) {
 		return saved, false, nil
 	}
 	if err := json.Unmarshal(text, &saved); err != nil || saved.Kind != savedPlanKind {
-		return saved, true, fmt.Errorf("%s is neither a spec nor a plan that ramctrl plan --out has saved: name one of them", path)
+		return saved, true, fmt.Errorf("%s is neither a spec nor a plan saved by ramctrl plan --out", path)
 	}
 	if saved.Format > savedPlanFormat || saved.Plan.Format > reconcile.PlanFormat {
-		return saved, true, fmt.Errorf("the plan in %s was saved by a newer ramctrl: plan again with this one", path)
+		return saved, true, fmt.Errorf("the plan in %s was saved by a newer ramctrl: plan again with this version", path)
 	}
 	if saved.Spec == nil {
 		return saved, true, fmt.Errorf("the plan in %s has no spec: plan again", path)
@@ -104,7 +104,7 @@ func (p proposal) checkAgainst(now reconcile.Plan) error {
 		return fmt.Errorf("encode plan: %w", err)
 	}
 	if !bytes.Equal(shown, done) {
-		return errors.New("the saved plan shows other changes than its spec makes, so it was altered after it was saved, or it is from another version of ram: nothing was changed; plan again")
+		return errors.New("the saved plan does not match its spec, so it was altered or comes from another version of ram: nothing was changed; plan again")
 	}
 	return nil
 }
@@ -130,7 +130,7 @@ func (a app) propose(ctx context.Context, f specFlags, args []string, plans bool
 	}
 	valued := len(f.vars)+len(f.varFiles) > 0
 	if path == "" && valued {
-		return proposal{}, cli.Usagef("--var and --var-file give values to a spec, and no spec was named: name it")
+		return proposal{}, cli.Usagef("--var and --var-file require a spec: specify a file or a directory")
 	}
 	if path == "" {
 		return proposal{}, nil
@@ -141,7 +141,7 @@ func (a app) propose(ctx context.Context, f specFlags, args []string, plans bool
 			return proposal{}, err
 		}
 		if is && valued {
-			return proposal{}, cli.Usagef("%s is a saved plan, in which all variables have values already: leave out --var and --var-file, or plan again", path)
+			return proposal{}, cli.Usagef("%s is a saved plan, whose variables are already set: omit --var and --var-file, or plan again", path)
 		}
 		if is {
 			return proposal{spec: saved.Spec, source: saved.ownSource(ctx), plan: &saved.Plan}, nil

@@ -54,7 +54,7 @@ values are neither compared nor written.`,
 		Args: cobra.MaximumNArgs(1),
 	}
 	f.add(cmd)
-	cmd.Flags().BoolVar(&force, "force", false, "replace changes that were never applied, too")
+	cmd.Flags().BoolVar(&force, "force", false, "overwrite local changes that were never applied")
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
 		path, err := a.path(f, args)
 		if err != nil {
@@ -85,11 +85,11 @@ func (a app) pull(ctx context.Context, path string, f specFlags, force bool) err
 		return err
 	}
 	if loaded.Older.Spec != nil {
-		return fmt.Errorf("%s is a file of the older ramd, so nothing was changed: make a spec from it with ramctrl config import", path)
+		return fmt.Errorf("%s is a legacy ramd.conf, so nothing was changed: convert it with ramctrl config import", path)
 	}
 	digest := loaded.Spec.PublicDigest()
 	if digest == inForce.Spec.PublicDigest() {
-		a.Say("%s says the same as revision %d, which is in force.", path, inForce.Revision)
+		a.Say("%s already matches the current revision %d.", path, inForce.Revision)
 		return nil
 	}
 	history, err := client.History(ctx)
@@ -123,7 +123,7 @@ func (a app) write(ctx context.Context, path string, f specFlags, loaded specfil
 		if c, _ := evaluate(sources); c != nil && c.PublicDigest() == current.Spec.PublicDigest() {
 			// This replaces a link that another user of the directory has made, and does not follow it.
 			if err = renameio.WriteFile(only.Name+"~", only.Text, 0o600); err == nil {
-				a.Warn("The former text of %s is in %[1]s~.", only.Name)
+				a.Warn("The previous content of %s is in %[1]s~.", only.Name)
 			}
 		}
 	}

@@ -39,10 +39,10 @@ user. Rerun the command to print the instructions again.`,
 	}
 	f.Flags.Add(cmd)
 	f.AddApprove(cmd)
-	cmd.Flags().StringVar(&to, "to", "", "give the servers to `WHO`: service, which is one of each host, or patroni (default service, or as begun)")
+	cmd.Flags().StringVar(&to, "to", "", "hand the servers to `TARGET`: service (on each host) or patroni (default: service, or the target already chosen)")
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
 		if !slices.Contains([]string{"", spec.ReleaseToService, spec.ReleaseToPatroni}, to) {
-			return cli.Usagef("--to takes service or patroni, and not %q", to)
+			return cli.Usagef("invalid --to %q: must be service or patroni", to)
 		}
 		return a.release(ctx, to, f)
 	})
@@ -74,20 +74,20 @@ func (a app) release(ctx context.Context, to string, f applyFlags) error {
 		return err
 	}
 	if f.Detach {
-		a.Say("\nThe release goes on without ramctrl. ramctrl status shows how far it is, and ramctrl events says for each server what starts it at boot.")
+		a.Say("\nThe release continues in the background. ramctrl status shows its progress, and ramctrl events shows how each server is started at boot.")
 	}
 	switch {
 	case to == spec.ReleaseToPatroni && f.Detach:
-		a.Say("\nWhen PostgreSQL on all nodes is no longer ram's, run ramctrl release --to patroni again: it prints the commands with which Patroni takes the servers over.")
+		a.Say("\nOnce all servers are released, run ramctrl release --to patroni again to print the commands that hand them over to Patroni.")
 	case to == spec.ReleaseToPatroni:
 		if _, err := a.showWayToPatroni(ctx, client, &next, false); err != nil {
 			return err
 		}
 	default:
-		a.Say("\nWhat is left to do, when PostgreSQL on all nodes is no longer ram's: on every host, run systemctl disable --now ramd@%s, and remove the package ram. "+
+		a.Say("\nOnce all servers are released: on every host, run systemctl disable --now ramd@%s, and remove the package ram. "+
 			"Keep /var/lib/ram as long as a data directory is in it.", next.Name)
 	}
-	a.Say("\nServers that have a certificate of ram's keep it, as server.pem in the data directory. It is valid for two years at most, and nobody renews it any more: " +
-		"openssl x509 -enddate -noout -in server.pem prints when it ends. Give the servers another one before that if clients check it (sslmode=verify-full).")
+	a.Say("\nServers keep any certificate issued by ram as server.pem in the data directory. It is valid for at most two years and is no longer renewed: " +
+		"openssl x509 -enddate -noout -in server.pem prints its expiry date. Replace it before then if clients verify it (sslmode=verify-full).")
 	return nil
 }

@@ -22,8 +22,8 @@ type specFlags struct {
 }
 
 func (f *specFlags) addVars(cmd *cobra.Command) {
-	cmd.Flags().StringArrayVar(&f.vars, "var", nil, "`NAME=VALUE` for a variable of the spec (repeatable)")
-	cmd.Flags().StringArrayVar(&f.varFiles, "var-file", nil, "`FILE` with values of variables (repeatable)")
+	cmd.Flags().StringArrayVar(&f.vars, "var", nil, "set a spec variable as `NAME=VALUE` (repeatable)")
+	cmd.Flags().StringArrayVar(&f.varFiles, "var-file", nil, "load variable values from `FILE` (repeatable)")
 }
 
 func (f *specFlags) add(cmd *cobra.Command) {
@@ -35,7 +35,7 @@ func (f *specFlags) add(cmd *cobra.Command) {
 // ./cluster.hcl if it exists. An empty path means the spec in force.
 func (a app) path(f specFlags, args []string) (string, error) {
 	if len(args) > 0 && f.spec != "" {
-		return "", cli.Usagef("the spec is named twice, as %s and as --spec %s: leave one out", args[0], f.spec)
+		return "", cli.Usagef("the spec is given twice, as %s and as --spec %s: omit one", args[0], f.spec)
 	}
 	switch {
 	case len(args) > 0:
@@ -70,7 +70,7 @@ func (a app) load(ctx context.Context, path string, f specFlags) (specfile.Loade
 		a.Warn("")
 	}
 	if findings.HasErrors() {
-		return loaded, errors.New("the spec has errors, so nothing was changed: correct them, they are shown above")
+		return loaded, errors.New("the spec has errors, so nothing was changed: correct the errors above")
 	}
 	return loaded, nil
 }

@@ -106,7 +106,7 @@ func (a app) validatedPaths(f specFlags, dir string, args []string) ([]string, e
 		return nil, err
 	}
 	if path == "" {
-		return nil, cli.Usagef("no spec was named, and there is no ./%s: name a file or a directory", defaultSpec)
+		return nil, cli.Usagef("no spec was given, and there is no ./%s: specify a file or a directory", defaultSpec)
 	}
 	return []string{path}, nil
 }
