@@ -44,9 +44,9 @@ func Tokens(w io.Writer, tokens []api.TokenInfo, style Style) error {
 		{title: "NOTE", cell: func(t token) cell {
 			switch {
 			case t.Name == access.AdminToken:
-				return plain("in the directory of every ramd; ramctrl secrets rotate replaces it")
+				return plain("in every ramd data directory; ramctrl secrets rotate replaces it")
 			case !t.OldUntil.IsZero():
-				return plain("the one before it is valid until " + style.stamp(t.OldUntil))
+				return plain("the previous token is valid until " + style.stamp(t.OldUntil))
 			}
 			return cell{}
 		}},

@@ -30,7 +30,7 @@ func transferred(a state.Activity) string {
 var participles = map[state.StepKind]string{
 	state.StepJoin:      "joining",
 	state.StepInit:      "initialising",
-	state.StepAdopt:     "taking over",
+	state.StepAdopt:     "being adopted",
 	state.StepRelease:   "being released",
 	state.StepClone:     "cloning",
 	state.StepConfigure: "configuring",

@@ -57,7 +57,7 @@ func backupNote(b api.BackupInfo) cell {
 const abandoned = "on a timeline that a later restore has abandoned"
 
 // unauthenticated is said of a backup whose CatalogBackup.Unauthenticated is set.
-const unauthenticated = "an earlier version of ram made it, or somebody without the key, or the key file has another key"
+const unauthenticated = "it was written by an earlier version of ram, without the key, or with a different key"
 
 func verified(b api.BackupInfo, style Style) cell {
 	switch {
@@ -152,10 +152,10 @@ func verifiedText(b api.BackupInfo, style Style) string {
 	}
 	text := fmt.Sprintf("%s: restored on %s to %s in %s", style.Good(style.dated(p.At)), p.Node, lsnText(p.LSN), Elapsed(p.Took))
 	if p.Pages > 0 {
-		text += fmt.Sprintf(", the checksums of %d pages are right", p.Pages)
+		text += fmt.Sprintf(", %d page checksums verified", p.Pages)
 	}
 	if p.Indexes > 0 {
-		text += fmt.Sprintf(", %s without an error", pick(p.Indexes, "index", "indexes"))
+		text += fmt.Sprintf(", %s verified", pick(p.Indexes, "index", "indexes"))
 	}
 	return text
 }
@@ -170,7 +170,7 @@ func pick(n int64, one, many string) string {
 // reachLines say what can be restored, in two lines at most.
 func reachLines(r *api.RecoveryRange, style Style) []namedLine {
 	if r == nil {
-		return []namedLine{{"restorable", style.Notice("not known: the WAL in the repository could not be read")}}
+		return []namedLine{{"restorable", style.Notice("unknown: the WAL in the repository could not be read")}}
 	}
 	lines := []namedLine{{"restorable", Reach(*r, style)}}
 	if r.Gap != "" {

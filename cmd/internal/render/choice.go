@@ -80,7 +80,7 @@ func choiceRule(in state.FailoverInput, chosen string) string {
 	case len(sets) > 0 && met:
 		return strings.Join(sets, ", and ") + " have disconnected from the old primary: one of them has every acknowledged write"
 	case slices.ContainsFunc(in.Nodes, func(n state.Candidate) bool { return n.Node == chosen && in.HasShutdownCheckpoint(n) }):
-		return fmt.Sprintf("%s has shut down cleanly, and %s has all that it wrote", in.OldPrimary.Node, chosen)
+		return fmt.Sprintf("%s has shut down cleanly, and %s has all of its WAL", in.OldPrimary.Node, chosen)
 	case len(sets) > 0:
 		return strings.Join(sets, ", and ") + " must disconnect from the old primary, so that one of them has every acknowledged write: not met"
 	case unconfirmed:
@@ -88,7 +88,7 @@ func choiceRule(in state.FailoverInput, chosen string) string {
 	case in.Mode == spec.ModeAsync:
 		return fmt.Sprintf("async mode: the old primary is dead or its lease has expired, and the new one is at most %s behind", in.MaxLag.Human())
 	}
-	return "synchronous replication was not in force: the old primary is dead or its lease has expired"
+	return "synchronous replication was not active: the old primary is dead or its lease has expired"
 }
 
 // disconnectedOf counts the members of a sync set that have promised to take no more WAL from the

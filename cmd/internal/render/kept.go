@@ -25,7 +25,7 @@ func statusKept(out *strings.Builder, s status.Status) {
 	if len(lines) == 0 {
 		return
 	}
-	fmt.Fprint(out, "\nKept on disk and not used")
+	fmt.Fprint(out, "\nUnused data retained on disk")
 	if len(clean) > 0 {
 		fmt.Fprintf(out, ", until you run %s", strings.Join(clean, " and "))
 	}
@@ -47,7 +47,7 @@ func Kept(k pg.KeptFiles) string {
 		fmt.Fprintf(&line, "; it has %s", k.WAL)
 	}
 	if k.Temporary {
-		line.WriteString("; it is deleted when the new copy replicates")
+		line.WriteString("; it is deleted once the new clone is replicating")
 	}
 	return line.String()
 }

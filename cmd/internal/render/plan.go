@@ -73,7 +73,7 @@ func (r *planText) symbol(a reconcile.Action) string {
 func (r *planText) change(c reconcile.Change) {
 	remark := ""
 	if c.Drift {
-		remark = r.style.Notice("  # drift: changed by hand, will be corrected")
+		remark = r.style.Notice("  # drift: changed manually, will be corrected")
 	}
 	r.printf("  %s %s%s\n", r.symbol(c.Action), r.style.Bold(c.Object), remark)
 	lines := attributeLines(c)
@@ -230,7 +230,7 @@ func (r *planText) blocked() {
 	if len(r.plan.Blocked) == 0 {
 		return
 	}
-	head := "Cannot be done now:"
+	head := "Blocked:"
 	if r.plan.Refused() {
 		head = "Refused:"
 	}
@@ -257,7 +257,7 @@ func PlanSummary(p reconcile.Plan) string {
 	s := p.Summary
 	switch {
 	case p.Refused():
-		return "Plan: the spec is refused; nothing is changed."
+		return "Plan: the spec is rejected; nothing is changed."
 	case p.Empty() && len(p.Blocked) > 0:
 		return "Plan: nothing can be done until the above is resolved."
 	case p.Empty():

@@ -55,7 +55,7 @@ func (p *Progress) Update(now time.Time, work Work) {
 	defer p.flush()
 	p.erase()
 	if !p.lost.IsZero() && !p.config.Live {
-		p.line("the cluster answers again")
+		p.line("the cluster is responding again")
 	}
 	p.lost = time.Time{}
 	for _, t := range work.Tasks {
@@ -75,7 +75,7 @@ func (p *Progress) Lost(now time.Time, err error) {
 	if first {
 		p.lost = now
 	}
-	text := "the cluster does not answer, trying again: " + oneLine(err.Error())
+	text := "the cluster is not responding, retrying: " + oneLine(err.Error())
 	if p.config.Live {
 		p.erase()
 		p.draw([]string{p.config.Style.Notice(text) + took(now.Sub(p.lost))})

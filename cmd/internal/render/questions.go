@@ -33,7 +33,7 @@ func RestartQuestion(s status.Status, nodes []string) string {
 	if len(nodes) > 0 {
 		which = strings.Join(nodes, ", ")
 	}
-	order := ", one after the other"
+	order := ", one at a time"
 	if len(nodes) == 1 {
 		order = ""
 	}

@@ -50,7 +50,7 @@ func commitsWaitFor(r status.Replication) string {
 	case r.Primary == "":
 		return "There is no primary."
 	case r.SyncStandbys == 0:
-		return fmt.Sprintf("Primary %s: commits wait for no standby.", r.Primary)
+		return fmt.Sprintf("Primary %s: commits do not wait for a standby.", r.Primary)
 	}
 	return fmt.Sprintf("Primary %s: commits wait for %d of %s.", r.Primary, r.SyncStandbys, strings.Join(r.Synchronous, ", "))
 }

@@ -20,7 +20,7 @@ func Restore(w io.Writer, cluster string, r api.RestoreAnswer, style Style) erro
 	for _, l := range reachLines(r.Range, style) {
 		line(l.name, l.text)
 	}
-	line("primary", fmt.Sprintf("%s; the other nodes are copied from it", r.Node))
+	line("primary", fmt.Sprintf("%s; the other nodes are cloned from it", r.Node))
 	out.WriteString("\nSteps:\n")
 	for i, step := range r.Steps {
 		fmt.Fprintf(&out, "  %d. %s\n", i+1, oneLine(step))

@@ -32,7 +32,7 @@ func Screen(text string, width, height int) string {
 			room -= rows(lines[fit])
 			fit++
 		}
-		missing := fmt.Sprintf("... and %s for which the terminal is too small", count(len(lines)-fit, "more line"))
+		missing := fmt.Sprintf("... and %s (the terminal is too small)", count(len(lines)-fit, "more line"))
 		lines = append(lines[:fit:fit], clip(missing, width))
 	}
 	var out strings.Builder

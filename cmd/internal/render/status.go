@@ -77,7 +77,7 @@ func statusVerdict(s status.Status, style Style) string {
 	case s.WritesWait != "":
 		return style.Bad("WRITES WAIT: " + s.WritesWait)
 	case s.Paused:
-		return style.Notice("paused: the cluster changes nothing by itself until ramctrl resume")
+		return style.Notice("paused: the cluster makes no automatic changes until ramctrl resume")
 	case s.Converged && s.Source != nil && s.Source.State != gitsync.Synced:
 		return style.Good("converged") + ", source " + sourceState(s.Source.State, style)
 	case s.Converged:
@@ -199,11 +199,11 @@ func statusProblems(out *strings.Builder, s status.Status, style Style) {
 	var drift []string
 	for _, c := range s.Drift {
 		for _, a := range c.Attributes {
-			drift = append(drift, fmt.Sprintf("%s: %s is %s, the spec says %s", c.Object, a.Name, driftSide(a.Old), driftSide(a.New)))
+			drift = append(drift, fmt.Sprintf("%s: %s is %s, in the spec it is %s", c.Object, a.Name, driftSide(a.Old), driftSide(a.New)))
 		}
 	}
-	list(out, style.Bad("Cannot be done now:"), blocked)
-	list(out, style.Notice("Changed by hand, to be corrected:"), drift)
+	list(out, style.Bad("Blocked:"), blocked)
+	list(out, style.Notice("Changed manually, to be corrected:"), drift)
 	var reported []string
 	for _, d := range s.ReportedDrift {
 		x := d.Change

@@ -67,7 +67,7 @@ func (o Operation) Run(ctx context.Context, a *cli.App, client *api.Client) erro
 		a.Warn("Warning: %s.", op.Warning)
 	}
 	if final := op.Phase.Outcome; final != "" && (end.Outcome == Blocked || end.Outcome == TimedOut) {
-		a.Warn("Not all nodes are back yet: %s. The cluster keeps trying.", end.Reason)
+		a.Warn("Not all nodes are back yet: %s. The cluster keeps retrying.", end.Reason)
 		end = End{Outcome: string(final), Reason: op.Message}
 	}
 	result := OperationResult{
@@ -76,7 +76,7 @@ func (o Operation) Run(ctx context.Context, a *cli.App, client *api.Client) erro
 	}
 	if end.Outcome == Waiting {
 		result.Window = w.last.Progress.Run.Window
-		a.Say("Waiting: %s.\nTo continue at once, repeat the command that started it with --now.", end.Reason)
+		a.Say("Waiting: %s.\nTo continue immediately, repeat the command that started it with --now.", end.Reason)
 		return result.Print(a, nil)
 	}
 	if end.Outcome != string(cmp.Or(o.Want, state.OutcomeDone)) {
@@ -116,9 +116,9 @@ func operationError(op state.Operation, end End) error {
 	case Detached:
 		return fmt.Errorf("stopped following; operation %d continues. %s", op.ID, next)
 	case TimedOut:
-		return fmt.Errorf("operation %d did not end before --timeout, and continues. %s", op.ID, next)
+		return fmt.Errorf("operation %d did not finish before --timeout, and continues. %s", op.ID, next)
 	case Blocked:
-		return fmt.Errorf("%s is stuck: %s\nThe cluster keeps trying. %s", op.Title(), end.Reason, next)
+		return fmt.Errorf("%s is stuck: %s\nThe cluster keeps retrying. %s", op.Title(), end.Reason, next)
 	}
 	return fmt.Errorf("%s %s: %s", op.Title(), end.Outcome, end.Reason)
 }

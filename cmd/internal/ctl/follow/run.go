@@ -73,7 +73,7 @@ func Watch(ctx context.Context, a *cli.App, client *api.Client, result RunResult
 	}
 	if end.Outcome == Waiting {
 		result.Window = w.last.Run.Window
-		a.Say("Waiting: %s.\nTo continue at once: ramctrl apply --now", end.Reason)
+		a.Say("Waiting: %s.\nTo continue immediately: ramctrl apply --now", end.Reason)
 		return result, nil
 	}
 	if end.Outcome == Done {
@@ -93,13 +93,13 @@ func runError(run uint64, end End) error {
 	case Detached:
 		return fmt.Errorf("stopped following; run %d continues. %s", run, again)
 	case TimedOut:
-		return fmt.Errorf("run %d did not end before --timeout, and continues. %s", run, again)
+		return fmt.Errorf("run %d did not finish before --timeout, and continues. %s", run, again)
 	case Superseded:
 		return fmt.Errorf("%s: see ramctrl history", end.Reason)
 	case Failed:
 		return fmt.Errorf("run %d has ended: %s\nSee what is left to do with: ramctrl plan", run, end.Reason)
 	case Blocked:
-		return fmt.Errorf("run %d is stuck: %s\nThe cluster keeps trying, and continues once this is resolved. %s", run, end.Reason, again)
+		return fmt.Errorf("run %d is stuck: %s\nThe cluster keeps retrying, and continues once this is resolved. %s", run, end.Reason, again)
 	}
 	return end.Err
 }

@@ -33,7 +33,7 @@ func (f found) draft(name string) (Draft, error) {
 		return Draft{}, fmt.Errorf("the servers run PostgreSQL %d, and ram needs %d or later: upgrade them first", d.primary.major, spec.MinVersion)
 	}
 	if d.primary.standby {
-		d.Missing = append(d.Missing, "the primary was not found: the spec has what its standby says")
+		d.Missing = append(d.Missing, "the primary was not found: the spec is based on its standby")
 	}
 	if name == "" {
 		name = clusterName(d.primary.text("cluster_name"))
@@ -50,10 +50,10 @@ func (f found) draft(name string) (Draft, error) {
 		return Draft{}, err
 	}
 	if len(d.Spec.Voters()) == 2 {
-		d.before("", "With two nodes, the loss of either host stops writes, also if it only has the standby. To prevent that, "+d.Spec.AdviceForTwoVoters()+".")
+		d.before("", "With two nodes, the loss of either host stops writes, even the standby's host. To prevent that, "+d.Spec.AdviceForTwoVoters()+".")
 	}
 	if d.primary.confDir != "" {
-		d.before("", fmt.Sprintf("Made from the running servers. The comments name files in %s on %s, or in its data directory.", d.primary.confDir, d.Spec.Nodes[0].Host))
+		d.before("", fmt.Sprintf("Generated from the running servers. Comments refer to files in %s on %s, or in its data directory.", d.primary.confDir, d.Spec.Nodes[0].Host))
 	}
 	d.before("", d.remarks...)
 	d.LeftOut = append(d.LeftOut, d.leftOut...)
@@ -96,7 +96,7 @@ func (d *drafting) addPostgres() {
 	p.User = cmp.Or(d.primary.osUser, spec.DefaultUser)
 	for _, s := range d.servers[1:] {
 		if s.binDir != d.primary.binDir || s.osUser != d.primary.osUser {
-			d.before("postgres", fmt.Sprintf("The server at %s has its programs in %s and runs as %s.", s.at(), s.binDir, s.osUser))
+			d.before("postgres", fmt.Sprintf("The server at %s has its binaries in %s and runs as %s.", s.at(), s.binDir, s.osUser))
 		}
 	}
 }
@@ -120,7 +120,7 @@ func (d *drafting) addNodes() {
 		if s.localOnly() {
 			if n.Host = outside(s); n.Host == "" {
 				n.Host = loopback(s)
-				d.after(at+".host", "write the address at which other hosts and clients reach this one")
+				d.after(at+".host", "set this to the address that other hosts and clients use")
 			}
 		}
 		n.SpreadPorts(onHost[n.Host])
@@ -130,7 +130,7 @@ func (d *drafting) addNodes() {
 		onHost[n.Host]++
 		switch {
 		case s.likeOther != "":
-			d.before(at, "This server was not read. What is said here, data_dir too, is taken from the one at "+s.likeOther+": check it.")
+			d.before(at, "This server was not read. Its settings, including data_dir, were copied from the server at "+s.likeOther+": check it.")
 		case s.standby:
 			d.before(at, "A standby of "+cmp.Or(s.upstream["host"], "an unknown server")+".")
 		case !s.started.IsZero():
@@ -138,7 +138,7 @@ func (d *drafting) addNodes() {
 		}
 		if delay := s.text("recovery_min_apply_delay"); s.standby && s.likeOther == "" && delay != "" && delay != "0" {
 			n.Priority = 0
-			d.after(at+".priority", "it replays WAL "+delay+" late on purpose, so it does not become the primary")
+			d.after(at+".priority", "it has a replay delay of "+delay+", so it is never promoted")
 		}
 		d.Spec.Nodes = append(d.Spec.Nodes, n)
 	}
@@ -203,7 +203,7 @@ func (d *drafting) addReplication() {
 		return
 	case strings.TrimSpace(names.value) == "":
 		r.Mode, r.SyncStandbys = spec.ModeAsync, 0
-		d.before(at, "Commits wait for no standby now. Without this block they would, and a failover would lose no acknowledged write.")
+		d.before(at, "Replication is currently asynchronous. Without this block it would be synchronous, and a failover would lose no acknowledged write.")
 		return
 	}
 	r.SyncStandbys = 1
@@ -233,12 +233,12 @@ func (d *drafting) addSlots() {
 			continue
 		}
 		if s.neverUsed {
-			d.leaveOut("", "slot "+s.name, "", "no program has ever used it, and with a slot block it would hold WAL on every node")
+			d.leaveOut("", "slot "+s.name, "", "it has never been used, and a slot block would retain WAL on every node")
 			continue
 		}
 		d.Spec.Slots = append(d.Spec.Slots, spec.Slot{Name: s.name, Plugin: s.plugin, Database: s.database})
 		if !s.active {
-			d.before("slot."+s.name, "No program uses it now. Remove the block if none will.")
+			d.before("slot."+s.name, "This slot is inactive. Remove the block if it is no longer needed.")
 		}
 	}
 }

@@ -69,7 +69,7 @@ type address struct {
 func find(ctx context.Context, conninfo string, guesses ...address) (found, error) {
 	config, err := pgx.ParseConfig(conninfo)
 	if err != nil {
-		return found{}, fmt.Errorf("the connection string cannot be used: %w", err)
+		return found{}, fmt.Errorf("invalid connection string: %w", err)
 	}
 	f := finder{conninfo: conninfo, tried: map[string]bool{}}
 	for _, at := range guesses {
@@ -134,7 +134,7 @@ func (f *finder) visit(ctx context.Context, at address) error {
 	defer cancel()
 	s, err := readServer(ctx, conn)
 	if err != nil {
-		return fmt.Errorf("read the server at %s: %w", at, err)
+		return fmt.Errorf("could not read the server at %s: %w", at, err)
 	}
 	if name := s.text("cluster_name"); at.cluster != "" && name != at.cluster {
 		return fmt.Errorf("the server at %s belongs to cluster %q, not %q", at, name, at.cluster)
@@ -226,7 +226,7 @@ func connect(ctx context.Context, conninfo string, at address) (*pgx.Conn, error
 		}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("connect to %s as %s: %w", at, config.User, cause(err, at))
+		return nil, fmt.Errorf("could not connect to %s as %s: %w", at, config.User, cause(err, at))
 	}
 	return conn, nil
 }

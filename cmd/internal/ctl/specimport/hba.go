@@ -66,7 +66,7 @@ var mayBeSecret = regexp.MustCompile(`(?i)\S*(?:=|passw|secret)`)
 
 // unreadableRule returns a rule that PostgreSQL cannot read, up to its options, and why it is left out.
 func unreadableRule(lines []string, number int, problem string) (text, why string) {
-	const unreadable = "PostgreSQL cannot read this line, and goes on with the rules that it had before"
+	const unreadable = "PostgreSQL cannot parse this line, and keeps using its previous rules"
 	text = strings.Join(strings.Fields(ruleAt(lines, number)), " ")
 	if at := mayBeSecret.FindStringIndex(text); at != nil {
 		return text[:at[0]] + "...", unreadable // PostgreSQL may name an option with its value

@@ -99,10 +99,10 @@ func (d *drafting) addParameter(block string, parameters *map[string]string, kno
 	(*parameters)[known.Name] = value
 	remark := is.source
 	if other, set := usual[strings.ToLower(known.Name)]; set && !known.Equal(other, value) {
-		remark = fmt.Sprintf("%s; ram's is %s", cmp.Or(is.source, "PostgreSQL's default"), other)
+		remark = fmt.Sprintf("%s; ram's default is %s", cmp.Or(is.source, "PostgreSQL's default"), other)
 	}
 	if is.awaits != "" && !spec.LooksSecret(known.Name, is.awaits) {
-		remark += fmt.Sprintf("; a restart would have made it %s", is.awaits)
+		remark += fmt.Sprintf("; a restart would have changed it to %s", is.awaits)
 	}
 	d.after(at, remark)
 }
@@ -116,12 +116,12 @@ func (d *drafting) whyLeftOut(name, value string) string {
 	case spec.LooksSecret(name, value):
 		return noSecrets
 	case name == "stats_temp_directory" && strings.HasPrefix(value, "/var/run/"):
-		return "only Debian's pg_ctlcluster makes this directory after a reboot, and PostgreSQL does not start without it"
+		return "only Debian's pg_ctlcluster creates this directory after a reboot, and PostgreSQL does not start without it"
 	}
 	return ""
 }
 
-const noSecrets = `a spec has no secrets; write it with env("NAME")`
+const noSecrets = `a spec must not contain secrets; use env("NAME")`
 
 // addAddresses adds where clients find the servers. ram itself adds the host of each node, and a socket for itself.
 func (d *drafting) addAddresses() {
@@ -158,7 +158,7 @@ func (d *drafting) addTLS() {
 	hasCertificate := slices.ContainsFunc(d.servers, func(s *server) bool { return s.settings["ssl_cert_file"].set || s.settings["ssl_key_file"].set })
 	if ssl == "off" && !hasCertificate {
 		d.Spec.Postgres.TLS = spec.TLSOff
-		d.after("postgres.tls", "as now; without this line ram gives the servers certificates")
+		d.after("postgres.tls", "unchanged; without this line ram gives the servers certificates")
 		return
 	}
 	d.setShared("ssl", ssl, d.primary)
@@ -168,14 +168,14 @@ func (d *drafting) addTLS() {
 // addHBA adds the lines of the primary's pg_hba.conf.
 func (d *drafting) addHBA() {
 	d.Spec.Postgres.HBAFirst = true
-	d.after("postgres.hba_first", "as now: ram's own lines for people and programs come after these")
+	d.after("postgres.hba_first", "unchanged: these rules precede ram's own client rules")
 	for _, line := range d.primary.hba {
 		if line.unreadable != "" {
 			d.leaveOut("postgres.hba", line.text, line.source, line.unreadable)
 			continue
 		}
 		if at := hbaSecret.FindStringIndex(line.text); at != nil {
-			d.leaveOut("postgres.hba", line.text[:at[0]]+" ...", line.source, `a spec has no secrets; write the line with ${env("NAME")}`)
+			d.leaveOut("postgres.hba", line.text[:at[0]]+" ...", line.source, `a spec must not contain secrets; write the line with ${env("NAME")}`)
 			continue
 		}
 		at := fmt.Sprintf("postgres.hba[%d]", len(d.Spec.Postgres.HBA))
@@ -184,7 +184,7 @@ func (d *drafting) addHBA() {
 	}
 	for i, s := range d.servers[1:] {
 		if !slices.EqualFunc(s.hba, d.primary.hba, func(a, b hbaLine) bool { return a.text == b.text }) {
-			d.before("postgres.hba", fmt.Sprintf("Node %s has other lines in its pg_hba.conf. These are the primary's.", d.Spec.Nodes[i+1].Name))
+			d.before("postgres.hba", fmt.Sprintf("Node %s has different rules in its pg_hba.conf. These are the primary's.", d.Spec.Nodes[i+1].Name))
 		}
 	}
 	for _, line := range d.primary.ident {

@@ -109,7 +109,7 @@ func FromPatroni(ctx context.Context, p Patroni, version int, name string) (Draf
 		return Draft{}, err
 	}
 	if len(f.servers) == 0 {
-		f.remarks = []string{"Made from files of Patroni: no server answered."}
+		f.remarks = []string{"Generated from Patroni's files, because no server responded."}
 		for _, c := range members {
 			s, err := p.member(c, shared, file, version)
 			if err != nil {
@@ -119,7 +119,7 @@ func FromPatroni(ctx context.Context, p Patroni, version int, name string) (Draf
 		}
 	}
 	if file == members[0].file.Name {
-		f.remarks = append(f.remarks, "The values that all members share are those with which the cluster began. Add --dynamic with the output of patronictl show-config for the present ones.")
+		f.remarks = append(f.remarks, "The dynamic configuration is taken from bootstrap.dcs. For the current values, pass the output of patronictl show-config with --dynamic.")
 	}
 	f.replication, f.onReplication = shared.replication()
 	f.addPatroni(members, api, shared, file)
@@ -137,9 +137,9 @@ func (p Patroni) parse() ([]memberConfig, error) {
 		c.file = file
 		switch first := members[0]; {
 		case c.Scope == "" || c.PostgreSQL.DataDir == "":
-			return nil, fmt.Errorf("%s has no scope or no postgresql.data_dir: name the file with which Patroni is started, such as /etc/patroni/config.yml", file.Name)
+			return nil, fmt.Errorf("%s has no scope or no postgresql.data_dir: specify Patroni's configuration file, such as /etc/patroni/config.yml", file.Name)
 		case c.Scope != first.Scope:
-			return nil, fmt.Errorf("%s is about cluster %q, and %s about %q: name the files of one cluster", file.Name, c.Scope, first.file.Name, first.Scope)
+			return nil, fmt.Errorf("%s belongs to cluster %q, but %s to %q: specify the files of one cluster", file.Name, c.Scope, first.file.Name, first.Scope)
 		}
 	}
 	return members, nil
@@ -186,7 +186,7 @@ func (p Patroni) member(c memberConfig, shared dynamicConfig, sharedName string,
 		p.readData(s)
 	}
 	if s.major == 0 {
-		return nil, fmt.Errorf("%s does not say which version of PostgreSQL runs: name it with --postgres-version", file.Name)
+		return nil, fmt.Errorf("%s does not specify the PostgreSQL version: set it with --postgres-version", file.Name)
 	}
 	for name, value := range defaults(s.major) {
 		s.settings[name] = setting{byDefault: value, value: value}
@@ -314,7 +314,7 @@ func (c dynamicConfig) replication() (*spec.Replication, string) {
 		if c.MaximumLag != nil {
 			r.MaxLag = pg.Bytes(*c.MaximumLag)
 		}
-		return &r, "Commits wait for no standby now, as synchronous_mode is off. Without this block they would, and a failover would lose no acknowledged write."
+		return &r, "Replication is currently asynchronous, because synchronous_mode is off. Without this block it would be synchronous, and a failover would lose no acknowledged write."
 	}
 	r.SyncStandbys, r.WhenShort = max(1, c.SynchronousNodes), spec.WhenShortDegrade
 	if c.Strict {

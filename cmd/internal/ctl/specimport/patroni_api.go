@@ -102,7 +102,7 @@ func (p Patroni) get(ctx context.Context, c memberConfig, resource string, into 
 	}
 	defer response.Body.Close()
 	if response.StatusCode != http.StatusOK {
-		return fmt.Errorf("%s answers %s", request.URL, response.Status)
+		return fmt.Errorf("%s returned %s", request.URL, response.Status)
 	}
 	text, err := io.ReadAll(io.LimitReader(response.Body, apiLimit))
 	if err != nil {

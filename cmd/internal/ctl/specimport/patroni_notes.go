@@ -50,7 +50,7 @@ func (f *found) addPatroni(members []memberConfig, api apiAnswers, shared dynami
 			f.note(part.what, part.node, c.file.Name, part.why)
 		}
 	}
-	f.note("standby_cluster", shared.StandbyCluster, sharedFile, "a cluster of ram has a primary of its own, and follows no other cluster: promote it first")
+	f.note("standby_cluster", shared.StandbyCluster, sharedFile, "ram does not support standby clusters: promote it first")
 }
 
 // addUnread adds the members whose servers let nobody in: with Debian's configuration, Patroni has no password and uses the Unix
@@ -107,12 +107,12 @@ type part struct {
 func (c memberConfig) withoutPlace() []part {
 	local := c.PostgreSQL
 	return []part{
-		{"callbacks", local.Callbacks, "ram runs no program on the host whose role changes: a notify block has a command for events, and load balancers ask GET /primary"},
+		{"callbacks", local.Callbacks, "ram has no role change callbacks: use a notify block with a command, or GET /primary for load balancers"},
 		{"pre_promote", local.PrePromote, "a promotion must not wait for a command"},
 		{"before_stop", local.BeforeStop, "a stop must not wait for a command"},
-		{"create_replica_methods", local.ReplicaMethods, "ramd copies a standby from the primary, or from a backup of ram"},
-		{"recovery_conf", local.RecoveryConf, "standbys get all WAL from the primary; with an archive block also from there"},
-		{"watchdog", c.Watchdog.Mode, "ramd's guard stops PostgreSQL when its lease ends; the kernel's watchdog is set when ramd starts, with --watchdog"},
+		{"create_replica_methods", local.ReplicaMethods, "ramd clones standbys from the primary or from its own backups"},
+		{"recovery_conf", local.RecoveryConf, "standbys get all WAL from the primary; with an archive block, also from the archive"},
+		{"watchdog", c.Watchdog.Mode, "ramd's guard stops PostgreSQL when its lease expires; enable the kernel watchdog with ramd start --watchdog"},
 	}
 }
 
@@ -126,11 +126,11 @@ func (f *found) note(what string, node yaml.Node, file, why string) {
 // knownTags are Patroni's own tags. The value is why a spec has no such thing, or empty if it has.
 var knownTags = map[string]string{
 	"nofailover": "", "failover_priority": "",
-	"noloadbalance": "all standbys answer health checks of load balancers: leave the host out there",
-	"nosync":        "every node that may become primary may be one that commits wait for",
+	"noloadbalance": "all standbys respond to load balancer health checks: exclude the host in the load balancer",
+	"nosync":        "every node that can be promoted can be a synchronous standby",
 	"nostream":      "every standby streams from the primary",
 	"replicatefrom": "every standby streams from the primary",
-	"clonefrom":     "ramd chooses where a copy comes from",
+	"clonefrom":     "ramd chooses the source of a clone",
 }
 
 // addTags notes what the tags of a member say.

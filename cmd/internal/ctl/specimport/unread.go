@@ -65,7 +65,7 @@ func (f *found) addStandbys() {
 		switch {
 		case !m.isReceiver:
 		case isOfThisHost(m.at.host), m.at.host == f.servers[0].host: // its data are somewhere else than the primary's
-			f.missing[i].why += ". It has no node in this spec: add one, if ram is to take it over"
+			f.missing[i].why += ". It has no node in this spec: add one if ram should adopt it"
 		default:
 			f.servers = append(f.servers, f.servers[0].twin(m.at.host, m.at.port))
 		}
