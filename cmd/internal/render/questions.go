@@ -11,10 +11,10 @@ import (
 )
 
 // PauseEffects says what a pause does.
-const PauseEffects = `Pause the cluster for work by hand. Until ramctrl resume it begins no step, corrects
-no drift and does not fail over. PostgreSQL keeps running as long as more than half of
-the voting ramds do: a primary that loses contact with the majority is stopped as
-always.`
+const PauseEffects = `Pause the cluster for manual maintenance. Until you run "ramctrl resume", it
+starts no steps, corrects no drift and does not fail over. PostgreSQL keeps
+running while a majority of the voting nodes is up; a primary that loses contact
+with the majority is still stopped.`
 
 // FailoverQuestion asks whether to begin what a preview has shown.
 func FailoverQuestion(p failover.Preview, style Style) string {

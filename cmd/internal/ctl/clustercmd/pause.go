@@ -16,7 +16,7 @@ func (a app) pauseCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "pause",
 		Short:   "Suspend automatic failover and reconciliation",
-		Long:    render.PauseEffects + " ramctrl status shows that the cluster is paused.",
+		Long:    render.PauseEffects + "\n\n\"ramctrl status\" shows whether the cluster is paused.",
 		Example: `  ramctrl pause --reason "moving the rack"`,
 		Args:    cobra.NoArgs,
 	}
