@@ -1,4 +1,4 @@
-// Command ramctrl is the operator's hand on a cluster of ramd daemons.
+// Command ramctrl is the command-line client for PostgreSQL clusters managed by ramd.
 package main
 
 import (

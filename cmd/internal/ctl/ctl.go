@@ -1,6 +1,5 @@
-// Package ctl is ramctrl: its root command, and the few commands that belong to none of
-// the packages below it. A command reads its flags, asks a ramd through package api, and
-// writes data to standard output and everything else to standard error.
+// Package ctl implements the root command of ramctrl and the few commands that have no subpackage. A command parses its
+// flags, calls ramd through package api, and writes data to standard output and diagnostics to standard error.
 package ctl
 
 import (

@@ -29,14 +29,14 @@ if the cluster is unreachable.`,
 	return cmd
 }
 
-// versionOutput is version -o json.
+// versionOutput is the JSON output of version.
 type versionOutput struct {
 	Format  int           `json:"format"`
 	Version string        `json:"version"`
 	Commit  string        `json:"commit,omitempty"`
 	Date    string        `json:"date,omitempty"`
 	Nodes   []nodeVersion `json:"nodes,omitempty"`
-	// Unreached says why no version of a ramd is known.
+	// Unreached is the error that prevented fetching the ramd versions.
 	Unreached string `json:"unreached,omitempty"`
 }
 

@@ -1,5 +1,4 @@
-// Package backupcmd is ramctrl backup: take backups, verify, list and delete them, and
-// restore the cluster from them.
+// Package backupcmd implements ramctrl backup, which creates, verifies, lists, deletes and restores backups.
 package backupcmd
 
 import (
@@ -11,7 +10,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Command returns ramctrl backup with the commands below it.
+// Command returns the backup command with its subcommands.
 func Command(of *cli.App) *cobra.Command {
 	a := app{of}
 	cmd := &cobra.Command{
@@ -42,8 +41,7 @@ deleted by ID. If the spec has several repositories, select one with
 	return cmd
 }
 
-// app is the run of ramctrl that the commands belong to.
 type app struct{ *cli.App }
 
-// jobCalled names a job within a sentence.
+// jobCalled formats a job's ID and title for use in a sentence.
 func jobCalled(j state.Job) string { return fmt.Sprintf("job %d (%s)", j.ID, j.Title()) }

@@ -121,7 +121,7 @@ backup, or if any WAL since the backup is missing or corrupt.`,
 	return cmd
 }
 
-// backupSources are the values of --from.
+// backupSources returns the valid values of --from.
 func (a app) backupSources(c *spec.Cluster) []string {
 	return append([]string{spec.FromStandby, spec.FromPrimary}, names.DataNodes(c)...)
 }

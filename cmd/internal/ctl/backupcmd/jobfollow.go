@@ -14,7 +14,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// jobResult is the -o json of commands that begin a job or follow one.
+// jobResult is the JSON output of commands that start or follow a job.
 type jobResult struct {
 	Format    int       `json:"format"`
 	Outcome   string    `json:"outcome"`
@@ -23,7 +23,7 @@ type jobResult struct {
 	ElapsedMS int64     `json:"elapsed_ms,omitempty"`
 }
 
-// startJob begins a job and follows it.
+// startJob starts a job and, unless --detach is set, follows it.
 func (a app) startJob(ctx context.Context, f follow.Flags, begin func(*api.Client) (api.JobAnswer, error)) error {
 	client, err := a.Client()
 	if err != nil {
@@ -49,7 +49,7 @@ func followJobHint(id uint64) string {
 	return fmt.Sprintf("Follow it with: ramctrl backup jobs --follow %d. Cancel it with: ramctrl backup cancel %d", id, id)
 }
 
-// followJob shows a job until it ends.
+// followJob displays a job's progress until it finishes, the timeout expires or ctx is cancelled.
 func (a app) followJob(ctx context.Context, client *api.Client, answer api.JobAnswer, timeout time.Duration) (api.JobAnswer, follow.End) {
 	w := jobWatcher{last: answer, view: follow.NewProgress(a.App)}
 	poller := follow.Poller[api.JobAnswer]{
@@ -62,7 +62,7 @@ func (a app) followJob(ctx context.Context, client *api.Client, answer api.JobAn
 	return w.last, end
 }
 
-// printJob writes what became of a job when JSON is asked for.
+// printJob prints the job's outcome if JSON output was requested.
 func (a app) printJob(answer api.JobAnswer, end follow.End) error {
 	if !a.JSON() {
 		return nil
@@ -70,7 +70,7 @@ func (a app) printJob(answer api.JobAnswer, end follow.End) error {
 	return a.PrintJSON(jobResult{cli.OutputFormat, end.Outcome, end.Reason, answer.Job, answer.Elapsed.Milliseconds()})
 }
 
-// tellJob ends a command with what became of its job.
+// tellJob prints the job's outcome. It returns an error unless the job succeeded.
 func (a app) tellJob(answer api.JobAnswer, end follow.End) error {
 	if err := a.printJob(answer, end); err != nil {
 		return err
@@ -105,7 +105,7 @@ func (a app) tellJob(answer api.JobAnswer, end follow.End) error {
 	return end.Err
 }
 
-// jobSummary says in words what a job has done.
+// jobSummary describes the result of a successful job.
 func jobSummary(j state.Job) string {
 	r := j.Result
 	text := strings.TrimSuffix(r.Text, ".")
@@ -124,7 +124,7 @@ func jobSummary(j state.Job) string {
 	return j.Title()
 }
 
-// afterFailure says what to do after a failed job.
+// afterFailure returns the next action after a failed job.
 func afterFailure(j state.Job) string {
 	switch j.Kind {
 	case state.JobBackup:

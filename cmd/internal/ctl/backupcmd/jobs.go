@@ -70,7 +70,7 @@ func (a app) followJobAgain(ctx context.Context, client *api.Client, f jobsFlags
 	return a.tellJob(last, end)
 }
 
-// jobsOutput is backup jobs -o json.
+// jobsOutput is the JSON output of backup jobs.
 type jobsOutput struct {
 	Format int             `json:"format"`
 	Jobs   []api.JobAnswer `json:"jobs"`

@@ -10,19 +10,19 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// jobWatcher reads answers about a job, and shows its phases as tasks.
+// jobWatcher displays the phases of a polled job as tasks.
 type jobWatcher struct {
 	view *render.Progress
 	last api.JobAnswer
 
 	phases []jobPhase
-	rate   rateMeter // of the phase that is running
+	rate   rateMeter // rate of the current phase
 }
 
 // jobPhase is one phase of a job, such as checking indexes.
 type jobPhase struct {
 	name  string
-	start time.Duration // from the beginning of the job
+	start time.Duration // offset from the start of the job
 	task  render.Task
 }
 
@@ -42,7 +42,7 @@ func (w *jobWatcher) read(now time.Time, answer api.JobAnswer) follow.End {
 	return follow.End{}
 }
 
-// readPhase notes which phase the job is in. A phase ends when another begins.
+// readPhase records the job's current phase. A phase finishes when the next one starts.
 func (w *jobWatcher) readPhase(answer api.JobAnswer) {
 	report := answer.Progress
 	if answer.Job.State != state.JobRunning {
@@ -69,7 +69,7 @@ func (w *jobWatcher) readPhase(answer api.JobAnswer) {
 	}
 }
 
-// endPhase marks the last phase as done, at a time from the beginning of the job.
+// endPhase marks the last phase as done at the given offset from the start of the job.
 func (w *jobWatcher) endPhase(at time.Duration) {
 	if len(w.phases) == 0 {
 		return
@@ -79,11 +79,11 @@ func (w *jobWatcher) endPhase(at time.Duration) {
 		return
 	}
 	p.task.Elapsed, p.task.State = at-p.start, state.StepDone
-	// The last report was sent before the end, so its sizes are too small. The rate is right.
+	// The last report predates the end of the phase, so its sizes are too small. Show only the rate.
 	p.task.Text = render.JobPhaseDone(p.name, w.rate.mean())
 }
 
-// beginDelay is how long a node may take to begin a job before there is a line about it.
+// beginDelay is how long a node may take to start a job before a waiting line is shown.
 const beginDelay = 3 * time.Second
 
 func (w *jobWatcher) work(answer api.JobAnswer) render.Work {

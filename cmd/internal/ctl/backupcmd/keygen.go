@@ -52,7 +52,7 @@ The key is an age identity, so the backups can also be decrypted with age.`,
 	return cmd
 }
 
-// keyOutput is backup keygen -o json: the key, or the file that it was written to.
+// keyOutput is the JSON output of backup keygen. Either Key or File is set.
 type keyOutput struct {
 	Format int    `json:"format"`
 	Key    string `json:"key,omitempty"`

@@ -35,7 +35,7 @@ broken, with the reason.`,
 	return cmd
 }
 
-// backupsOutput is backup list -o json.
+// backupsOutput is the JSON output of backup list.
 type backupsOutput struct {
 	Format  int              `json:"format"`
 	Backups []api.BackupInfo `json:"backups"`

@@ -10,14 +10,14 @@ import (
 // rateSpan is the time over which the recent rate is measured.
 const rateSpan = 10 * time.Second
 
-// rateMeter measures how fast one phase of a job goes on. It uses the clock of the node that
-// runs the job, so that answers may come late or twice. The zero rateMeter has seen nothing.
+// rateMeter measures the throughput of one job phase. It uses the clock of the node that runs the job, so late or
+// duplicate responses do not skew the rate. The zero value is ready to use.
 type rateMeter struct {
 	first   sample
-	samples []sample // the oldest first, within rateSpan
+	samples []sample // oldest first, covering rateSpan
 }
 
-// sample is how much was done at a time from the beginning of the job.
+// sample is the number of bytes processed at an offset from the start of the job.
 type sample struct {
 	at   time.Duration
 	done pg.Bytes
@@ -29,7 +29,7 @@ func (m *rateMeter) read(r state.JobReport) {
 		m.first = now
 	} else if last := m.samples[len(m.samples)-1]; now.at <= last.at {
 		return
-	} else if now.done < last.done { // the job counts something else now
+	} else if now.done < last.done { // the counter was reset
 		*m = rateMeter{first: now}
 	}
 	m.samples = append(m.samples, now)
@@ -38,7 +38,7 @@ func (m *rateMeter) read(r state.JobReport) {
 	}
 }
 
-// recent is the rate of the last rateSpan in bytes per second; zero while it is not known.
+// recent returns the rate over the last rateSpan in bytes per second, or zero if it is unknown.
 func (m *rateMeter) recent() float64 {
 	if len(m.samples) == 0 {
 		return 0
@@ -46,7 +46,7 @@ func (m *rateMeter) recent() float64 {
 	return m.since(m.samples[0])
 }
 
-// mean is the rate from the beginning of the phase.
+// mean returns the rate since the start of the phase in bytes per second.
 func (m *rateMeter) mean() float64 { return m.since(m.first) }
 
 func (m *rateMeter) since(start sample) float64 {

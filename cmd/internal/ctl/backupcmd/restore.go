@@ -89,7 +89,7 @@ spec. To restore a single node, use "ramctrl reinit NODE --from backup".`,
 	return cmd
 }
 
-// restore shows what would happen, asks for confirmation, begins the restore and follows it.
+// restore shows a dry run, prompts for confirmation, and starts and follows the restore.
 func (a app) restore(ctx context.Context, f restoreFlags, r api.RestoreRequest) error {
 	client, err := a.Client()
 	if err != nil {
@@ -112,7 +112,7 @@ func (a app) restore(ctx context.Context, f restoreFlags, r api.RestoreRequest) 
 	if err := a.ConfirmWord(ctx, question, before.Cluster, f.AutoApprove); err != nil {
 		return err
 	}
-	// Restore what was shown, even if there is a newer backup by now.
+	// Restore the backup that was confirmed, even if a newer one has completed since.
 	r.Repository, r.Backup, r.Node = plan.Backup.Repository, plan.Backup.ID, plan.Node
 	plan, err = client.Restore(ctx, r)
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// targetFlags name the target of a restore.
+// targetFlags specify the recovery target.
 type targetFlags struct {
 	time, lsn, point string
 	end              bool
@@ -26,7 +26,7 @@ func (f *targetFlags) add(cmd *cobra.Command) {
 
 func (f *targetFlags) any() bool { return f.time != "" || f.lsn != "" || f.point != "" || f.end }
 
-// target reads the flags. Without any, the target is the end of all WAL in the archive.
+// target parses the flags. If none is set, the target is the end of the archived WAL.
 func (f *targetFlags) target(zone *time.Location) (state.RecoveryTarget, error) {
 	var t state.RecoveryTarget
 	var given []string
@@ -62,5 +62,5 @@ func (f *targetFlags) target(zone *time.Location) (state.RecoveryTarget, error) 
 	return t, nil
 }
 
-// maxPointName is PostgreSQL's limit (MAXFNAMELEN, with the byte that ends it).
+// maxPointName is PostgreSQL's limit in bytes: MAXFNAMELEN minus the terminating NUL.
 const maxPointName = 63

@@ -1,5 +1,5 @@
-// Package cli is what all commands of ramctrl share: global flags, the connection to the
-// cluster, output, questions and exit codes.
+// Package cli provides the infrastructure shared by all ramctrl commands: global flags, API clients, output,
+// confirmation prompts and exit codes.
 package cli
 
 import (
@@ -13,38 +13,37 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// App is one run of ramctrl.
+// App holds the state of one ramctrl invocation.
 type App struct {
 	Sys    System
 	Timing Timing
-	// Transport carries the requests; nil is the real network.
+	// Transport overrides the HTTP transport. If nil, the real network is used.
 	Transport http.RoundTripper
 
 	addr      string
 	tokenFile string
 	output    string
 
-	// answers is where answers to questions are read from; nil until the first question.
+	// answers buffers standard input for prompts. It is nil until the first prompt.
 	answers *bufio.Reader
-	// ran is set once a command's own code has begun. Errors before that come from cobra
-	// and are about usage.
+	// ran is set once a command's action has started. Earlier errors are usage errors from cobra.
 	ran bool
 }
 
-// New is a run of ramctrl on the real network.
+// New returns an App with the default timing that uses the real network.
 func New(sys System) *App { return &App{Sys: sys, Timing: defaultTiming()} }
 
-// Timing is how often commands ask the cluster, and how long they wait.
+// Timing holds the polling intervals and timeouts of the commands.
 type Timing struct {
-	Poll     time.Duration // between two requests about a run, a job or an operation
-	FastPoll time.Duration // between two requests about something that takes less than a second
-	Redraw   time.Duration // between two requests of status --watch
-	Report   time.Duration // between two lines about the same task in a log
-	// Stuck is how long the same problem lasts before a command stops following.
+	Poll     time.Duration // polling interval for runs, jobs and operations
+	FastPoll time.Duration // polling interval for work that takes less than a second
+	Redraw   time.Duration // refresh interval of status --watch
+	Report   time.Duration // interval between progress lines for one task in non-interactive output
+	// Stuck is how long a problem must persist before a command stops following.
 	Stuck time.Duration
-	// Election is how long a cluster may be without a Raft leader.
+	// Election is how long to tolerate the absence of a Raft leader.
 	Election time.Duration
-	LongPoll time.Duration // how long a request for new events may wait for one
+	LongPoll time.Duration // maximum wait of a long poll for events
 }
 
 func defaultTiming() Timing {
@@ -54,7 +53,7 @@ func defaultTiming() Timing {
 	}
 }
 
-// AddFlags adds the flags of all commands.
+// AddFlags adds the global flags to root.
 func (a *App) AddFlags(root *cobra.Command) {
 	flags := root.PersistentFlags()
 	flags.StringVar(&a.addr, "addr", "", "comma-separated `HOST:PORT` addresses of nodes (RAM_ADDR; default: the local ramd)")
@@ -62,9 +61,9 @@ func (a *App) AddFlags(root *cobra.Command) {
 	flags.StringVarP(&a.output, "output", "o", outputText, "output `FORMAT`: text or json")
 }
 
-// Execute runs the command that the arguments name, and returns the exit code.
+// Execute runs the command selected by a.Sys.Args and returns the exit code.
 func (a *App) Execute(ctx context.Context, root *cobra.Command) int {
-	root.SilenceErrors, root.SilenceUsage = true, true // finish writes them
+	root.SilenceErrors, root.SilenceUsage = true, true // finish prints them
 	root.SetArgs(a.Sys.Args)
 	root.SetIn(a.Sys.Stdin)
 	root.SetOut(a.Sys.Stdout)
@@ -73,7 +72,7 @@ func (a *App) Execute(ctx context.Context, root *cobra.Command) int {
 	return a.finish(cmd, err)
 }
 
-// finish writes the error and chooses the exit code.
+// finish prints err, if any, and returns the exit code.
 func (a *App) finish(cmd *cobra.Command, err error) int {
 	var code ExitCode
 	switch {
@@ -91,10 +90,10 @@ func (a *App) finish(cmd *cobra.Command, err error) int {
 	return int(ExitError)
 }
 
-// Action is what a command does once its flags and arguments are in order.
+// Action is the body of a command. It runs after flags and arguments are validated.
 type Action = func(ctx context.Context, cmd *cobra.Command, args []string) error
 
-// Do makes an action the RunE of a cobra command.
+// Do adapts act for use as the RunE of a cobra command.
 func (a *App) Do(act Action) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		a.ran = true

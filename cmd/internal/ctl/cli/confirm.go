@@ -10,12 +10,13 @@ import (
 
 var errNotConfirmed = errors.New("not confirmed: nothing was changed")
 
-// Confirm asks the operator to type yes. Without a terminal it refuses.
+// Confirm prompts the operator to type "yes". It returns errors as [App.ConfirmWord] does.
 func (a *App) Confirm(ctx context.Context, question string, autoApprove bool) error {
 	return a.ConfirmWord(ctx, question+"\nType yes to confirm: ", "yes", autoApprove)
 }
 
-// ConfirmWord asks a question, and refuses unless the answer is exactly word.
+// ConfirmWord prints question and reads one line. It returns an error if the line is not word, standard input is not a
+// terminal, or ctx is cancelled. With autoApprove, it returns nil without prompting.
 func (a *App) ConfirmWord(ctx context.Context, question, word string, autoApprove bool) error {
 	if autoApprove {
 		return nil
@@ -28,7 +29,7 @@ func (a *App) ConfirmWord(ctx context.Context, question, word string, autoApprov
 		a.answers = bufio.NewReader(a.Sys.Stdin)
 	}
 	in, answer := a.answers, make(chan string, 1)
-	go func() { // ends with the process when nobody answers
+	go func() { // blocks until the process exits if there is no input
 		line, _ := in.ReadString('\n')
 		answer <- strings.TrimSpace(line)
 	}()

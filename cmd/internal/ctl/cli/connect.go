@@ -17,7 +17,8 @@ import (
 
 const defaultAddr = "127.0.0.1:" + api.DefaultPort
 
-// Client returns a client for the cluster that the flags or the environment name.
+// Client returns a client for the cluster selected by the flags or the environment. It returns an error if there is no
+// readable token, or a [UsageError] if an address is invalid.
 func (a *App) Client() (*api.Client, error) {
 	token, err := a.token()
 	if err != nil {
@@ -27,8 +28,8 @@ func (a *App) Client() (*api.Client, error) {
 	return a.client(api.ClientConfig{Addrs: a.addrs(), Token: token, CurrentToken: a.token})
 }
 
-// ClientOfAll returns a client like Client that also asks the other nodes of the cluster, whose addresses it is given: each of them
-// when the one before has not answered for some time. A token that others could read is sent only where the operator wants it.
+// ClientOfAll is like [App.Client], but the client also tries the addresses in nodes, moving on when an attempt times
+// out. A token that does not identify the CA would be sent in clear text, so only loopback addresses are added for it.
 func (a *App) ClientOfAll(nodes []string, patience time.Duration) (*api.Client, error) {
 	token, err := a.token()
 	if err != nil {
@@ -45,7 +46,7 @@ func (a *App) ClientOfAll(nodes []string, patience time.Duration) (*api.Client, 
 	return a.client(api.ClientConfig{Addrs: addrs, Token: token, CurrentToken: a.token, AttemptTimeout: patience})
 }
 
-// warnOfClearText warns if others on the network could read the token.
+// warnOfClearText warns if the token would cross the network unencrypted.
 func (a *App) warnOfClearText(token string) {
 	if _, authority := transport.SplitToken(token); authority != "" {
 		return
@@ -59,8 +60,9 @@ func (a *App) warnOfClearText(token string) {
 	}
 }
 
-// ClientAt returns a client for other addresses than those of the flags. Addresses that a spec names are not trusted,
-// because a pull request can change them: unless they are loopback addresses, the token must name the cluster's CA.
+// ClientAt returns a client for addrs, ignoring the flags. Addresses from a spec are untrusted, because a pull request
+// can change them, so ClientAt returns an error unless the token identifies the cluster's CA or all addresses are
+// loopback addresses.
 func (a *App) ClientAt(addrs []string, token string) (*api.Client, error) {
 	if _, authority := transport.SplitToken(token); authority == "" {
 		for _, addr := range addrs {
@@ -72,7 +74,7 @@ func (a *App) ClientAt(addrs []string, token string) (*api.Client, error) {
 	return a.client(api.ClientConfig{Addrs: addrs, Token: token})
 }
 
-// ClientWith returns a client like Client that has another token.
+// ClientWith is like [App.Client], but uses the given token.
 func (a *App) ClientWith(token string) (*api.Client, error) {
 	return a.client(api.ClientConfig{Addrs: a.addrs(), Token: token})
 }
@@ -108,8 +110,8 @@ func (a *App) addrs() []string {
 	return []string{defaultAddr}
 }
 
-// tokenPath returns the path of the file with the token: from --token-file, or else from the environment, which may also
-// have the token itself. On the host of a node it is the admin token, if only one ramd runs there.
+// tokenPath returns either the path of the token file or the token itself, from --token-file or else the environment.
+// On a host with exactly one ramd, the default is that ramd's admin token.
 func (a *App) tokenPath() (path, token string) {
 	if a.tokenFile != "" {
 		return a.tokenFile, ""
@@ -117,7 +119,7 @@ func (a *App) tokenPath() (path, token string) {
 	token = strings.TrimSpace(a.Sys.Env("RAM_TOKEN"))
 	switch {
 	case strings.Contains(token, "/"):
-		return token, "" // a token has no slash, so this is its file
+		return token, "" // tokens contain no slash, so this is a path
 	case token != "":
 		return "", token
 	}
@@ -130,8 +132,8 @@ func (a *App) tokenPath() (path, token string) {
 	return "", ""
 }
 
-// AuthoritiesFile returns the path that ca.crt has beside the file with the token, as in the data directory of a ramd.
-// It is empty if there is no such file.
+// AuthoritiesFile returns the absolute path of ca.crt in the directory of the token file, or "" if no token file is
+// used. It does not check that ca.crt exists.
 func (a *App) AuthoritiesFile() string {
 	path, _ := a.tokenPath()
 	if path == "" {
@@ -144,7 +146,7 @@ func (a *App) AuthoritiesFile() string {
 	return path
 }
 
-// token returns the token that the flags or the environment name.
+// token returns the token selected by the flags or the environment.
 func (a *App) token() (string, error) {
 	path, token := a.tokenPath()
 	if token != "" {
@@ -167,7 +169,7 @@ func (a *App) token() (string, error) {
 	return token, nil
 }
 
-// Explained adds what to do to errors whose ramd could not know it.
+// Explained adds client-side context to an [api.ErrUnauthorized] error, and returns other errors unchanged.
 func Explained(err error) error {
 	if errors.Is(err, api.ErrUnauthorized) {
 		return fmt.Errorf("the cluster rejected the token: %w", err)

@@ -2,10 +2,10 @@ package cli
 
 import "fmt"
 
-// ExitCode ends a command that has written everything there is to say.
+// ExitCode is an error that sets the exit code without printing a message.
 type ExitCode int
 
-// Exit codes that scripts rely on. Only plan --detailed-exitcode ends with ExitChanges.
+// Exit codes are a stable interface for scripts. ExitChanges is used only with --detailed-exitcode.
 const (
 	ExitDone    ExitCode = 0
 	ExitError   ExitCode = 1
@@ -15,12 +15,12 @@ const (
 
 func (c ExitCode) Error() string { return fmt.Sprintf("exit code %d", int(c)) }
 
-// UsageError is about the command line: the cluster was not asked to do anything.
+// UsageError reports an invalid command line. The cluster was not changed.
 type UsageError struct{ text string }
 
 func (e UsageError) Error() string { return e.text }
 
-// Usagef makes a UsageError.
+// Usagef returns a [UsageError] with a formatted message.
 func Usagef(format string, args ...any) error {
 	return UsageError{fmt.Sprintf(format, args...)}
 }

@@ -17,14 +17,13 @@ const (
 	outputMarkdown = "markdown"
 )
 
-// OutputFormat is the version of the JSON that ramctrl itself composes. Answers of a ramd
-// have a version of their own.
+// OutputFormat is the version of the JSON documents that ramctrl produces. API responses are versioned separately.
 const OutputFormat = 1
 
-// JSON reports whether the output is to be JSON.
+// JSON reports whether JSON output was requested.
 func (a *App) JSON() bool { return a.output == outputJSON }
 
-// Markdown reports whether the output is to be Markdown. Only commands that are given to [AllowMarkdown] accept that.
+// Markdown reports whether Markdown output was requested. Only commands passed to [AllowMarkdown] support it.
 func (a *App) Markdown() bool { return a.output == outputMarkdown }
 
 // AllowMarkdown makes a command accept -o markdown.
@@ -47,7 +46,7 @@ func (a *App) checkOutput(cmd *cobra.Command) error {
 	return Usagef("invalid -o %s: must be text or json", a.output)
 }
 
-// PrintJSON writes a value to standard output.
+// PrintJSON writes v to standard output as indented JSON. It returns an error if encoding or writing fails.
 func (a *App) PrintJSON(v any) error {
 	encoder := json.NewEncoder(a.Sys.Stdout)
 	encoder.SetEscapeHTML(false)
@@ -58,8 +57,7 @@ func (a *App) PrintJSON(v any) error {
 	return nil
 }
 
-// HumanOut is where text for people goes: standard output, or standard error when standard
-// output is for JSON.
+// HumanOut returns the writer for human-readable text: standard output, or standard error with -o json.
 func (a *App) HumanOut() io.Writer {
 	if a.JSON() {
 		return a.Sys.Stderr
@@ -67,12 +65,12 @@ func (a *App) HumanOut() io.Writer {
 	return a.Sys.Stdout
 }
 
-// Style is how text for people looks.
+// Style returns the style for human-readable text.
 func (a *App) Style() render.Style {
 	return render.Style{Color: a.Sys.colors() && !a.JSON(), Zone: a.Sys.Zone, Now: time.Now()}
 }
 
-// Say writes a line for people.
+// Say writes a line to [App.HumanOut].
 func (a *App) Say(format string, args ...any) {
 	fmt.Fprintf(a.HumanOut(), format+"\n", args...)
 }
@@ -82,8 +80,7 @@ func (a *App) Warn(format string, args ...any) {
 	fmt.Fprintf(a.Sys.Stderr, format+"\n", args...)
 }
 
-// PrintResult writes the result of a command when JSON is asked for. People have read it as
-// text by then.
+// PrintResult prints v if JSON output was requested, and otherwise does nothing.
 func (a *App) PrintResult(v any) error {
 	if !a.JSON() {
 		return nil

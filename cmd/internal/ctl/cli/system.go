@@ -12,9 +12,9 @@ import (
 	"github.com/ramhq/ram/cmd/internal/base/statedir"
 )
 
-// System is what the commands use of the machine on which they run.
+// System is the commands' interface to the operating system.
 type System struct {
-	// Args are the arguments without the program's name.
+	// Args are the command-line arguments, without the program name.
 	Args   []string
 	Stdin  io.Reader
 	Stdout io.Writer
@@ -22,24 +22,24 @@ type System struct {
 	// Environ is the environment as name=value; LookupEnv reads it.
 	Environ   []string
 	LookupEnv func(name string) (string, bool)
-	// User is the operator, as events and revisions name them.
+	// User identifies the operator in events and revisions.
 	User string
 	// InteractiveIn is set when Stdin is a terminal, InteractiveOut when Stdout is one.
 	InteractiveIn, InteractiveOut bool
-	// StateDir is where the ramds of this machine keep their state; empty if ramctrl does not look for them.
+	// StateDir is the state directory of the local ramds. If empty, local discovery is disabled.
 	StateDir string
-	// RawInput has the terminal pass on each key at once, Ctrl-C too, and show none of them, until restore is called; nil if there
-	// is no terminal.
+	// RawInput puts the terminal in raw mode until restore is called: keys, including Ctrl-C, are delivered immediately
+	// and are not echoed. It is nil if there is no terminal.
 	RawInput func() (restore func(), err error)
-	// Size is that of the terminal, in characters; zero when unknown.
+	// Size returns the terminal size in characters, or zeros if it is unknown.
 	Size func() (width, height int)
 	// Zone is the operator's time zone; nil is UTC.
 	Zone *time.Location
-	// Exec replaces the process by a program. It returns only on failure.
+	// Exec replaces the current process, like execve(2). It returns only on failure.
 	Exec func(path string, argv, environ []string) error
 }
 
-// OS is the real system.
+// OS returns the System of the current process.
 func OS() System {
 	in, out := int(os.Stdin.Fd()), int(os.Stdout.Fd())
 	stateDir, _ := statedir.Default()
@@ -64,7 +64,7 @@ func OS() System {
 	}
 }
 
-// whoami names the user and the host, and the user before sudo.
+// whoami returns user@host, prefixed with the invoking user under sudo.
 func whoami() string {
 	name := "unknown"
 	if u, err := user.Current(); err == nil {
@@ -79,7 +79,7 @@ func whoami() string {
 	return name
 }
 
-// Env returns a variable of the environment; empty when it is not set.
+// Env returns the value of an environment variable, or "" if it is not set.
 func (s System) Env(name string) string {
 	if value, found := s.LookupEnv(name); found {
 		return value
@@ -87,7 +87,7 @@ func (s System) Env(name string) string {
 	return ""
 }
 
-// colors reports whether text for people may have colour.
+// colors reports whether output may use colour.
 func (s System) colors() bool {
 	return s.InteractiveOut && s.Env("NO_COLOR") == "" && s.Env("TERM") != "dumb"
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/render"
 )
 
-// maxAuditEntries is how many entries a ramd returns at most.
+// maxAuditEntries is the maximum number of entries that ramd returns.
 const maxAuditEntries = 5000
 
 func (a app) auditCommand() *cobra.Command {
@@ -79,7 +79,7 @@ func (a app) audit(ctx context.Context, request api.AuditRequest, follow bool) e
 	return a.followAudit(ctx, client, request, answer)
 }
 
-// followAudit shows entries as they come, also after the cluster did not answer for a while.
+// followAudit streams new entries, retrying while the cluster is unavailable.
 func (a app) followAudit(ctx context.Context, client *api.Client, request api.AuditRequest, shown api.AuditAnswer) error {
 	request.Limit, request.After = maxAuditEntries, shown.Latest
 	for {
@@ -101,7 +101,7 @@ func (a app) followAudit(ctx context.Context, client *api.Client, request api.Au
 	}
 }
 
-// showAudit writes entries; more are shown below others.
+// showAudit prints entries. If more is set, they continue an earlier table.
 func (a app) showAudit(entries []api.AuditEntry, more bool) error {
 	if !a.JSON() {
 		return render.Audit(a.Sys.Stdout, entries, more, a.Style())
@@ -116,7 +116,7 @@ func (a app) showAudit(entries []api.AuditEntry, more bool) error {
 	return nil
 }
 
-// warnMissing names the nodes whose log could not be read, except for those that are known.
+// warnMissing warns about nodes whose log could not be read, except those in known.
 func (a app) warnMissing(missing, known map[string]string) {
 	for _, node := range slices.Sorted(maps.Keys(missing)) {
 		if _, ok := known[node]; !ok {

@@ -32,7 +32,7 @@ This cannot be undone.`,
 	return cmd
 }
 
-// cleanOutput is nodes clean -o json.
+// cleanOutput is the JSON output of nodes clean.
 type cleanOutput struct {
 	Format     int            `json:"format"`
 	Node       string         `json:"node"`

@@ -1,5 +1,5 @@
-// Package clustercmd has the commands that show a running cluster, connect to it, and
-// pause it.
+// Package clustercmd implements the commands that inspect, connect to and pause a running cluster, and those that
+// manage its secrets.
 package clustercmd
 
 import (
@@ -8,7 +8,6 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 )
 
-// app is the run of ramctrl that the commands belong to.
 type app struct{ *cli.App }
 
 // Commands returns the commands that show the cluster or connect to it.

@@ -68,7 +68,7 @@ keepalives_count and tcp_user_timeout.`,
 	return cmd
 }
 
-// dsnOutput is dsn -o json.
+// dsnOutput is the JSON output of dsn.
 type dsnOutput struct {
 	Format int    `json:"format"`
 	URI    string `json:"uri"`
@@ -113,7 +113,8 @@ func (a app) dsn(ctx context.Context, client *api.Client, f dsnFlags) error {
 	return err
 }
 
-// checkServers has the client check the certificates of the servers, if they have some and their authority is known here.
+// checkServers enables sslmode=verify-full if the servers use TLS and the CA file exists locally. It reports whether it
+// did.
 func (a app) checkServers(info pg.Conninfo, answer api.SpecAnswer) bool {
 	authorities := cmp.Or(answer.Spec.Postgres.TLSCAFile, a.AuthoritiesFile())
 	if _, err := os.Stat(authorities); err != nil || !answer.TLS {
@@ -127,16 +128,15 @@ func dataNodes(c *spec.Cluster) []spec.Node {
 	return slices.DeleteFunc(slices.Clone(c.Nodes), func(n spec.Node) bool { return n.Witness })
 }
 
-// connectTimeout is how many seconds a client waits for a node that does not answer before it
-// tries the next. libpq accepts no less than 2.
+// connectTimeout is how many seconds a client waits for one host before trying the next. libpq's minimum is 2.
 const connectTimeout = "2"
 
-// tcpUserTimeout is how many milliseconds a client waits for a host that acknowledges nothing any more. Without it,
-// the client of a host that was lost goes on waiting for a quarter of an hour. Drivers that do not know the keyword send it to
-// PostgreSQL, which has a setting of this name.
+// tcpUserTimeout is how many milliseconds sent data may remain unacknowledged. Without it, a client of a lost host
+// waits about 15 minutes. Drivers that do not recognize the keyword pass it to PostgreSQL, which has a parameter of the
+// same name.
 const tcpUserTimeout = "5000"
 
-// conninfo connects to the primary among the nodes, or to a standby.
+// conninfo returns the parameters for connecting to the primary among nodes or, if readOnly, preferably to a standby.
 func conninfo(c *spec.Cluster, nodes []spec.Node, readOnly bool) pg.Conninfo {
 	var hosts, ports []string
 	for _, n := range nodes {
@@ -151,8 +151,10 @@ func conninfo(c *spec.Cluster, nodes []spec.Node, readOnly bool) pg.Conninfo {
 	}
 }
 
-// sessionAttrs is the target_session_attrs for clients. It assumes that they have the version of
-// the cluster: libpq knows prefer-standby since version 14.
+// sessionAttrs returns the value of target_session_attrs. It assumes that clients have the cluster's version: libpq
+// supports prefer-standby since version 14.
+//
+// See https://www.postgresql.org/docs/current/libpq-connect.html.
 func sessionAttrs(version int, readOnly bool) string {
 	switch {
 	case !readOnly:

@@ -52,7 +52,7 @@ With -o json, each event is printed on its own line.`,
 	return cmd
 }
 
-// allEvents is more than the cluster keeps.
+// allEvents exceeds the number of events that the cluster retains.
 const allEvents = 10_000
 
 func (a app) events(ctx context.Context, client *api.Client, f eventsFlags) error {
@@ -77,7 +77,7 @@ func (a app) events(ctx context.Context, client *api.Client, f eventsFlags) erro
 	return a.followEvents(ctx, client, answer.Last, f.node)
 }
 
-// followEvents shows events as they come, also after the cluster did not answer for a while.
+// followEvents streams new events, retrying while the cluster is unavailable.
 func (a app) followEvents(ctx context.Context, client *api.Client, after uint64, node string) error {
 	for ctx.Err() == nil {
 		answer, err := client.EventsAfter(ctx, after, allEvents, a.Timing.LongPoll)
@@ -108,7 +108,7 @@ func wait(ctx context.Context, d time.Duration) {
 	}
 }
 
-// about returns the events about a node; all events when no node is named.
+// about filters events by node. An empty node matches all events.
 func about(events []state.Event, node string) []state.Event {
 	if node == "" {
 		return events

@@ -60,10 +60,10 @@ cluster's nodes change.`,
 	return cmd
 }
 
-// haproxy says on which ports HAProxy is to listen.
+// haproxy holds the ports on which HAProxy listens.
 type haproxy struct{ Port, ReadPort int }
 
-// haproxyConfig can be appended to any other configuration. A node whose name cannot be resolved does not keep HAProxy from
+// haproxyConfig can be appended to any other configuration. An unresolvable node name does not prevent HAProxy from
 // starting.
 var haproxyConfig = template.Must(template.New("").Parse(`# PostgreSQL cluster {{.Cluster}}, by ramctrl example haproxy. Port {{.Port}} leads to the primary,
 # port {{.ReadPort}} to the standbys, or to the primary while there is none.

@@ -38,7 +38,7 @@ condition is critical.`,
 	return cmd
 }
 
-// healthOutput is health -o json.
+// healthOutput is the JSON output of health.
 type healthOutput struct {
 	Format  int    `json:"format"`
 	Cluster string `json:"cluster"`
@@ -48,9 +48,9 @@ type healthOutput struct {
 	Reasons []string `json:"reasons"`
 	// Problems are the same reasons, each with its code.
 	Problems state.Reasons `json:"problems"`
-	// Disks are those that fill up. They do not make a cluster unhealthy before they are full.
+	// Disks lists disks that are low on space. Only a full disk makes the cluster unhealthy.
 	Disks []string `json:"disks,omitempty"`
-	// Certificates are those that have to be replaced soon. They make a cluster unhealthy once they have expired.
+	// Certificates lists certificates that expire soon. Only an expired one makes the cluster unhealthy.
 	Certificates []string `json:"certificates,omitempty"`
 	// Warnings are the conditions of nodes that are not critical.
 	Warnings []string `json:"warnings,omitempty"`

@@ -51,13 +51,13 @@ used to join, and you can remove it with --drop-old on every host.
 	return cmd
 }
 
-// keygenOutput is keygen -o json.
+// keygenOutput is the JSON output of keygen.
 type keygenOutput struct {
 	Format int    `json:"format"`
 	File   string `json:"file"`
 }
 
-// keygen writes a file, and says done with its name.
+// keygen calls write on path, and prints the format string done with the path.
 func (a app) keygen(path string, write func(string) error, done string) error {
 	err := write(path)
 	if errors.Is(err, fs.ErrExist) {

@@ -56,7 +56,7 @@ archive, console or pooler.`,
 	return cmd
 }
 
-// logLevelOutput is log-level -o json.
+// logLevelOutput is the JSON output of log-level.
 type logLevelOutput struct {
 	Format int `json:"format"`
 	api.LogLevelAnswer

@@ -30,7 +30,7 @@ For the current state of the nodes, use "ramctrl status".`,
 	return cmd
 }
 
-// nodesOutput is nodes -o json.
+// nodesOutput is the JSON output of nodes.
 type nodesOutput struct {
 	Format int            `json:"format"`
 	Nodes  []api.NodeInfo `json:"nodes"`
@@ -51,7 +51,7 @@ func (a app) nodes(ctx context.Context) error {
 	return render.Nodes(a.Sys.Stdout, nodes, a.Style())
 }
 
-// findNode returns a client, the name of its cluster, and what the status says of a node.
+// findNode returns a client, the cluster name and the status of the named node.
 func (a app) findNode(ctx context.Context, name string) (client *api.Client, cluster string, node status.NodeStatus, err error) {
 	if client, err = a.Client(); err != nil {
 		return nil, "", node, err

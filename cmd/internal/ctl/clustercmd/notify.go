@@ -62,7 +62,7 @@ message is sent by the Raft leader. Requires the operator role.`,
 	return cmd
 }
 
-// notifyTestOutput is notify test -o json.
+// notifyTestOutput is the JSON output of notify test.
 type notifyTestOutput struct {
 	Format int                `json:"format"`
 	Tested []api.NotifyTested `json:"tested"`

@@ -70,7 +70,7 @@ node's disk.`,
 	return cmd
 }
 
-// pauseOutput is pause -o json and resume -o json.
+// pauseOutput is the JSON output of pause and resume.
 type pauseOutput struct {
 	Format int  `json:"format"`
 	Paused bool `json:"paused"`

@@ -80,7 +80,7 @@ func (a app) psql(ctx context.Context, client *api.Client, f psqlFlags, args []s
 		return err
 	}
 	info["user"], info["password"] = credentials.User, credentials.Password
-	info[pg.RequireAuth] = pg.SCRAM + ",none" // nobody is sent the password itself; a libpq before version 16 ignores this
+	info[pg.RequireAuth] = pg.SCRAM + ",none" // never send the password in clear text; libpq before 16 ignores this
 	if err := a.Sys.Exec(path, append([]string{"psql"}, args...), psqlEnviron(a.Sys.Environ, info)); err != nil {
 		return fmt.Errorf("run %s: %w", path, err)
 	}
@@ -109,9 +109,8 @@ var libpqVariables = map[string]string{
 	pg.RequireAuth: "PGREQUIREAUTH", "sslmode": "PGSSLMODE", "sslrootcert": "PGSSLROOTCERT",
 }
 
-// psqlEnviron returns the environment for psql: the connection, and without variables that
-// would change it. The password is therefore in no argument, and the arguments of the caller
-// keep their meaning.
+// psqlEnviron returns the environment for psql, with the connection parameters set and conflicting variables removed.
+// Using the environment keeps the password off the command line and leaves the caller's arguments unaffected.
 func psqlEnviron(environ []string, info pg.Conninfo) []string {
 	misleading := []string{"PGHOSTADDR", "PGSERVICE", "PGSERVICEFILE", "PGPASSFILE", "PGLOADBALANCEHOSTS", "RAM_TOKEN"}
 	var out []string
@@ -129,7 +128,8 @@ func psqlEnviron(environ []string, info pg.Conninfo) []string {
 	return append(out, own...)
 }
 
-// isSet reports whether a variable is for the connection. What operators say about TLS counts if ramd leaves TLS to them.
+// isSet reports whether psqlEnviron overrides the variable. The operator's TLS variables are kept unless info sets
+// them.
 func isSet(info pg.Conninfo, name string) bool {
 	for keyword, variable := range libpqVariables {
 		if variable == name {
@@ -140,8 +140,9 @@ func isSet(info pg.Conninfo, name string) bool {
 	return false
 }
 
-// findPsql looks for psql in PATH, then in the directories of PostgreSQL. That of the spec comes last, and only if nobody
-// else can change the program: who wrote the spec must not choose what an operator runs.
+// findPsql searches PATH and then the standard PostgreSQL directories for psql. The spec's bin_dir comes last. Outside
+// PATH, a binary is used only if no other user can modify it, so that a spec's author cannot choose what an operator
+// runs.
 func findPsql(c *spec.Cluster) (string, error) {
 	if path, err := exec.LookPath("psql"); err == nil {
 		return filepath.Abs(path)

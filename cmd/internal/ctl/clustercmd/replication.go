@@ -63,17 +63,17 @@ recent WAL took to become visible to queries on the standby.`,
 	return cmd
 }
 
-// replicationOutput is replication status -o json.
+// replicationOutput is the JSON output of replication status.
 type replicationOutput struct {
 	Format int `json:"format"`
 	status.Replication
 }
 
-// replicationChange stops the replication to a standby or starts it.
+// replicationChange describes the replication stop or replication start command.
 type replicationChange struct {
 	stopped bool
 	request func(*api.Client, context.Context, api.ReplicationRequest) error
-	done    string // with the name of the node
+	done    string // success message; formatted with the node name
 }
 
 func (a app) setReplicationCommand(change replicationChange) *cobra.Command {
@@ -103,7 +103,7 @@ func (a app) setReplicationCommand(change replicationChange) *cobra.Command {
 	}
 }
 
-// replicationChanged is replication stop -o json and replication start -o json.
+// replicationChanged is the JSON output of replication stop and replication start.
 type replicationChanged struct {
 	Format  int    `json:"format"`
 	Node    string `json:"node"`

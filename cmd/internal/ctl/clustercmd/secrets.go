@@ -71,7 +71,7 @@ Clients that use the admin token need the new admin.token from any host. API cli
 	if client, err = a.ClientWith(started.AdminToken); err != nil {
 		return err
 	}
-	// The leader knows the new token, and the other nodes hear of it now.
+	// The leader already accepts the new token. Wait for it to reach the other nodes.
 	for deadline := time.Now().Add(a.Timing.Election); !f.Detach && time.Now().Before(deadline); {
 		_, err := client.Operation(ctx, started.Operation)
 		unknown := errors.Is(err, api.ErrUnauthorized) || errors.Is(err, api.ErrUnreachable)

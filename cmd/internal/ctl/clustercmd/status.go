@@ -80,8 +80,8 @@ func (a app) currentStatus(ctx context.Context, client *api.Client) (status.Stat
 	return s, err
 }
 
-// awaitMajority returns the status of a node that knows of a majority. The one that was asked may be cut off, and while the Raft group
-// elects another leader, which takes a moment, no node knows of one. If there is none after that, it returns the given status.
+// awaitMajority returns the status from a node that has a quorum. The first node may be partitioned, and no node has a
+// quorum during an election. If none is found within quorumPatience, it returns known.
 func (a app) awaitMajority(ctx context.Context, client *api.Client, known status.Status) status.Status {
 	ctx, cancel := context.WithTimeout(ctx, quorumPatience)
 	defer cancel()

@@ -14,7 +14,7 @@ import (
 	"github.com/ramhq/ram/spec/specfile"
 )
 
-// statusSet is status --recursive -o json.
+// statusSet is the JSON output of status --recursive.
 type statusSet struct {
 	Format int `json:"format"`
 	// Healthy is set if no cluster has a problem.

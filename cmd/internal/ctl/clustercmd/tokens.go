@@ -36,7 +36,7 @@ role, which the admin.token in each ramd data directory has.`,
 	return cmd
 }
 
-// days is a flag for a duration, which can also be written in days.
+// days is a duration flag that also accepts the suffix "d".
 type days time.Duration
 
 // Set implements pflag.Value.
@@ -87,7 +87,7 @@ user and application. These tokens are not affected by "ramctrl secrets rotate".
 	}
 	cmd.Flags().StringVar(&role, "role", "", "`ROLE` of the token: viewer, operator or admin")
 	cmd.Flags().Var(&expires, "expires", "`TIME` until the token expires, such as 90d (default: never)")
-	_ = cmd.MarkFlagRequired("role") // the only error is a flag that is not there
+	_ = cmd.MarkFlagRequired("role") // fails only if the flag is not defined
 	_ = cmd.RegisterFlagCompletionFunc("role", cobra.FixedCompletions([]string{"viewer", "operator", "admin"}, cobra.ShellCompDirectiveNoFileComp|cobra.ShellCompDirectiveKeepOrder))
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
 		client, err := a.Client()
@@ -103,7 +103,7 @@ user and application. These tokens are not affected by "ramctrl secrets rotate".
 	return cmd
 }
 
-// tokenOutput is token create -o json and token rotate -o json.
+// tokenOutput is the JSON output of token create and token rotate.
 type tokenOutput struct {
 	Format int `json:"format"`
 	api.TokenMade
@@ -143,7 +143,7 @@ func (a app) tokenListCommand() *cobra.Command {
 	return cmd
 }
 
-// tokensOutput is token list -o json.
+// tokensOutput is the JSON output of token list.
 type tokensOutput struct {
 	Format int             `json:"format"`
 	Tokens []api.TokenInfo `json:"tokens"`
@@ -178,7 +178,7 @@ token has the same lifetime as the original.`,
 	return cmd
 }
 
-// tokenNames returns the names of the tokens that operators have made.
+// tokenNames returns the names of all tokens except the built-in admin token.
 func tokenNames(ctx context.Context, client *api.Client) ([]string, error) {
 	tokens, err := client.Tokens(ctx)
 	var list []string
@@ -213,7 +213,7 @@ func (a app) tokenRevokeCommand() *cobra.Command {
 	return cmd
 }
 
-// revokedOutput is token revoke -o json.
+// revokedOutput is the JSON output of token revoke.
 type revokedOutput struct {
 	Format  int    `json:"format"`
 	Revoked string `json:"revoked"`

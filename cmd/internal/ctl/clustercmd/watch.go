@@ -15,29 +15,30 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// statusWatch shows the status of the cluster again and again.
+// statusWatch polls and displays the cluster status.
 type statusWatch struct {
 	app
 	client *api.Client
-	// nodes are the addresses of all nodes, and learned is when the cluster was last asked for them.
+	// nodes holds the addresses of all nodes, and learned is when they were last fetched.
 	nodes   []string
 	learned time.Time
 
 	last     status.Status
-	answered time.Time // when last was the answer; zero before the first one
-	problem  error     // why there is no newer answer; nil if there is none
+	answered time.Time // when last was received; zero before the first response
+	problem  error     // error of the latest request, if any
 }
 
 const (
-	// watchPatience is how long a node may take to answer before another one is asked. It looks for a new leader for up to 5 s.
+	// watchPatience is the timeout for one node before the next is tried. A node may spend up to 5s finding a new
+	// leader.
 	watchPatience = 6 * time.Second
-	// quorumPatience is how long a status waits for a node that knows of a majority, when the one that was asked knows of none.
+	// quorumPatience limits the search for a node with a quorum when the first node has none.
 	quorumPatience = time.Second
-	// learnInterval is the time between two questions for the addresses of the nodes.
+	// learnInterval is the interval at which the node addresses are refreshed.
 	learnInterval = time.Minute
 )
 
-// watchStatus shows the status until Ctrl-C, and on a terminal also until somebody presses q.
+// watchStatus displays the status until Ctrl-C or, on a terminal, until q is pressed.
 func (a app) watchStatus(ctx context.Context, client *api.Client) error {
 	w := &statusWatch{app: a, client: client}
 	if a.Sys.InteractiveOut && !a.JSON() && a.Sys.Env("TERM") != "dumb" {
@@ -46,7 +47,8 @@ func (a app) watchStatus(ctx context.Context, client *api.Client) error {
 	return w.asLog(ctx)
 }
 
-// ask returns the status. It learns meanwhile which other nodes can be asked when this one is lost or cut off.
+// ask fetches the status. It also refreshes the list of nodes to fall back to if the current one is lost or
+// partitioned.
 func (w *statusWatch) ask(ctx context.Context) (status.Status, error) {
 	s, err := w.client.Status(ctx)
 	if err == nil && !s.Raft.HasQuorum {
@@ -58,7 +60,7 @@ func (w *statusWatch) ask(ctx context.Context) (status.Status, error) {
 	w.learned = time.Now()
 	nodes, err := w.client.Nodes(ctx)
 	if err != nil {
-		return s, nil // those that the operator has named have to do
+		return s, nil // keep the current addresses
 	}
 	var addrs []string
 	for _, n := range nodes {
@@ -75,7 +77,7 @@ func (w *statusWatch) ask(ctx context.Context) (status.Status, error) {
 	return s, nil
 }
 
-// askOthers returns the status of a node that knows of a majority, or else the one that is given.
+// askOthers returns the status from a node that has a quorum, or known if there is none.
 func (w *statusWatch) askOthers(ctx context.Context, known status.Status) status.Status {
 	ctx, cancel := context.WithTimeout(ctx, quorumPatience)
 	defer cancel()
@@ -85,12 +87,12 @@ func (w *statusWatch) askOthers(ctx context.Context, known status.Status) status
 	return known
 }
 
-// mayAnswerLater reports whether it makes sense to ask again after an error.
+// mayAnswerLater reports whether err is transient.
 func mayAnswerLater(err error) bool {
 	return errors.Is(err, api.ErrUnreachable) || errors.Is(err, api.ErrUnavailable)
 }
 
-// asLog writes one status below the other. With JSON, there is one document for each.
+// asLog prints each status after the previous one. With JSON, each is a separate document.
 func (w *statusWatch) asLog(ctx context.Context) error {
 	tick := time.NewTicker(w.Timing.Redraw)
 	defer tick.Stop()
@@ -129,7 +131,7 @@ func (w *statusWatch) show(s status.Status) error {
 	return err
 }
 
-// onTerminal redraws the whole terminal, also while no node answers, and leaves it as it was.
+// onTerminal redraws the full screen, even while no node responds, and restores the terminal on return.
 func (w *statusWatch) onTerminal(ctx context.Context) error {
 	ctx, end := context.WithCancel(ctx)
 	defer end()
@@ -139,7 +141,7 @@ func (w *statusWatch) onTerminal(ctx context.Context) error {
 			return err
 		}
 		defer restore()
-		go func() { // it ends with the process: nothing else ends the read of a terminal
+		go func() { // a terminal read cannot be interrupted, so this may run until the process exits
 			untilQuit(w.Sys.Stdin)
 			end()
 		}()
@@ -178,7 +180,7 @@ func (w *statusWatch) onTerminal(ctx context.Context) error {
 			if !asking {
 				asking = true
 				go ask()
-				continue // its answer is drawn, or the next tick comes first
+				continue // draw on the response or the next tick, whichever comes first
 			}
 		}
 		if err := w.draw(); err != nil {
@@ -187,12 +189,12 @@ func (w *statusWatch) onTerminal(ctx context.Context) error {
 	}
 }
 
-// untilQuit returns when somebody has pressed q or Ctrl-C.
+// untilQuit returns when q or Ctrl-C is pressed.
 func untilQuit(keys io.Reader) {
 	key := make([]byte, 1)
 	for {
 		if _, err := keys.Read(key); err != nil {
-			select {} // the terminal is gone, which a signal tells
+			select {} // the terminal is gone; a signal will follow
 		}
 		if strings.ContainsRune("qQ\x03", rune(key[0])) {
 			return

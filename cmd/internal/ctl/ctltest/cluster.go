@@ -1,4 +1,4 @@
-// Package ctltest runs ramctrl in tests against a cluster without a network.
+// Package ctltest runs ramctrl in tests against an in-memory fake cluster.
 package ctltest
 
 import (
@@ -24,8 +24,8 @@ import (
 // Token is the admin token of every Cluster.
 const Token = "3f786850e387550fdab836ed7e6dc881"
 
-// Cluster stands for a cluster: it answers requests as tests tell it to. It replaces the
-// network, so that tests run in virtual time.
+// Cluster is a fake cluster with scripted responses. It implements [http.RoundTripper], so tests need no network and
+// can run in virtual time.
 type Cluster struct {
 	t        *testing.T
 	commands func(*cli.App) []*cobra.Command
@@ -35,13 +35,13 @@ type Cluster struct {
 	mu      sync.Mutex
 	answers map[string]Answerer
 	calls   []string          // "POST /apply", in order
-	bodies  map[string][]byte // the last one by call
+	bodies  map[string][]byte // latest request body of each call
 }
 
-// Answerer is given how many requests of its kind came before.
+// Answerer produces a response. before is the number of earlier requests for the same call.
 type Answerer func(before int, r *http.Request) (data any, err error)
 
-// Refusal is an answer that is not a success.
+// Refusal is an HTTP error response.
 type Refusal struct {
 	Status  int
 	Message string
@@ -49,24 +49,23 @@ type Refusal struct {
 
 func (r Refusal) Error() string { return r.Message }
 
-// ErrDown is what requests end with while no ramd runs.
+// ErrDown is the error of a request to a ramd that is not running.
 var ErrDown = &net.OpError{Op: "dial", Net: "tcp", Err: &net.AddrError{Err: syscall.ECONNREFUSED.Error()}}
 
-// NewCluster is a cluster that answers no request yet. The commands are those that are
-// tested against it.
+// NewCluster returns a Cluster with no scripted responses, for testing the given commands.
 func NewCluster(t *testing.T, commands func(*cli.App) []*cobra.Command) *Cluster {
 	return &Cluster{t: t, commands: commands, answers: map[string]Answerer{}, bodies: map[string][]byte{}}
 }
 
-// On sets how a request such as "GET /status" is answered.
+// On sets the handler for a call such as "GET /status".
 func (f *Cluster) On(call string, answer Answerer) { f.answers[call] = answer }
 
-// Always answers with the same data.
+// Always sets a fixed response for a call.
 func (f *Cluster) Always(call string, data any) {
 	f.On(call, func(int, *http.Request) (any, error) { return data, nil })
 }
 
-// RoundTrip answers a request.
+// RoundTrip implements [http.RoundTripper].
 func (f *Cluster) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err := r.Context().Err(); err != nil {
 		return nil, err

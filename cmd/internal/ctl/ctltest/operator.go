@@ -13,7 +13,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 )
 
-// Outcome is what one run of ramctrl leaves.
+// Outcome is the exit code and output of one ramctrl invocation.
 type Outcome struct {
 	Code           int
 	Stdout, Stderr string
@@ -22,13 +22,13 @@ type Outcome struct {
 // Operator runs ramctrl against a cluster.
 type Operator struct {
 	Cluster *Cluster
-	// Answers are typed at a terminal; nil means that there is none.
+	// Answers is the terminal input. If nil, there is no terminal.
 	Answers *string
 	Env     map[string]string
 	Exec    func(path string, argv, environ []string) error
 }
 
-// Typing is an operator at a terminal.
+// Typing returns an Operator that enters answers at a terminal.
 func Typing(f *Cluster, answers string) Operator { return Operator{Cluster: f, Answers: &answers} }
 
 // Run runs ramctrl with arguments.
@@ -54,8 +54,8 @@ func (o Operator) Run(ctx context.Context, args ...string) Outcome {
 	return Outcome{code, stdout.String(), stderr.String()}
 }
 
-// Run runs ramctrl on a system against a cluster, and returns the exit code. Without an
-// environment of its own the system has the token.
+// Run runs ramctrl against f and returns the exit code. If sys.LookupEnv is nil, the environment contains only
+// RAM_TOKEN.
 func Run(ctx context.Context, f *Cluster, sys cli.System) int {
 	if sys.LookupEnv == nil {
 		sys.LookupEnv = func(name string) (string, bool) { return Token, name == "RAM_TOKEN" }
@@ -68,7 +68,7 @@ func Run(ctx context.Context, f *Cluster, sys cli.System) int {
 	return a.Execute(ctx, root)
 }
 
-// DecodeOnly decodes the only JSON document of a text.
+// DecodeOnly decodes text, and fails the test unless it is exactly one JSON document.
 func DecodeOnly(t *testing.T, text string, into any) {
 	t.Helper()
 	decoder := json.NewDecoder(strings.NewReader(text))

@@ -21,11 +21,11 @@ import (
 // pollInterval is the time between two requests while the cluster is forming.
 const pollInterval = 50 * time.Millisecond
 
-// quietTime is how long await waits before it says what it waits for.
+// quietTime is how long await waits before printing the reason for waiting.
 const quietTime = 4 * time.Second
 
-// await waits until the cluster has a leader and every started ramd has reported to it. Nodes
-// that become members only with the next apply are not waited for, and returned.
+// await waits until the cluster has a leader and every started ramd has reported to it. It returns, without waiting for
+// them, the nodes that join only on the next apply.
 func (d *dev) await(ctx context.Context, p *clusterDir, c *spec.Cluster, run []*started, fresh bool) (waiting []string, err error) {
 	told, quiet := "", time.Now().Add(quietTime)
 	for {
@@ -50,7 +50,7 @@ func (d *dev) await(ctx context.Context, p *clusterDir, c *spec.Cluster, run []*
 	}
 }
 
-// waitError says what await was waiting for when it ended.
+// waitError returns the error for an interrupted or timed-out await.
 func (p *clusterDir) waitError(ctx context.Context, run []*started, why string) error {
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return fmt.Errorf("interrupted while waiting; the ramds keep running (%s)", why)
@@ -62,7 +62,7 @@ func (p *clusterDir) waitError(ctx context.Context, run []*started, why string) 
 	return fmt.Errorf("the cluster did not form before --timeout: %s%s", why, tails.String())
 }
 
-// notReady says why the cluster is not ready yet; why is empty when it is.
+// notReady returns the reason why the cluster is not ready, or an empty reason if it is.
 func (p *clusterDir) notReady(ctx context.Context, c *spec.Cluster, run []*started, fresh bool) (waiting []string, why string, err error) {
 	if err := p.keepToken(); err != nil {
 		return nil, "", err
@@ -142,8 +142,7 @@ func (p *clusterDir) listens(ctx context.Context, node string) bool {
 	return true
 }
 
-// isMember asks the ramd of a node whether it is a member. Only the process that was started
-// counts.
+// isMember reports whether the node's ramd is a cluster member and has the given PID.
 func (p *clusterDir) isMember(ctx context.Context, node string, pid int) bool {
 	client, err := p.client(p.address(node))
 	if err != nil {
@@ -153,7 +152,7 @@ func (p *clusterDir) isMember(ctx context.Context, node string, pid int) bool {
 	return err == nil && info.PID == pid && info.Phase == "member"
 }
 
-// formed reports whether the cluster has formed: it has an admin token from then on.
+// formed reports whether the cluster has formed, as indicated by its admin token.
 func (p *clusterDir) formed() bool {
 	_, err := os.Stat(p.tokenFile())
 	return err == nil

@@ -1,6 +1,5 @@
-// Package devcluster is ramctrl dev: a whole cluster of ramd processes on one machine, to try
-// things out. Everything that it creates is below one directory, and it stops only processes
-// that belong to that directory.
+// Package devcluster implements ramctrl dev, which runs a cluster of ramd processes on one machine for development and
+// testing. All files are created under one directory, and only processes that belong to that directory are stopped.
 package devcluster
 
 import (
@@ -17,29 +16,29 @@ import (
 	"github.com/ramhq/ram/cmd/internal/render"
 )
 
-// Action is what a command does once its flags and arguments are in order.
+// Action is the body of a command. It runs after flags and arguments are validated.
 type Action = func(ctx context.Context, cmd *cobra.Command, args []string) error
 
-// Env is what the commands use of ramctrl.
+// Env holds the commands' dependencies on ramctrl.
 type Env struct {
 	Stdout, Stderr io.Writer
 	// Environ is the environment as name=value; LookupEnv reads it.
 	Environ   []string
 	LookupEnv func(name string) (string, bool)
-	// JSON and Style are asked when a command runs, after flags are read.
+	// JSON and Style are called when a command runs, after flags are parsed.
 	JSON  func() bool
 	Style func() render.Style
-	// Do makes an action a cobra command's RunE.
+	// Do adapts an Action for use as the RunE of a cobra command.
 	Do func(Action) func(*cobra.Command, []string) error
 }
 
-// dev is one run of ramctrl dev.
+// dev holds the state of one ramctrl dev invocation.
 type dev struct {
 	Env
 	dir string // --dir
 }
 
-// Command is ramctrl dev with its verbs.
+// Command returns the dev command with its subcommands.
 func Command(s Env) *cobra.Command {
 	d := &dev{Env: s}
 	cmd := &cobra.Command{
@@ -142,7 +141,7 @@ affected. SPEC is optional if there is only one dev cluster.`,
 	return cmd
 }
 
-// say writes a line for people: to standard error when standard output is for JSON.
+// say writes a human-readable line to standard output, or to standard error with -o json.
 func (d *dev) say(format string, args ...any) {
 	out := d.Stdout
 	if d.JSON() {
@@ -159,7 +158,7 @@ func (d *dev) getenv(name string) string {
 	return ""
 }
 
-// shellWord quotes a text for a shell, if it has to be quoted.
+// shellWord quotes text for a shell if necessary.
 func shellWord(text string) string {
 	bare := func(r rune) bool {
 		return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("_-./:,=@%+", r)
@@ -170,7 +169,7 @@ func shellWord(text string) string {
 	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
 }
 
-// command is a command line to copy, with --dir if this run had it.
+// command formats a ramctrl command line, adding --dir if this invocation had it.
 func (d *dev) command(words ...string) string {
 	line := []string{"ramctrl"}
 	for _, word := range words {

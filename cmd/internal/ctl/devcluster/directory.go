@@ -16,12 +16,12 @@ import (
 	"github.com/ramhq/ram/pg/flock"
 )
 
-// savedState is the file that dev up writes into the directory. It marks the directory as made
-// by ramctrl, and tells later commands how the cluster was started.
+// savedState is the content of dev.json. It marks the directory as created by ramctrl, and records how the cluster was
+// started.
 type savedState struct {
 	Format  int    `json:"format"`
 	Cluster string `json:"cluster"`
-	// Dir is the directory itself, so that a copy of the file elsewhere marks nothing.
+	// Dir is the directory's own path, so that a copy of the file elsewhere is not a valid marker.
 	Dir      string   `json:"dir"`
 	Spec     string   `json:"spec"`
 	Vars     []string `json:"vars,omitempty"`
@@ -33,7 +33,7 @@ type savedState struct {
 // member is a node for which dev up has started a ramd.
 type member struct {
 	Name    string `json:"name"`
-	Address string `json:"address"` // of its API
+	Address string `json:"address"` // API address
 }
 
 const stateFormat = 1
@@ -56,7 +56,7 @@ func (p *clusterDir) guard(n string) string { return filepath.Join(p.dir, n, "gu
 func (p *clusterDir) hostFile() string      { return filepath.Join(p.dir, "host.hcl") }
 func (p *clusterDir) keyFile() string       { return filepath.Join(p.dir, "cluster.key") }
 
-// base is where dev clusters are kept by name.
+// base returns the default parent directory of dev clusters.
 func (d *dev) base() (string, error) {
 	if os.Geteuid() == 0 {
 		return "/var/lib/ram-dev", nil
@@ -72,7 +72,7 @@ func (d *dev) base() (string, error) {
 	return filepath.Join(state, "ram-dev"), nil
 }
 
-// directory is where the dev cluster of that name is, or would be.
+// directory returns the directory for the named dev cluster, which need not exist.
 func (d *dev) directory(cluster string) (string, error) {
 	dir := d.dir
 	if dir == "" {
@@ -99,8 +99,8 @@ func resolved(path string) (string, error) {
 	return filepath.Join(parent, filepath.Base(path)), err
 }
 
-// open reads the dev cluster in a directory. The error is errNone if the directory does not
-// exist or is empty, and another one if it was not made by ramctrl dev.
+// open reads the dev cluster in dir. It returns errNone if dir is missing or empty, and another error if dir was not
+// created by ramctrl dev.
 func open(dir string) (*clusterDir, error) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && len(entries) == 0 {
@@ -133,7 +133,7 @@ func create(dir string, m savedState) (*clusterDir, error) {
 	return p, p.save()
 }
 
-// makeAll is os.MkdirAll with mode 0755 whatever the umask says.
+// makeAll is like os.MkdirAll with mode 0755, but ignores the umask.
 func makeAll(dir string) error {
 	if info, err := os.Stat(dir); err == nil && info.IsDir() {
 		return nil
@@ -158,7 +158,7 @@ func (p *clusterDir) save() error {
 	return nil
 }
 
-// claim locks the directory: only one dev up or dev down works in it at a time.
+// claim locks the directory against concurrent dev up and dev down commands.
 func (p *clusterDir) claim() (release func(), err error) {
 	dir, err := os.Open(p.dir)
 	if err != nil {
@@ -187,8 +187,7 @@ func (p *clusterDir) nodeDirs() ([]string, error) {
 	return names, nil
 }
 
-// checkAccess makes sure that the system user of PostgreSQL may enter the directory and all its
-// parents.
+// checkAccess verifies that the PostgreSQL system user can traverse dir and all its parents.
 func checkAccess(dir, systemUser string) error {
 	if os.Geteuid() != 0 {
 		return nil
@@ -222,7 +221,7 @@ func checkLength(dir string, node string, port int) error {
 	return fmt.Errorf("%s is %d characters too long for the unix sockets below it: choose a shorter directory with --dir", dir, longest-maxSocketPath)
 }
 
-// find returns the dev cluster that the arguments or --dir name.
+// find returns the dev cluster selected by the arguments or --dir.
 func (d *dev) find(args []string) (*clusterDir, error) {
 	if d.dir != "" {
 		dir, err := resolved(d.dir)

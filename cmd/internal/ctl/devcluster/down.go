@@ -14,7 +14,7 @@ import (
 	"github.com/ramhq/ram/pg/guard"
 )
 
-// How long a process may take to stop before it is killed.
+// Timeouts for stopping processes.
 const (
 	ramdTimeout     = 15 * time.Second
 	postgresTimeout = 30 * time.Second
@@ -50,14 +50,14 @@ func (d *dev) down(ctx context.Context, args []string, keep bool) error {
 	return nil
 }
 
-// stopped counts what was stopped.
+// stopped counts the stopped processes.
 type stopped struct {
 	ramds, servers int
 	// outside are data directories that are not below the dev directory.
 	outside []string
 }
 
-// String counts it for people.
+// String summarizes the counts.
 func (s stopped) String() string {
 	if s.ramds == 0 && s.servers == 0 {
 		return "nothing was running"
@@ -65,9 +65,9 @@ func (s stopped) String() string {
 	return fmt.Sprintf("%s, %s", count(s.ramds, "ramd"), count(s.servers, "PostgreSQL server"))
 }
 
-// stop ends every process of the dev cluster: first the ramds, which would start PostgreSQL
-// again, then PostgreSQL through its guards, then processes without either. It repeats this
-// until nothing is left, because a ramd may have started something just before it was killed.
+// stop terminates every process of the dev cluster: first the ramds, which would restart PostgreSQL, then PostgreSQL
+// through its guards, then any orphans. It repeats until none is left, because a ramd may have started a process just
+// before it was killed.
 func (p *clusterDir) stop(ctx context.Context, keep bool) (stopped, error) {
 	ctx, cancel := context.WithTimeout(ctx, ramdTimeout+postgresTimeout+killTimeout)
 	defer cancel()
@@ -193,8 +193,8 @@ func (p *clusterDir) stopServer(ctx context.Context, node string, mode guard.Mod
 	}
 }
 
-// killRest kills processes without a ramd or a guard: guards that do not answer, poolers, programs that
-// build a data directory, servers whose guard was killed.
+// killRest kills orphaned processes: unresponsive guards, poolers, programs that build a data directory, and servers
+// whose guard was killed.
 func (p *clusterDir) killRest(ctx context.Context) error {
 	for _, q := range p.processes() {
 		if q.kind == ramd {
@@ -233,8 +233,8 @@ func (p *clusterDir) killServers(ctx context.Context) error {
 	return nil
 }
 
-// remove deletes the directory. The state file goes last, so that an interrupted removal can be
-// repeated. The parent directory goes with the last dev cluster.
+// remove deletes the directory. The state file is deleted last, so that an interrupted removal can be retried. The
+// parent directory is removed with the last dev cluster.
 func (d *dev) remove(p *clusterDir) error {
 	entries, err := os.ReadDir(p.dir)
 	if err != nil {
@@ -253,7 +253,7 @@ func (d *dev) remove(p *clusterDir) error {
 		return fmt.Errorf("remove the dev directory: %w", err)
 	}
 	if base, err := d.base(); err == nil && filepath.Dir(p.dir) == base {
-		_ = os.Remove(base) // refused while there is another
+		_ = os.Remove(base) // fails while it contains another cluster
 	}
 	return nil
 }

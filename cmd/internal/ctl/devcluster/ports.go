@@ -15,14 +15,14 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// port is one that a node's ramd or PostgreSQL is going to listen on.
+// port is a port on which a node's ramd or PostgreSQL will listen.
 type port struct {
 	name   string // in the spec's ports block
 	number int
 }
 
-// checkPorts makes sure that the ports of a node whose ramd does not run are free. For a taken
-// port, the error names the process that has it.
+// checkPorts verifies that the ports of a stopped node are free. If one is in use, the error names the process that
+// holds it.
 func (p *clusterDir) checkPorts(n spec.Node) error {
 	ports := []port{{"api", n.Ports.API}, {"raft", n.Ports.Raft}, {"metrics", n.Ports.Metrics}}
 	if n.Ports.SQL != 0 {
@@ -31,7 +31,7 @@ func (p *clusterDir) checkPorts(n spec.Node) error {
 	if n.Ports.Health != 0 {
 		ports = append(ports, port{"health", n.Ports.Health})
 	}
-	// A PostgreSQL that the node's last ramd has left running is the node's own.
+	// A server left running by the node's previous ramd is not a conflict.
 	if !n.Witness && guard.Postmaster(filepath.Join(p.data(n.Name), "postgres")) == 0 {
 		ports = append(ports, port{"postgres", n.Ports.Postgres})
 	}

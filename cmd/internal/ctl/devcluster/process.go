@@ -14,15 +14,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// kind says what a process of a dev cluster is.
+// kind is the type of a dev cluster process.
 type kind string
 
 const (
 	ramd     kind = "ramd"
 	guarding kind = "guard"
-	// pooler runs PgBouncer, which ends with it.
+	// pooler runs PgBouncer, which exits with it.
 	pooler kind = "pooler"
-	// program is a program of PostgreSQL that builds a data directory.
+	// program is a PostgreSQL program that builds a data directory.
 	program kind = "program"
 )
 
@@ -50,7 +50,7 @@ func (p *clusterDir) processes() []process {
 	return found
 }
 
-// identify says whether a process belongs to the dev cluster, and what it is.
+// identify returns the process with the given PID, and reports whether it belongs to the dev cluster.
 func (p *clusterDir) identify(pid int) (process, bool) {
 	proc, err := procfs.NewProc(pid)
 	if err != nil {
@@ -89,7 +89,7 @@ func (p *clusterDir) identify(pid int) (process, bool) {
 // ramd was killed.
 var builders = []string{"initdb", "pg_basebackup", "pg_rewind"}
 
-// nodeOf is the node in whose directory a path is, or empty.
+// nodeOf returns the node whose directory contains path, or "".
 func (p *clusterDir) nodeOf(path string) string {
 	rest, below := strings.CutPrefix(filepath.Clean(path), p.dir+"/")
 	if !below {
@@ -125,7 +125,7 @@ func (p *clusterDir) signal(q process, sig syscall.Signal) error {
 	return nil
 }
 
-// age is how long a process has been running; zero if that is not known.
+// age returns how long a process has been running, or zero if that is unknown.
 func age(pid int) time.Duration {
 	proc, err := procfs.NewProc(pid)
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 	"github.com/ramhq/ram/spec/specfile"
 )
 
-// load reads a spec. A spec with errors is refused, and the errors are written to standard error.
+// load reads a spec. If it is invalid, load prints the diagnostics to standard error and returns an error.
 func (d *dev) load(ctx context.Context, path string, f upFlags) (*spec.Cluster, error) {
 	if path == specfile.Stdin {
 		return nil, errors.New("the ramds cannot read the spec from standard input: write it to a file")
@@ -37,8 +37,7 @@ func (d *dev) load(ctx context.Context, path string, f upFlags) (*spec.Cluster, 
 	return loaded.Spec, nil
 }
 
-// checkHere makes sure that all nodes of a spec can run on this machine, in that directory. The
-// error names everything that prevents it.
+// checkHere verifies that all nodes of the spec can run on this machine in dir.
 func checkHere(c *spec.Cluster, dir string) error {
 	var problems []error
 	for _, n := range c.Nodes {
@@ -63,8 +62,8 @@ func checkHere(c *spec.Cluster, dir string) error {
 	return checkPostgres(c, dir)
 }
 
-// checkPostgres looks for the programs and the system user of PostgreSQL. Without this check,
-// only the first apply would find out that they are missing.
+// checkPostgres verifies that the PostgreSQL binaries and system user exist. Otherwise only the first apply would
+// detect that they are missing.
 func checkPostgres(c *spec.Cluster, dir string) error {
 	for _, n := range c.Nodes {
 		if n.Witness {
@@ -80,7 +79,7 @@ func checkPostgres(c *spec.Cluster, dir string) error {
 			return err
 		}
 		inst.Close()
-		return nil // the others have the same
+		return nil // all nodes use the same binaries and user
 	}
 	return nil
 }

@@ -16,18 +16,18 @@ import (
 	"github.com/ramhq/ram/spec/specfile"
 )
 
-// started is a ramd that this run has started.
+// started is a ramd process started by this invocation.
 type started struct {
 	node string
 	pid  int
 	// from is the offset in bytes at which its part of the log begins.
 	from int64
-	// ended is closed when it has ended; err is set before.
+	// ended is closed when the process has exited, after err is set.
 	ended chan struct{}
 	err   error
 }
 
-// ramdProgram is the ramd beside a ramctrl, or the first one in PATH.
+// ramdProgram returns the path of the ramd binary next to ramctrl, or else the first one in PATH.
 func ramdProgram(own, path string) (string, error) {
 	if real, err := filepath.EvalSymlinks(own); err == nil {
 		own = real
@@ -51,7 +51,7 @@ func inPath(path string) []string {
 	return candidates
 }
 
-// start runs a ramd in a session of its own, so that it keeps running when this process ends.
+// start runs a ramd in its own session, so that it outlives this process.
 func (p *clusterDir) start(program, node string, environ []string) (*started, error) {
 	if err := makeAll(p.data(node)); err != nil {
 		return nil, fmt.Errorf("could not create the directory of node %s: %w", node, err)
@@ -68,7 +68,7 @@ func (p *clusterDir) start(program, node string, environ []string) (*started, er
 	if err := os.WriteFile(p.hostFile(), []byte(hostfile.AllowAll), 0o644); err != nil {
 		return nil, fmt.Errorf("could not write the host file: %w", err)
 	}
-	// Without a key, other users of this host could join in the name of a stopped node.
+	// Without a key, other users of this host could impersonate a stopped node.
 	if err := clusterkey.Create(p.keyFile()); err != nil && !errors.Is(err, fs.ErrExist) {
 		return nil, fmt.Errorf("create the cluster key: %w", err)
 	}
@@ -100,7 +100,7 @@ func (p *clusterDir) arguments(node string) []string {
 	return append(args, p.variables()...)
 }
 
-// variables are the flags that give the spec's variables their values.
+// variables returns the --var and --var-file flags for the spec.
 func (p *clusterDir) variables() []string {
 	var flags []string
 	for _, v := range p.Vars {
@@ -121,7 +121,7 @@ func ramdEnviron(environ []string) []string {
 	})
 }
 
-// alive reports whether it still runs.
+// alive reports whether the process is still running.
 func (s *started) alive() bool {
 	select {
 	case <-s.ended:
@@ -131,7 +131,7 @@ func (s *started) alive() bool {
 	}
 }
 
-// exitError says how a ramd ended, with the end of its log.
+// exitError returns an error with the ramd's exit status and last log lines.
 func (p *clusterDir) exitError(s *started) error {
 	how := "exit status 0"
 	var exit *exec.ExitError
@@ -144,10 +144,10 @@ func (p *clusterDir) exitError(s *started) error {
 	return fmt.Errorf("ramd of node %s exited (%s). Last lines of its log %s:\n%s", s.node, how, p.log(s.node), p.tail(s.node, s.from))
 }
 
-// tailLines is how much of a log an error shows.
+// tailLines is the number of log lines included in an error.
 const tailLines = 8
 
-// tail is the end of a node's log, of what was written after an offset.
+// tail returns the last lines of a node's log that were written after offset from.
 func (p *clusterDir) tail(node string, from int64) string {
 	text, err := os.ReadFile(p.log(node))
 	if err != nil {

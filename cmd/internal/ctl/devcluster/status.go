@@ -12,7 +12,7 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// report is dev status -o json, one for each dev cluster.
+// report is the JSON output of dev status, one for each dev cluster.
 type report struct {
 	Format  int    `json:"format"`
 	Cluster string `json:"cluster"`
@@ -20,14 +20,14 @@ type report struct {
 	Spec    string `json:"spec"`
 	// Ramds are those that were ever started, in the order of the spec.
 	Ramds []ramdReport `json:"ramds"`
-	// Status is the status of the cluster. If no ramd answers it is absent, and Reason says why.
+	// Status is the cluster status. If no ramd responds, it is nil and Reason is set.
 	Status *status.Status `json:"status,omitempty"`
 	Reason string         `json:"reason,omitempty"`
 }
 
 type ramdReport struct {
 	Node string `json:"node"`
-	// PID is zero when it does not run.
+	// PID is zero if the ramd is not running.
 	PID     int    `json:"pid"`
 	UpMS    int64  `json:"up_ms"`
 	Address string `json:"address"`

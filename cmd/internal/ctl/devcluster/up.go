@@ -46,7 +46,7 @@ func (d *dev) withSavedFlags(path string, f upFlags) upFlags {
 	return f
 }
 
-// up starts the ramds of a dev cluster that do not run, and waits until they have formed it.
+// up starts the ramds that are not running, and waits for the cluster to form.
 func (d *dev) up(ctx context.Context, path string, f upFlags) error {
 	began := time.Now()
 	f = d.withSavedFlags(path, f)
@@ -172,7 +172,7 @@ func (d *dev) startMissing(p *clusterDir, c *spec.Cluster, program string) ([]*s
 
 func apiAddress(n spec.Node) string { return net.JoinHostPort(n.Host, strconv.Itoa(n.Ports.API)) }
 
-// watchHint says that a running ramd was started without --watch, although it is given now.
+// watchHint returns a hint if --watch is set but the running ramd was started without it.
 func (p *clusterDir) watchHint(q process) string {
 	if p.Watch && !slices.Contains(q.args, "--watch") {
 		return "; it was started without --watch: run ramctrl dev down --keep, then dev up --watch"
@@ -202,7 +202,6 @@ func (d *dev) removeIfUnused(p *clusterDir) error {
 	return d.remove(p)
 }
 
-// printNextSteps prints commands to go on with.
 func (d *dev) printNextSteps(p *clusterDir) {
 	path := relativePath(p.Spec)
 	lines := [][2]string{{fmt.Sprintf(`eval "$(%s)"`, d.command("dev", "env", path)), "connect ramctrl in this shell to the cluster"}}

@@ -1,5 +1,4 @@
-// Package failovercmd has the commands that change the primary, an upgrade among them, and the
-// one that explains how a primary was chosen.
+// Package failovercmd implements the switchover, failover, upgrade and explain commands.
 package failovercmd
 
 import (
@@ -8,7 +7,6 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 )
 
-// app is the run of ramctrl that the commands belong to.
 type app struct{ *cli.App }
 
 // Commands returns switchover, failover and upgrade.

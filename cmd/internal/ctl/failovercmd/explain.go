@@ -67,18 +67,18 @@ func (a app) explainEvent(ctx context.Context, event uint64) error {
 	return render.Choice(a.Sys.Stdout, choice, a.Style())
 }
 
-// repeatedChoice is explain FILE -o json.
+// repeatedChoice is the JSON output of explain FILE.
 type repeatedChoice struct {
 	Format int `json:"format"`
-	// Same says whether the verdict is the one in the file; absent if the file has none.
+	// Same reports whether the decision matches the saved one. It is nil if the file has no decision.
 	Same     *bool               `json:"same,omitempty"`
 	Input    state.FailoverInput `json:"input"`
 	Decision state.Decision      `json:"decision"`
-	// Saved is the verdict in the file, if it is another.
+	// Saved is the decision in the file, if it differs.
 	Saved *state.Decision `json:"saved,omitempty"`
 }
 
-// explainFile makes the choice in a file again.
+// explainFile replays the decision saved in a file.
 func (a app) explainFile(path string) error {
 	choice, hasDecision, err := a.readChoice(path)
 	if err != nil {
@@ -117,8 +117,8 @@ func verdictLine(v state.Decision) string {
 	return fmt.Sprintf("node %s, %s", v.Chosen, v.Reason)
 }
 
-// readChoice reads the output of explain -o json, or its input alone. hasDecision is set if there
-// is a verdict.
+// readChoice reads the output of explain -o json, or only its input. hasDecision reports whether the file includes a
+// decision.
 func (a app) readChoice(path string) (choice api.DecisionAnswer, hasDecision bool, err error) {
 	var text []byte
 	if path == "-" {
@@ -146,7 +146,7 @@ func (a app) readChoice(path string) (choice api.DecisionAnswer, hasDecision boo
 	return choice, hasDecision, checkInput(path, choice.Input)
 }
 
-// checkInput refuses an input that no cluster can have had.
+// checkInput rejects an input that no cluster could have produced.
 func checkInput(path string, in state.FailoverInput) error {
 	switch {
 	case in.Format > state.FailoverFormat:

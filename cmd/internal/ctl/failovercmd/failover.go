@@ -18,11 +18,11 @@ type failoverFlags struct {
 	follow.Flags
 	to         string
 	acceptLoss bool
-	// oldStopped is set if the operator has made sure that the old primary does not run.
+	// oldStopped is set if the operator confirms that the old primary is stopped.
 	oldStopped bool
 	at         string
 	cancel     bool
-	// when is the time that at names; zero means now.
+	// when is the parsed value of at. Zero means now.
 	when time.Time
 }
 
@@ -129,8 +129,7 @@ primary resumes its role.`,
 	return cmd
 }
 
-// changePrimary shows what a failover or switchover would do, asks for confirmation, begins it
-// and follows it.
+// changePrimary previews a failover or switchover, prompts for confirmation, and starts and follows it.
 func (a app) changePrimary(ctx context.Context, cause state.FailoverKind, f failoverFlags) error {
 	client, err := a.Client()
 	if err != nil {
@@ -152,7 +151,7 @@ func (a app) changePrimary(ctx context.Context, cause state.FailoverKind, f fail
 		return err
 	}
 	if f.when.IsZero() {
-		request.Term = &p.Term // the cluster refuses if the primary has changed since
+		request.Term = &p.Term // the request is rejected if the primary has changed since
 	}
 	answer, err := client.Failover(ctx, cause, request)
 	if err != nil {

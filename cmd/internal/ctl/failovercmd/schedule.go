@@ -12,8 +12,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// moment reads the time of --at. A time without a date is the next one at which the clock of
-// the operator shows it.
+// moment parses the value of --at. A time without a date means its next occurrence in the operator's time zone.
 func (a app) moment(text string, now time.Time) (time.Time, error) {
 	zone := a.Sys.Zone
 	if zone == nil {
@@ -38,7 +37,7 @@ func (a app) moment(text string, now time.Time) (time.Time, error) {
 // scheduled is the outcome of a command whose switchover begins later.
 const scheduled = "planned"
 
-// tellScheduled tells of a switchover that the cluster begins by itself.
+// tellScheduled prints the confirmation of a scheduled switchover.
 func (a app) tellScheduled(p state.ScheduledSwitchover) error {
 	a.Say("Scheduled: %s, in %s. The cluster repeats its checks at that time, and reports any failure in ramctrl events.", render.Planned(p, a.Style()), render.Elapsed(time.Until(p.At)))
 	a.Say("ramctrl status shows it. Cancel it with: ramctrl switchover --cancel")

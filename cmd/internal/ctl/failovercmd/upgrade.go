@@ -113,7 +113,7 @@ func (a app) expediteUpgrade(ctx context.Context, client *api.Client, id uint64,
 	return err
 }
 
-// comparisonDelay is the time after which the leader knows of packages that were installed just before the command.
+// comparisonDelay is the time that the leader needs to detect newly installed packages.
 const comparisonDelay = pg.CompareProgramsEvery + 2*time.Second
 
 // previewUpgrade returns the upgrade in progress, or a plan that can start. After comparisonDelay it returns any plan.

@@ -14,8 +14,8 @@ func AddRepositoryFlag(a *cli.App, cmd *cobra.Command, into *string) {
 	CompleteSpecFlag(a, cmd, "repository", Repositories)
 }
 
-// CheckNewName refuses a name for a backup or a restore point that the cluster would
-// refuse. An empty name means the default, and is accepted.
+// CheckNewName returns a usage error if name is not a valid backup or restore point name. An empty name selects the
+// default and is accepted.
 func CheckNewName(name string) error {
 	if name == "" {
 		return nil
@@ -26,8 +26,7 @@ func CheckNewName(name string) error {
 	return nil
 }
 
-// CheckBackupID refuses what cannot be the ID of a backup. The word latest is one only
-// where orLatest is set.
+// CheckBackupID returns a usage error if id is not a valid backup ID. It accepts "latest" only if orLatest is set.
 func CheckBackupID(id string, orLatest bool) error {
 	switch {
 	case id == state.BackupLatest && orLatest:
@@ -41,7 +40,7 @@ func CheckBackupID(id string, orLatest bool) error {
 	return nil
 }
 
-// CheckBackup refuses what can be neither latest nor the ID or the name of a backup.
+// CheckBackup returns a usage error unless text is "latest", a valid backup ID or a valid backup name.
 func CheckBackup(text string) error {
 	if ident.ValidName(text) == nil {
 		return nil
@@ -49,8 +48,7 @@ func CheckBackup(text string) error {
 	return CheckBackupID(text, true)
 }
 
-// BackupArg is the backup among arguments, of which there is one at most; the latest when
-// there is none.
+// BackupArg returns the optional backup argument, which defaults to "latest", and the error from [CheckBackup].
 func BackupArg(args []string) (string, error) {
 	if len(args) == 0 {
 		return state.BackupLatest, nil

@@ -1,5 +1,4 @@
-// Package names is about arguments that name things of a cluster: nodes, repositories,
-// backups and jobs. It completes them in a shell, and checks them before a request.
+// Package names provides shell completion and validation for arguments that name nodes, repositories, backups and jobs.
 package names
 
 import (
@@ -20,16 +19,16 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// completionTimeout is how long the tab key waits for the cluster.
+// completionTimeout limits the requests made for one completion.
 const completionTimeout = 2 * time.Second
 
-// Source asks the cluster for the possible values of an argument. Text after a tab
-// describes the value.
+// Source fetches the possible values of an argument from the cluster. A value may be followed by a tab and a
+// description.
 type Source func(context.Context, *api.Client) ([]string, error)
 
 // CompleteFlag completes a flag with the values of a source.
 func CompleteFlag(a *cli.App, cmd *cobra.Command, flag string, from Source) {
-	// The only error is a flag that is not there.
+	// This fails only if the flag is not defined.
 	_ = cmd.RegisterFlagCompletionFunc(flag, func(cmd *cobra.Command, _ []string, _ string) ([]string, cobra.ShellCompDirective) {
 		return complete(a, cmd, from, nil)
 	})
@@ -56,8 +55,7 @@ func CompleteArgs(a *cli.App, maxArgs int, from Source) cobra.CompletionFunc {
 	}
 }
 
-// complete leaves out the arguments that are there already. When the cluster does not
-// answer, it completes nothing and says nothing.
+// complete returns the values that are not in present. On any error, it silently returns none.
 func complete(a *cli.App, cmd *cobra.Command, from Source, present []string) ([]string, cobra.ShellCompDirective) {
 	ctx := cmd.Context()
 	if ctx == nil {
@@ -80,13 +78,13 @@ func complete(a *cli.App, cmd *cobra.Command, from Source, present []string) ([]
 	return list, cobra.ShellCompDirectiveNoFileComp | cobra.ShellCompDirectiveKeepOrder
 }
 
-// AppliedSpec returns the spec that is in force.
+// AppliedSpec returns the current spec. It returns an error if the request fails or no spec has been applied.
 func AppliedSpec(ctx context.Context, client *api.Client) (*spec.Cluster, error) {
 	answer, err := Applied(ctx, client)
 	return answer.Spec, err
 }
 
-// Applied is AppliedSpec with what the cluster says about it.
+// Applied is like [AppliedSpec], but returns the whole response.
 func Applied(ctx context.Context, client *api.Client) (api.SpecAnswer, error) {
 	answer, err := client.Spec(ctx)
 	if err == nil && (answer.Spec == nil || answer.Revision == 0) {
@@ -113,7 +111,7 @@ func BackupBlocks(c *spec.Cluster) []string {
 	return names
 }
 
-// DataNodes returns the names of the nodes that hold data, which witnesses do not.
+// DataNodes returns the names of all nodes except witnesses.
 func DataNodes(c *spec.Cluster) []string {
 	var names []string
 	for _, n := range c.Nodes {
@@ -145,7 +143,7 @@ func BackupIDs(ctx context.Context, client *api.Client) ([]string, error) {
 	return ids, nil
 }
 
-// BackupIDsOrLatest returns the IDs of all backups, and latest before them.
+// BackupIDsOrLatest is like [BackupIDs], but prepends "latest" if there is any backup.
 func BackupIDsOrLatest(ctx context.Context, client *api.Client) ([]string, error) {
 	ids, err := BackupIDs(ctx, client)
 	if err != nil || len(ids) == 0 {

@@ -1,4 +1,4 @@
-// Package nodecmd has the commands that restart, reload or copy PostgreSQL on single nodes.
+// Package nodecmd implements the restart, reload and reinit commands.
 package nodecmd
 
 import (
@@ -14,7 +14,6 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// app is the run of ramctrl that the commands belong to.
 type app struct{ *cli.App }
 
 // Commands returns the commands of this package.
@@ -65,12 +64,12 @@ because "ramctrl apply" reloads automatically.`,
 	return cmd
 }
 
-// nodeAction is what an operator asks of nodes, besides what the spec says.
+// nodeAction is a manual action on a set of nodes.
 type nodeAction struct {
 	begin func(*api.Client, context.Context, api.NodesRequest) (api.RunStarted, error)
-	// check refuses what cannot be done, before the operator is asked; nil refuses nothing.
+	// check validates the action before the prompt. It may be nil.
 	check func(context.Context, *api.Client, status.Status) error
-	// question asks for confirmation; nil when none is needed.
+	// question returns the confirmation prompt. It is nil if no confirmation is needed.
 	question func(status.Status) string
 }
 

@@ -66,7 +66,7 @@ streaming. The primary cannot be reinitialized.`,
 	return cmd
 }
 
-// reinitOrder returns the backup that --from names; nil when it names the primary.
+// reinitOrder parses --from. It returns nil if the source is the primary.
 func reinitOrder(from, repository string) (*state.RestoreSource, error) {
 	source, id, named := strings.Cut(from, ":")
 	switch {
@@ -85,8 +85,7 @@ func reinitOrder(from, repository string) (*state.RestoreSource, error) {
 	return &state.RestoreSource{Repository: repository, Backup: id}, nil
 }
 
-// findRepository checks the repository of an order. If the order names none, it becomes the
-// only repository of the spec.
+// findRepository validates order.Repository, which defaults to the spec's only repository.
 func findRepository(ctx context.Context, client *api.Client, order *state.RestoreSource) error {
 	if order == nil {
 		return nil

@@ -79,7 +79,8 @@ func (a app) print(response api.SourceResponse) error {
 	return render.Source(a.Sys.Stdout, response, a.Style())
 }
 
-// showAfterFetch waits for the fetch that a request has started, and prints the state. It fails if the source has.
+// showAfterFetch waits for the current fetch and prints the source's state. It returns cli.ExitError if the state is
+// failed or unreachable.
 func (a app) showAfterFetch(ctx context.Context, client *api.Client) error {
 	for {
 		response, err := client.Source(ctx)

@@ -49,7 +49,7 @@ or the timeout expires.`,
 	return cmd
 }
 
-// waitOutput is wait -o json.
+// waitOutput is the JSON output of wait.
 type waitOutput struct {
 	Format int `json:"format"`
 	// Outcome is one of the outcomes of package follow.

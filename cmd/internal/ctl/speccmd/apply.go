@@ -94,7 +94,7 @@ ramctrl then shows the reason, and the cluster keeps retrying.`,
 	return cmd
 }
 
-// followRun shows a run that another command has begun.
+// followRun follows a run that another command started.
 func (a app) followRun(ctx context.Context, run uint64, timeout time.Duration) error {
 	client, err := a.Client()
 	if err != nil {
@@ -103,8 +103,7 @@ func (a app) followRun(ctx context.Context, run uint64, timeout time.Duration) e
 	return follow.Run(ctx, a.App, client, follow.RunResult{Run: run}, timeout)
 }
 
-// maxReplans is how often apply plans again because the cluster has changed since the plan
-// was made.
+// maxReplans limits how often apply plans again after the cluster has changed.
 const maxReplans = 10
 
 // apply shows the plan, asks for confirmation, applies the spec and follows the run.
@@ -151,7 +150,7 @@ func (a app) apply(ctx context.Context, p proposal, f applyFlags) error {
 	return errors.New("nothing was applied, because the cluster keeps changing while ramctrl plans: see ramctrl events, and try again")
 }
 
-// waitingSpec proposes the watched spec that waits for --allow-destroy, if there is one.
+// waitingSpec returns a proposal for the watched spec that awaits --allow-destroy, or p if there is none.
 func (a app) waitingSpec(ctx context.Context, client *api.Client, p proposal) (proposal, error) {
 	answer, err := client.Spec(ctx)
 	if err != nil || answer.Waiting == nil {
@@ -186,7 +185,7 @@ func (a app) confirmPlan(ctx context.Context, plan *reconcile.Plan, p proposal, 
 	return plan, a.Confirm(ctx, "\nApply this plan?", f.AutoApprove)
 }
 
-// notApplied ends an apply whose plan cannot be carried out.
+// notApplied prints the result of a plan that cannot be applied, and returns why as an error.
 func (a app) notApplied(plan *reconcile.Plan, outcome, why string) error {
 	result := follow.RunResult{Outcome: outcome, Revision: plan.Base.Revision, Reason: why, Plan: plan}
 	if err := result.Print(a.App); err != nil {
@@ -195,11 +194,10 @@ func (a app) notApplied(plan *reconcile.Plan, outcome, why string) error {
 	return errors.New(why)
 }
 
-// isStale reports whether the cluster refused the spec because it has changed since the plan
-// was made.
+// isStale reports whether the spec was rejected because the cluster has changed since the plan was made.
 func (a app) isStale(ctx context.Context, client *api.Client, refusal error, p proposal, base reconcile.Base) bool {
 	if errors.Is(refusal, api.ErrStalePlan) {
-		return true // also when the cluster has changed back
+		return true // even if the cluster has since changed back
 	}
 	if !errors.Is(refusal, api.ErrConflict) {
 		return false

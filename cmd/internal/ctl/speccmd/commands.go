@@ -1,5 +1,4 @@
-// Package speccmd has the commands about the spec of a cluster: check and format it, plan
-// and apply it, list its revisions and return to one.
+// Package speccmd implements the commands that validate, format, import, plan, apply and roll back a cluster's spec.
 package speccmd
 
 import (
@@ -8,7 +7,6 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 )
 
-// app is the run of ramctrl that the commands belong to.
 type app struct{ *cli.App }
 
 // Commands returns the commands of this package.

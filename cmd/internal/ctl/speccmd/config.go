@@ -54,7 +54,7 @@ standard input.`,
 	return cmd
 }
 
-// importOutput is config import -o json.
+// importOutput is the JSON output of config import.
 type importOutput struct {
 	Format int `json:"format"`
 	// Spec is the text of the spec.
@@ -90,7 +90,7 @@ func (a app) readConfig(path string) ([]byte, error) {
 	return os.ReadFile(path)
 }
 
-// showKeys lists what became of the keys, below each other.
+// showKeys prints a table of how each key was converted.
 func showKeys(out io.Writer, keys []ramdconf.Key) error {
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "KEY\tNOW")

@@ -22,7 +22,7 @@ type driftFlags struct {
 	patch, detailed bool
 }
 
-// driftOutput is drift -o json.
+// driftOutput is the JSON output of drift.
 type driftOutput struct {
 	Format int                `json:"format"`
 	Drift  []status.NodeDrift `json:"drift"`

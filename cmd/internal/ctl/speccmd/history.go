@@ -55,7 +55,7 @@ diff covers attributes, variables and files read by file().`,
 	return cmd
 }
 
-// historyOutput is history -o json.
+// historyOutput is the JSON output of history.
 type historyOutput struct {
 	Format    int              `json:"format"`
 	Revisions []state.Revision `json:"revisions"`
@@ -117,7 +117,7 @@ func (a app) revisionDiff(ctx context.Context, client *api.Client, args []string
 	return render.RevisionDiff(a.Sys.Stdout, diff, a.Style())
 }
 
-// sourceOf returns the spec of a revision as it was written, or else its standard form.
+// sourceOf returns the source text of a revision or, if it has none, the spec in canonical format.
 func sourceOf(revision state.Revision) string {
 	text := revision.Source
 	if text == "" && revision.Spec != nil {

@@ -14,7 +14,6 @@ import (
 	"github.com/ramhq/ram/spec/ramdconf"
 )
 
-// importFlags are the flags of import.
 type importFlags struct {
 	name, dynamic string
 	version       int
@@ -70,7 +69,7 @@ are never included.`,
 	return cmd
 }
 
-// importFiles makes a spec from files of Patroni, or from one of the older ramd.
+// importFiles generates a spec from Patroni configuration files or a legacy ramd.conf.
 func (a app) importFiles(ctx context.Context, paths []string, f importFlags) error {
 	p := specimport.Patroni{ReadFile: os.ReadFile, Transport: transport.NewOutside()}
 	for _, path := range paths {
@@ -97,17 +96,17 @@ func (a app) importFiles(ctx context.Context, paths []string, f importFlags) err
 	return a.showDraft(draft)
 }
 
-// draftOutput is import -o json.
+// draftOutput is the JSON output of import.
 type draftOutput struct {
 	Format int `json:"format"`
 	// Spec is the text of the spec.
 	Spec    string               `json:"spec"`
 	LeftOut []specimport.LeftOut `json:"left_out"`
-	// Missing says which servers could not be read.
+	// Missing lists the servers that could not be read, with the reasons.
 	Missing []string `json:"missing"`
 }
 
-// showDraft writes the spec to standard output, and what to look at to standard error.
+// showDraft writes the spec to standard output and warnings to standard error.
 func (a app) showDraft(draft specimport.Draft) error {
 	text := draft.Text()
 	var err error
@@ -128,7 +127,7 @@ func (a app) showDraft(draft specimport.Draft) error {
 	return a.checkMade(text)
 }
 
-// checkMade shows what is wrong with the text of a spec that ramctrl has made.
+// checkMade validates a generated spec and prints its diagnostics.
 func (a app) checkMade(text []byte) error {
 	_, findings := hclspec.Parse([]hclspec.Source{{Name: "the spec", Text: text}}, hclspec.Options{})
 	if len(findings) > 0 {

@@ -13,11 +13,11 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// patroniFile is where Debian's service has Patroni's configuration.
+// patroniFile is the configuration file of Debian's Patroni service.
 const patroniFile = "/etc/patroni/config.yml"
 
-// showWayToPatroni prints the commands with which Patroni takes over the servers that ram has released. With onlyIfDone it prints
-// nothing while ramd on a node that answers has yet to release one.
+// showWayToPatroni prints the commands that hand the released servers to Patroni. With onlyIfDone, it prints nothing
+// while any reachable node has yet to release its server.
 func (a app) showWayToPatroni(ctx context.Context, client *api.Client, c *spec.Cluster, onlyIfDone bool) (shown bool, err error) {
 	nodes, err := client.Nodes(ctx)
 	if err != nil {
@@ -34,13 +34,14 @@ func (a app) showWayToPatroni(ctx context.Context, client *api.Client, c *spec.C
 	return true, nil
 }
 
-// hasYetToRelease reports whether a node has a server that is still ram's.
+// hasYetToRelease reports whether ram still manages the node's server.
 func hasYetToRelease(c *spec.Cluster, n api.NodeInfo) bool {
 	own, _ := c.Node(n.Name)
 	return !own.Witness && !strings.HasSuffix(n.Report.ReleasedTo, ".yml")
 }
 
-// releasedPrimary returns the node whose server is the primary. Since it was released, somebody may have promoted another one.
+// releasedPrimary returns the node whose server is the primary. Another server may have been promoted manually since
+// the release.
 func releasedPrimary(nodes []api.NodeInfo) (string, error) {
 	var primaries []string
 	for _, n := range nodes {
@@ -57,8 +58,8 @@ func releasedPrimary(nodes []api.NodeInfo) (string, error) {
 	return "", fmt.Errorf("nodes %s are all primaries: make one of them a standby of the other, and run ramctrl release --to patroni again", strings.Join(primaries, " and "))
 }
 
-// wayToPatroni returns the commands in the order that is safe: the first Patroni has to be that of the primary, and none may act
-// before all of them run.
+// wayToPatroni returns the commands in a safe order: Patroni must start on the primary first, and must stay paused
+// until it runs on all nodes.
 func wayToPatroni(c *spec.Cluster, nodes []api.NodeInfo, primary string) string {
 	var files, starts, missing []string
 	stop := "systemctl disable --now ramd@" + c.Name

@@ -167,7 +167,7 @@ func planOffline(path string, p proposal) (api.PlanAnswer, error) {
 	if want == nil {
 		return api.PlanAnswer{}, cli.Usagef("%s has no applied spec: specify the spec to plan", path)
 	}
-	want = want.Redacted() // as the saved record is
+	want = want.Redacted() // the saved cluster state is redacted too
 	plan := reconcile.Diff(want, file.Record, file.Observed)
 	if want.HasSensitive() && file.Record.Spec.HasSensitive() {
 		plan.Warnings = append(plan.Warnings, "sensitive values were not compared, because the saved state does not contain them")

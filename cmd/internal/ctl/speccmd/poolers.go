@@ -14,16 +14,16 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// concernsPoolers reports whether a plan for a spec has poolers start, or start again.
+// concernsPoolers reports whether the plan may start or restart poolers.
 func concernsPoolers(plan reconcile.Plan, c *spec.Cluster) bool {
 	return c != nil && c.Pooler != nil && c.ReleaseTo == "" && slices.ContainsFunc(plan.Changes, func(change reconcile.Change) bool {
 		return change.Object == "pooler" || strings.HasPrefix(change.Object, "node ")
 	})
 }
 
-// awaitPoolers waits until the poolers of a spec listen, so that a script can connect to them after ramctrl apply. They are no steps
-// of a run: each node starts its own. The spec is in force in any case, so a pooler that does not start is only a warning. Timeout
-// is that of the operator, or zero.
+// awaitPoolers waits until the poolers are listening, so that a script can connect right after ramctrl apply. Each node
+// starts its own pooler outside the run. The spec is applied regardless, so a pooler that does not start causes only a
+// warning. timeout is the value of --timeout, or zero.
 func (a app) awaitPoolers(ctx context.Context, client *api.Client, c *spec.Cluster, timeout time.Duration) error {
 	deadline := time.Now().Add(min(a.Timing.Stuck, cmp.Or(timeout, a.Timing.Stuck)))
 	for {

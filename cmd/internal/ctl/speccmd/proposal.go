@@ -20,7 +20,7 @@ import (
 
 // proposal is a spec to plan or to apply.
 type proposal struct {
-	// spec is nil for the spec in force.
+	// spec is nil to use the current spec.
 	spec   *spec.Cluster
 	source string
 	inputs state.Inputs
@@ -30,7 +30,7 @@ type proposal struct {
 	message string
 }
 
-// savedPlan is what plan --out writes and apply reads.
+// savedPlan is the file format written by plan --out and read by apply.
 type savedPlan struct {
 	Kind   string         `json:"kind"`
 	Format int            `json:"format"`
@@ -55,8 +55,7 @@ func (s savedPlan) save(path string) error {
 	return nil
 }
 
-// readSavedPlan reads a saved plan. The second result is false when the file is something
-// else, which is then read as a spec.
+// readSavedPlan reads a saved plan. The second result is false if the file should be read as a spec instead.
 func readSavedPlan(path string) (savedPlan, bool, error) {
 	var saved savedPlan
 	info, err := os.Stat(path)
@@ -79,8 +78,8 @@ func readSavedPlan(path string) (savedPlan, bool, error) {
 	return saved, true, nil
 }
 
-// ownSource returns the text from which the spec was read, or nothing if that cannot be checked without variables and
-// other files. The history then shows the spec itself: it must not show a text that was never applied.
+// ownSource returns the saved source text, or "" if it cannot be verified against the spec without variables or other
+// files. The history then shows the spec itself, because it must never show a text that was not applied.
 func (s savedPlan) ownSource(ctx context.Context) string {
 	written, err := specfile.Evaluate(ctx, []hclspec.Source{{Name: "saved plan", Text: []byte(s.Source)}}, hclspec.Options{})
 	if err != nil || written.Cluster == nil || written.Cluster.Digest() != s.Spec.Digest() {
@@ -89,8 +88,8 @@ func (s savedPlan) ownSource(ctx context.Context) string {
 	return s.Source
 }
 
-// checkAgainst compares a saved plan with what the cluster plans for its spec now. Other people may have had the
-// file, so what it shows counts for nothing unless its spec leads to just that.
+// checkAgainst compares a saved plan with a fresh plan for the same spec. The file may have been tampered with, so it
+// is trusted only if its spec produces exactly the changes that it shows.
 func (p proposal) checkAgainst(now reconcile.Plan) error {
 	if p.plan.Base != now.Base && p.plan.Spec == now.Spec {
 		return errors.New("the saved plan is stale, because the cluster has changed since: plan again")
@@ -109,8 +108,8 @@ func (p proposal) checkAgainst(now reconcile.Plan) error {
 	return nil
 }
 
-// effects returns the parts of the steps that do not depend on the time of planning. What a step waits for does,
-// because maintenance windows open and close, and so do sizes and the ages of transactions.
+// effects returns the time-independent fields of the steps. It omits wait reasons, which change with maintenance
+// windows, as well as sizes and transaction ages.
 func effects(steps []reconcile.Step) []reconcile.Step {
 	list := make([]reconcile.Step, len(steps))
 	for i, s := range steps {
@@ -121,8 +120,8 @@ func effects(steps []reconcile.Step) []reconcile.Step {
 	return list
 }
 
-// propose reads what the arguments and flags name: a spec, or a saved plan where plans are
-// allowed. When they name nothing, the proposal is the spec in force.
+// propose loads the spec selected by the arguments and flags or, if plans is set, a saved plan. If none is selected,
+// the proposal uses the current spec.
 func (a app) propose(ctx context.Context, f specFlags, args []string, plans bool) (proposal, error) {
 	path, err := a.path(f, args)
 	if err != nil {

@@ -121,7 +121,7 @@ func (a app) write(ctx context.Context, path string, f specFlags, loaded specfil
 		only := loaded.Sources[0]
 		sources = []hclspec.Source{{Name: only.Name, Text: hclspec.WithSensitiveDefaults([]byte(current.Source), only.Text)}}
 		if c, _ := evaluate(sources); c != nil && c.PublicDigest() == current.Spec.PublicDigest() {
-			// This replaces a link that another user of the directory has made, and does not follow it.
+			// renameio replaces a symlink planted by another user instead of following it.
 			if err = renameio.WriteFile(only.Name+"~", only.Text, 0o600); err == nil {
 				a.Warn("The previous content of %s is in %[1]s~.", only.Name)
 			}

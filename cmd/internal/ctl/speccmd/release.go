@@ -63,7 +63,7 @@ func (a app) release(ctx context.Context, to string, f applyFlags) error {
 	}
 	if to != spec.ReleaseToService && inForce.Spec.ReleaseTo == spec.ReleaseToPatroni {
 		if shown, err := a.showWayToPatroni(ctx, client, inForce.Spec, true); shown || err != nil {
-			return err // a lost node would keep ramctrl waiting
+			return err // applying again would wait for a lost node
 		}
 	}
 	next := *inForce.Spec

@@ -14,7 +14,7 @@ import (
 
 const defaultSpec = "cluster.hcl"
 
-// specFlags name the spec of a command.
+// specFlags select the spec and set its variables.
 type specFlags struct {
 	spec     string
 	vars     []string
@@ -31,8 +31,8 @@ func (f *specFlags) add(cmd *cobra.Command) {
 	f.addVars(cmd)
 }
 
-// path returns the spec that the argument, the flag or the environment names, or
-// ./cluster.hcl if it exists. An empty path means the spec in force.
+// path returns the spec path from the argument, the flag or the environment, or ./cluster.hcl if it exists. An empty
+// path means the current spec.
 func (a app) path(f specFlags, args []string) (string, error) {
 	if len(args) > 0 && f.spec != "" {
 		return "", cli.Usagef("the spec is given twice, as %s and as --spec %s: omit one", args[0], f.spec)
@@ -57,7 +57,7 @@ func (a app) specOptions(path string, f specFlags) specfile.Options {
 	}
 }
 
-// load reads a spec, and writes findings to standard error. A spec with errors is refused.
+// load reads a spec and prints its diagnostics to standard error. It returns an error if the spec is invalid.
 func (a app) load(ctx context.Context, path string, f specFlags) (specfile.Loaded, error) {
 	loaded, findings, err := specfile.Load(ctx, []string{path}, a.specOptions(path, f))
 	if err != nil {

@@ -45,7 +45,7 @@ diagnostics and one summary.`,
 	return cmd
 }
 
-// validation is validate -o json.
+// validation is the JSON output of validate.
 type validation struct {
 	Format   int             `json:"format"`
 	Valid    bool            `json:"valid"`
@@ -122,8 +122,8 @@ func validated(s fleet.Spec) validatedSpec {
 	return v
 }
 
-// showValidation writes findings to standard error, and which specs are valid to standard
-// output. A summary replaces the lines for specs without findings.
+// showValidation writes diagnostics to standard error, and the valid specs to standard output. With summary, one line
+// replaces those for specs without diagnostics.
 func (a app) showValidation(result validation, summary bool) error {
 	invalid := 0
 	for _, v := range result.Specs {
