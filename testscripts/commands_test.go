@@ -186,7 +186,7 @@ func checkAltered(t *testing.T, c *cluster.Cluster, saved string) {
 	}
 	altered := filepath.Join(t.TempDir(), "altered.plan")
 	writeFile(t, altered, string(text))
-	if r := c.Ctl("apply", altered, "--auto-approve"); r.Code != 1 || !strings.Contains(r.Stderr, "altered after it was saved") {
+	if r := c.Ctl("apply", altered, "--auto-approve"); r.Code != 1 || !strings.Contains(r.Stderr, "does not match its spec, so it was altered") {
 		t.Errorf("apply of an altered plan: %s", r)
 	}
 }

@@ -164,7 +164,7 @@ func TestDevRunsAWholeCluster(t *testing.T) {
 	})
 	part("a second up starts nothing", func() {
 		before := d.ramds()
-		if said := d.dev("up", d.spec); !strings.Contains(said, "runs already") {
+		if said := d.dev("up", d.spec); !strings.Contains(said, "are already running") {
 			d.t.Errorf("dev up said:\n%s", said)
 		}
 		if diff := cmp.Diff(before, d.ramds()); diff != "" {
@@ -285,7 +285,7 @@ func TestDevRefuses(t *testing.T) {
 			"data directories that dev down could not remove",
 			placed.String(),
 			[]string{"up", d.spec, "--dir", d.dir},
-			[]string{"node b has data_dir /var/lib/postgresql/b", "leave data_dir out"},
+			[]string{"node b has data_dir /var/lib/postgresql/b", "remove data_dir"},
 		},
 		{
 			"a spec that is not valid",
@@ -303,13 +303,13 @@ func TestDevRefuses(t *testing.T) {
 			"to start in a directory of somebody else's",
 			threeNodes.String(),
 			[]string{"up", d.spec, "--dir", foreign},
-			[]string{foreign + " was not made by ramctrl dev", "--dir"},
+			[]string{foreign + " was not created by ramctrl dev", "--dir"},
 		},
 		{
 			"to remove a directory of somebody else's",
 			threeNodes.String(),
 			[]string{"down", "--dir", foreign},
-			[]string{foreign + " was not made by ramctrl dev", "nothing in it is touched"},
+			[]string{foreign + " was not created by ramctrl dev", "was left untouched"},
 		},
 		{
 			"to remove what is not there",

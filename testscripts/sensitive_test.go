@@ -69,7 +69,7 @@ func TestSensitiveValuesReachNoOutput(t *testing.T) {
 		c.AwaitConverged()
 		ctl(t, "plan", specFile, first, "--detailed-exitcode", "--save-observed", observedFile)
 		says(t, ctl(t, "plan", specFile, first, "--detailed-exitcode", "--observed", observedFile), "were not compared")
-		says(t, ctl(t, "spec", "pull", specFile, first), "says the same")
+		says(t, ctl(t, "spec", "pull", specFile, first), "already matches the current revision")
 	})
 	c.Part("errors of PostgreSQL are redacted", func(t *testing.T) {
 		broken := planted

@@ -35,7 +35,7 @@ func TestClusterUnderRepmgrIsTakenOver(t *testing.T) {
 			t.Fatalf("%s: %v\n%s", pause[1], err, out)
 		}
 	})
-	checkImported(t, c, imported, nil, `node "a" {`, `node "b" {`, `shared_preload_libraries = "repmgr"`, "Keep the packages of repmgr installed")
+	checkImported(t, c, imported, nil, `node "a" {`, `node "b" {`, `shared_preload_libraries = "repmgr"`, "Keep the repmgr packages installed")
 	if plan := c.CtlOK("plan", c.SpecFile("a")); !strings.Contains(plan, fmt.Sprintf("leaves repmgrd (process %d) paused", repmgr.PID("b"))) {
 		t.Errorf("the plan does not say what becomes of repmgrd:\n%s", plan)
 	}

@@ -146,7 +146,7 @@ func statusIsWatched(c *cluster.Cluster) func(t *testing.T) {
 		term.resize(t, 200, 4)
 		c.Until("the text fits the terminal", cluster.Patience, func() bool {
 			lines := strings.Split(term.shows(), "\n")
-			return len(lines) == 4 && strings.HasSuffix(lines[3], "for which the terminal is too small")
+			return len(lines) == 4 && strings.HasSuffix(lines[3], "(the terminal is too small)")
 		})
 		c.Start(asked)
 		term.quit(t, "q")

@@ -61,7 +61,7 @@ func TestLivePage(t *testing.T) {
 	page.Await("the restart is an event", "document.querySelector('#events').textContent.includes('done: restart PostgreSQL on c')")
 	c.AwaitConverged()
 
-	s.act("Pause", "Until ramctrl resume it begins no step")
+	s.act("Pause", "it starts no steps, corrects no drift")
 	page.Await("the page says that the cluster is paused", "document.querySelector('#verdict').textContent.includes('paused')")
 	s.act("Resume", "End the pause?")
 	page.Await("the cluster is not paused", "!document.querySelector('#verdict').textContent.includes('paused')")

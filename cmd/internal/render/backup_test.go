@@ -62,7 +62,7 @@ func TestBackupsMarksBrokenBackups(t *testing.T) {
 20261122T115930Z-daily  daily  2026-11-22 12:00:00 (2h ago)  1.2 GB   400 MB         2  b     never
 20261122T115931Z-daily  daily  2026-11-22 12:00:00 (2h ago)  1.2 GB   400 MB         2  b     never     BROKEN: part-00002.tar.zst is damaged
 20261122T115932Z-daily  daily  2026-11-22 12:00:00 (2h ago)  1.2 GB   400 MB         2  b     1h ago
-20261122T115933Z-daily  daily  2026-11-22 12:00:00 (2h ago)  1.2 GB   400 MB         2  [2Jx  never     NOT AUTHENTIC: an earlier version of ram made it, or somebody without the key, or the key file has another key
+20261122T115933Z-daily  daily  2026-11-22 12:00:00 (2h ago)  1.2 GB   400 MB         2  [2Jx  never     NOT AUTHENTIC: it was written by an earlier version of ram, without the key, or with a different key
 `
 	got := rendered(t, func(w io.Writer) error { return Backups(w, list, atTwo) })
 	if diff := cmp.Diff(want, got); diff != "" {
@@ -184,7 +184,7 @@ func TestRestoreShowsWhatIsLost(t *testing.T) {
   finished    2026-11-22 13:00:00 (2h ago)
   verified    never: ramctrl backup verify 20261122T115930Z-daily
   restorable  from 2026-11-22 13:00:00 (0/5000100) to about 2026-11-22 14:40:00 (0/7000000), timeline 2
-  primary     a; the other nodes are copied from it
+  primary     a; the other nodes are cloned from it
 
 Steps:
   1. stop PostgreSQL on a

@@ -109,7 +109,7 @@ func TestChoiceRuleAfterACleanShutdown(t *testing.T) {
 		OldPrimary: state.OldPrimary{Node: "a", Dead: true, ShutDownCleanly: true, LSN: 0x50, EndTimeline: 1},
 		Nodes:      []state.Candidate{{Node: "b", Priority: 100, Promised: true, Timeline: 1, LSN: 0x60}, {Node: "c", Priority: 100}},
 	}
-	want := "a has shut down cleanly, and b has all that it wrote"
+	want := "a has shut down cleanly, and b has all of its WAL"
 	if v := failover.ChoosePrimary(in); v.Chosen != "b" || choiceRule(in, v.Chosen) != want {
 		t.Errorf("%s is chosen by the rule %q", v.Chosen, choiceRule(in, v.Chosen))
 	}

@@ -52,8 +52,8 @@ func TestProgressInALog(t *testing.T) {
 	want := `  wait  3. node d joins the cluster: waits for ramd start --node d on 10.0.0.14
   ...   1. clone b from a, 500 MB of 1.2 GB [8.0s]
   ...   1. clone b from a, 1000 MB of 1.2 GB [8.0s]
-  the cluster does not answer, trying again: there is no leader
-  the cluster answers again
+  the cluster is not responding, retrying: there is no leader
+  the cluster is responding again
   !     node b: disk full
   done  1. clone b from a [8.0s]
   skip  2. commits wait for any 1 of b (no longer needed)
@@ -117,7 +117,7 @@ func TestProgressOnATerminal(t *testing.T) {
 	width = 80
 	p.Lost(time.Unix(2, 0), errors.New("no leader"))
 	p.End()
-	if diff := cmp.Diff("\x1b[2A\x1b[J  the cluster does not answer, trying again: no leader [0.0s]\n\x1b[1A\x1b[J", out.String()); diff != "" {
+	if diff := cmp.Diff("\x1b[2A\x1b[J  the cluster is not responding, retrying: no leader [0.0s]\n\x1b[1A\x1b[J", out.String()); diff != "" {
 		t.Error(diff)
 	}
 }

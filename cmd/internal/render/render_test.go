@@ -105,10 +105,10 @@ func TestStatusListsProblems(t *testing.T) {
   d     unknown  unreachable  10.0.0.14:5432         -  -                    -           -  -           never  its ramd has not reported yet
   w     witness  voting       10.0.0.15              -  -                    -           -  -            0.0s
 
-Cannot be done now:
+Blocked:
   ! the disk of b is full
 
-Changed by hand, to be corrected:
+Changed manually, to be corrected:
   ! node b: work_mem (ALTER SYSTEM) is "1GB", the spec says not set
 
 Watched file:
@@ -130,7 +130,7 @@ func TestStatusVerdicts(t *testing.T) {
 	up := status.RaftStatus{HasQuorum: true}
 	cases := map[string]status.Status{
 		"converged":                           {Converged: true, Revision: 1, Raft: up},
-		"paused: the cluster changes nothing": {Converged: true, Paused: true, Revision: 1, Raft: up},
+		"paused: the cluster makes no automatic changes": {Converged: true, Paused: true, Revision: 1, Raft: up},
 		"no spec applied yet":                 {},
 		"not converged: see ramctrl plan":     {Revision: 1, Raft: up},
 		"run 4 in progress":                   {Revision: 1, Run: 4, Raft: up},

@@ -80,7 +80,7 @@ func TestDeleteNeedsConfirmation(t *testing.T) {
 		made  int
 		says  string
 	}{
-		{"no terminal", nil, []string{dailyID}, 0, "there is no terminal to ask for confirmation: add --auto-approve"},
+		{"no terminal", nil, []string{dailyID}, 0, "cannot prompt for confirmation without a terminal, so nothing was changed: add --auto-approve"},
 		{"no", new("n\n"), []string{dailyID}, 0, "not confirmed: nothing was changed"},
 		{"one that is not there", new("yes\n"), []string{dailyID, "20261101T030000Z-daily"}, 0, "there is no backup 20261101T030000Z-daily, so nothing was deleted: see ramctrl backup list"},
 		{"yes", new("yes\n"), []string{dailyID, manualID, dailyID}, 1, "Delete these 2 backups (800 MB) and the WAL"},
@@ -131,7 +131,7 @@ func TestJobsListsByKindAndFollows(t *testing.T) {
 			}
 		}
 		got := ctltest.Operator{Cluster: f}.Run(context.Background(), "backup", "jobs", "--kind", "point")
-		if got.Stdout != "There are no such jobs yet. Take a backup with: ramctrl backup create\n" {
+		if got.Stdout != "No matching jobs. Take a backup with: ramctrl backup create\n" {
 			t.Errorf("%+v", got)
 		}
 		got = ctltest.Operator{Cluster: f}.Run(context.Background(), "backup", "jobs", "--follow", "12")
@@ -156,7 +156,7 @@ func TestBackupUsage(t *testing.T) {
 		{"backup show a/../b", "is not the identifier of a backup"},
 		{"backup delete", "requires at least 1 arg"},
 		{"backup delete latest", "latest cannot be used here"},
-		{"backup cancel first", `"first" is not the number of a job`},
+		{"backup cancel first", `invalid job number "first"`},
 		{"backup jobs --kind clone", "--kind clone: write one of backup, verify, prune, point"},
 		{"backup restore --to-lsn 5", `--to-lsn "5" is not of the form`},
 		{"backup restore --to-lsn 0/0", `--to-lsn "0/0" is not of the form`},
@@ -198,7 +198,7 @@ func TestKeygen(t *testing.T) {
 
 	again := ctltest.Operator{Cluster: f}.Run(t.Context(), "backup", "keygen", "--out", path, "-o", "json")
 	after, err := os.ReadFile(path)
-	if err != nil || again.Code != 1 || string(after) != string(text) || !strings.Contains(again.Stderr, "exists already and was not changed") {
+	if err != nil || again.Code != 1 || string(after) != string(text) || !strings.Contains(again.Stderr, "already exists and may be the only copy") {
 		t.Errorf("%v: %+v", err, again)
 	}
 	var out keyOutput

@@ -76,10 +76,10 @@ func TestBackupCreateShowsProgress(t *testing.T) {
 		got := ctltest.Operator{Cluster: f}.Run(context.Background(), "backup", "create", "--name", "before-migration", "--from", "b", "--repository", "main", "--schedule", "daily")
 		want := `Job 12: back up daily on b.
 Note: no standby is streaming, so the backup is taken from the primary.
-  wait  node b: waits for its ramd to begin
+  wait  node b: waiting for ramd to start the job
   start backing up, 0 B of 1.2 GB
-  the cluster does not answer, trying again: no ramd answers (127.0.0.1:8080: connection refused): see whether ramd runs there, or name other nodes with --addr
-  the cluster answers again
+  the cluster is not responding, retrying: no ramd answers (127.0.0.1:8080: connection refused): see whether ramd runs there, or name other nodes with --addr
+  the cluster is responding again
   done  backing up, at 50 MB/s [20s]
 Done: backup 20261122T030000Z-daily, 1.2 GB, stored as 400 MB (3.0 : 1), took 24s.
 `
@@ -146,7 +146,7 @@ func TestBackupCreateOutcomes(t *testing.T) {
 			"was cancelled by bob@desk after 3.0s: it does not appear in ramctrl backup list",
 		},
 		{"nobody watches", []any{running}, []string{"--detach"}, 0, follow.Detached, "Follow it with: ramctrl backup jobs --follow 12. Cancel it with: ramctrl backup cancel 12"},
-		{"time is up", []any{running}, []string{"--timeout", "5s"}, 1, follow.TimedOut, "did not end before --timeout, and continues. Follow it with: ramctrl backup jobs --follow 12"},
+		{"time is up", []any{running}, []string{"--timeout", "5s"}, 1, follow.TimedOut, "did not finish before --timeout, and continues. Follow it with: ramctrl backup jobs --follow 12"},
 		{"a new leader has not read of it yet", []any{unknown, unknown, backupDone()}, nil, 0, follow.Done, ""},
 		{"it stays unknown", []any{unknown}, nil, 1, follow.Unknown, "there is no job 12: see ramctrl backup jobs"},
 	} {
@@ -265,7 +265,7 @@ func TestCancelWaitsUntilTheJobHasEnded(t *testing.T) {
 		says  string
 	}{
 		{"cancelled", state.JobCancelled, 0, "Job 12 (back up daily) was cancelled: it does not appear in ramctrl backup list.\n"},
-		{"done before", state.JobDone, 1, "job 12 (back up daily) ended before it could be cancelled; its state is done"},
+		{"done before", state.JobDone, 1, "job 12 (back up daily) finished before it could be cancelled; its state is done"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

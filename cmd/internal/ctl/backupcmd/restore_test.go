@@ -37,8 +37,8 @@ func TestRestoreShowsPlanAndProgress(t *testing.T) {
   backup      20261122T030000Z-daily in repository main, 1.2 GB, stored as 400 MB (3.0 : 1)
   finished    FINISHED
   verified    never: ramctrl backup verify 20261122T030000Z-daily
-  restorable  not known: the WAL in the repository could not be read
-  primary     a; the other nodes are copied from it
+  restorable  unknown: the WAL in the repository could not be read
+  primary     a; the other nodes are cloned from it
 
 Steps:
   1. stop PostgreSQL on a
@@ -79,7 +79,7 @@ func TestRestoreNeedsTheNameOfTheCluster(t *testing.T) {
 		made  int
 		says  string
 	}{
-		{"no terminal", nil, nil, 1, "there is no terminal to ask for confirmation: add --auto-approve"},
+		{"no terminal", nil, nil, 1, "cannot prompt for confirmation without a terminal, so nothing was changed: add --auto-approve"},
 		{"yes is not enough", new("yes\n"), nil, 1, "not confirmed: nothing was changed"},
 		{"approved beforehand", nil, []string{"--auto-approve", "--detach"}, 2, "Follow it with: ramctrl operation follow 7"},
 		{"typed", new("demo\n"), []string{"--detach"}, 2, "Operation 7 is in progress."},

@@ -187,8 +187,8 @@ func TestHealth(t *testing.T) {
 		says   string
 	}{
 		"converged is healthy":         {ctltest.Status(), 0, "Cluster demo is healthy: primary a, 2 nodes, revision 3.\n"},
-		"so is a pause, which is told": {paused, 0, "revision 3.\nThe cluster is paused: it corrects nothing and does not fail over until ramctrl resume.\n"},
-		"so is a disk that fills up":   {filling, 0, "revision 3.\nDisks that fill up:\n  ! node a: 9 GB free\n"},
+		"so is a pause, which is told": {paused, 0, "revision 3.\nThe cluster is paused: reconciliation and automatic failover are suspended until ramctrl resume.\n"},
+		"so is a disk that fills up":   {filling, 0, "revision 3.\nLow disk space:\n  ! node a: 9 GB free\n"},
 		"a sick node is not":           {sick, 1, "  ! node b: its ramd does not answer\n"},
 		"a run under way is not":       {busy, 1, "  ! run 7 is in progress\n"},
 		"a refused spec file is not":   {refused, 1, "  ! node b: spec file /etc/ram/cluster.hcl is not valid\n"},
@@ -254,7 +254,7 @@ func TestCleanDeletesWhatStatusShows(t *testing.T) {
 	f.Always("GET /status", s)
 	f.Always("POST /clean", api.CleanAnswer{})
 	shown := ctltest.Operator{Cluster: f}.Run(t.Context(), "status")
-	for _, want := range []string{"until you run ramctrl nodes clean b:", "node b: /data.ram-wal-1, 45 MB: node a lacks these transactions", "deleted when the new copy replicates"} {
+	for _, want := range []string{"until you run ramctrl nodes clean b:", "node b: /data.ram-wal-1, 45 MB: node a lacks these transactions", "deleted once the new clone is replicating"} {
 		if !strings.Contains(shown.Stdout, want) {
 			t.Errorf("status does not say %q:\n%s", want, shown.Stdout)
 		}
@@ -331,7 +331,7 @@ func TestErrorForAWrongTokenNamesTheRightFile(t *testing.T) {
 	f := newCluster(t)
 	o := ctltest.Operator{Cluster: f, Env: map[string]string{"RAM_TOKEN": "wrong"}}
 	got := o.Run(t.Context(), "status")
-	want := "ramctrl: the cluster does not accept the token: the token is wrong\n"
+	want := "ramctrl: the cluster rejected the token: the token is wrong\n"
 	if got.Code != 1 || got.Stderr != want {
 		t.Errorf("%+v", got)
 	}

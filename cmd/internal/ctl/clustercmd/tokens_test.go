@@ -60,7 +60,7 @@ func TestARoleThatIsNotEnoughIsNamed(t *testing.T) {
 func TestWhatIsWrongWithATokensFlagsIsSaid(t *testing.T) {
 	for args, want := range map[string]string{
 		"create ci":                           `required flag(s) "role" not set`,
-		"create ci --role viewer --expires x": `"x" is not a time such as 90d`,
+		"create ci --role viewer --expires x": `"x" is not a duration such as 90d`,
 		"rotate ci --keep-old -1h":            `"-1h" is not a time`,
 		"rotate ci --keep-old 99999999d":      "is not a time",
 	} {

@@ -38,9 +38,9 @@ func TestOnlyADirectoryWithItsOwnStateFileIsADevCluster(t *testing.T) {
 		{"one that was made", made, ""},
 		{"one that is not there", filepath.Join(root, "absent"), "no dev cluster in"},
 		{"one that is empty", filepath.Join(root, "empty"), "no dev cluster in"},
-		{"one with files and no mark", fill("files", "notes", nil), "was not made by ramctrl dev"},
-		{"one with a damaged mark", fill("damaged", "dev.json", []byte("{")), "was not made by ramctrl dev"},
-		{"one with a mark that was copied", fill("copied", "dev.json", mark), "was not made by ramctrl dev"},
+		{"one with files and no mark", fill("files", "notes", nil), "was not created by ramctrl dev"},
+		{"one with a damaged mark", fill("damaged", "dev.json", []byte("{")), "was not created by ramctrl dev"},
+		{"one with a mark that was copied", fill("copied", "dev.json", mark), "was not created by ramctrl dev"},
 		{"one of a newer ramctrl", fill("newer", "dev.json", []byte(`{"format":99,"dir":"`+filepath.Join(root, "newer")+`"}`)), "newer ramctrl"},
 	} {
 		t.Run(test.rule, func(t *testing.T) {
@@ -70,7 +70,7 @@ func TestOnlyOneCommandWorksOnADevCluster(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := p.claim(); err == nil || !strings.Contains(err.Error(), "working in "+p.dir) {
+	if _, err := p.claim(); err == nil || !strings.Contains(err.Error(), "running in "+p.dir) {
 		t.Errorf("second claim: %v", err)
 	}
 	release()

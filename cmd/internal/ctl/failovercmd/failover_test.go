@@ -75,10 +75,10 @@ func TestFailoverNeedsConfirmation(t *testing.T) {
 		args    []string
 		says    string
 	}{
-		{"no terminal", nil, nil, nil, "there is no terminal to ask for confirmation: add --auto-approve"},
+		{"no terminal", nil, nil, nil, "cannot prompt for confirmation without a terminal, so nothing was changed: add --auto-approve"},
 		{"no", nil, new("no\n"), nil, "not confirmed: nothing was changed"},
 		{"nothing", nil, new(""), nil, "not confirmed: nothing was changed"},
-		{"a refusal, whatever is approved", refused, nil, []string{"--auto-approve"}, "the cluster refuses this switchover"},
+		{"a refusal, whatever is approved", refused, nil, []string{"--auto-approve"}, "the cluster rejected this switchover"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			f := failingOver(t, state.KindSwitchover, "b")

@@ -78,7 +78,7 @@ No acknowledged write is lost.
 
 Schedule it for 2000-01-01 03:00:00 UTC, in 3h00m?
 Type yes to confirm: 
-Scheduled: a switchover to b at 2000-01-01 03:00:00 UTC, by ann@desk, in 3h00m. The cluster then checks everything again, and begins it or says why not in ramctrl events.
+Scheduled: a switchover to b at 2000-01-01 03:00:00 UTC, by ann@desk, in 3h00m. The cluster repeats its checks at that time, and reports any failure in ramctrl events.
 ramctrl status shows it. Cancel it with: ramctrl switchover --cancel
 `
 		if got.Code != 0 || got.Stderr != "" {

@@ -61,11 +61,11 @@ func TestUpgradeStartsThePlanThatWasShown(t *testing.T) {
   b     standby  15.17  15.18      postgres
   c     standby  15.17  15.18      postgres
 
-Steps, one after the other:
+Steps, in order:
 
   1. restart PostgreSQL on b
   2. restart PostgreSQL on c
-  3. switch over from a to b, or to a standby that is further then; a then starts with the installed programs, as a standby
+  3. switch over from a to b, or to a standby that is further ahead by then; a then starts with the installed binaries, as a standby
 
 Clients during the switchover: clients of the poolers wait.
 

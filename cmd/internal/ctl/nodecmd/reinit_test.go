@@ -30,7 +30,7 @@ func TestReinitFromABackup(t *testing.T) {
 		want *state.RestoreSource
 		says string
 	}{
-		{"the primary", c, nil, 0, nil, "with a new copy from a?"},
+		{"the primary", c, nil, 0, nil, "with a new clone of primary a?"},
 		{"the latest", c, []string{"--from", "backup"}, 0, order("main", "latest"), "with the latest backup in repository main?"},
 		{"one by its ID", two, []string{"--from", "backup:" + dailyID, "--repository", "offsite"}, 0, order("offsite", dailyID), "with backup " + dailyID + " in repository offsite?"},
 		{"several repositories", two, []string{"--from", "backup"}, 2, nil, "name one of main, offsite with --repository"},
@@ -63,7 +63,7 @@ func TestReinitFromABackup(t *testing.T) {
 
 func TestReinitUsage(t *testing.T) {
 	for args, says := range map[string]string{
-		"reinit b --from disk":       `--from "disk": write primary, backup or backup:ID`,
+		"reinit b --from disk":       `invalid --from "disk": must be primary, backup or backup:ID`,
 		"reinit b --from backup:x":   "is not the identifier of a backup",
 		"reinit b --repository main": "--repository needs --from backup",
 	} {

@@ -56,10 +56,10 @@ func TestFollowOutcomes(t *testing.T) {
 		code            int
 		outcome, stderr string
 	}{
-		{"a lasting problem", scenes{stuck}, 1, follow.Blocked, "is stuck: node c is down\nThe cluster keeps trying. " + next},
+		{"a lasting problem", scenes{stuck}, 1, follow.Blocked, "is stuck: node c is down\nThe cluster keeps retrying. " + next},
 		{"a transient problem", scenes{stuck, running, done}, 0, follow.Done, ""},
 		{"a lost standby in the final phase", scenes{effective}, 0, follow.Done, "Not all nodes are back yet: node c is down."},
-		{"a timeout", scenes{running}, 1, follow.TimedOut, "operation 7 did not end before --timeout, and continues. " + next},
+		{"a timeout", scenes{running}, 1, follow.TimedOut, "operation 7 did not finish before --timeout, and continues. " + next},
 		{"a failure", scenes{ctltest.Operation7(state.OutcomeFailed)}, 1, follow.Failed, "operation 7 (restore) failed: the work has ended"},
 		{"a cancellation", scenes{ctltest.Operation7(state.OutcomeCancelled)}, 1, follow.Cancelled, "(restore) cancelled"},
 	} {

@@ -36,7 +36,7 @@ Steps:
 Plan: 0 to add, 1 to change, 0 to destroy; 1 step; writes continue.
 `
 
-const runText = `Revision 4 is in force. Run 7:
+const runText = `Applied revision 4. Run 7:
   done  1. write and load the configuration of b [1.2s]
 Done: run 7 of revision 4 took 1.5s.
 `
@@ -94,11 +94,11 @@ func TestApplyNeedsConfirmation(t *testing.T) {
 		code    int
 		says    string
 	}{
-		"no terminal":          {onePlan("x"), nil, nil, 1, "add --auto-approve to go ahead"},
+		"no terminal":          {onePlan("x"), nil, nil, 1, "add --auto-approve to skip the prompt"},
 		"the answer is no":     {onePlan("x"), &no, nil, 1, "not confirmed: nothing was changed"},
 		"the answer is y":      {onePlan("x"), &short, nil, 1, "not confirmed: nothing was changed"},
-		"it destroys":          {destructive, nil, []string{"--auto-approve"}, 1, "add --allow-destroy to allow it"},
-		"it is refused":        {refused, nil, []string{"--auto-approve"}, 1, "the cluster refuses this spec"},
+		"it destroys":          {destructive, nil, []string{"--auto-approve"}, 1, "add --allow-destroy to proceed"},
+		"it is refused":        {refused, nil, []string{"--auto-approve"}, 1, "the cluster rejected this spec"},
 		"all of it is blocked": {blocked, nil, []string{"--auto-approve"}, 1, "nothing can be changed now"},
 		"there is nothing":     {reconcile.Plan{Cluster: "demo", Revision: 3}, nil, nil, 0, ""},
 	}
@@ -123,7 +123,7 @@ func TestApplyAfterConfirmation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := planning(t)
 		got := ctltest.Typing(f, "yes\n").Run(t.Context(), "apply")
-		if got.Code != 0 || !strings.Contains(got.Stdout, "Type yes to confirm: \nRevision 4 is in force") {
+		if got.Code != 0 || !strings.Contains(got.Stdout, "Type yes to confirm: \nApplied revision 4") {
 			t.Errorf("%+v", got)
 		}
 	})
@@ -232,12 +232,12 @@ func TestASavedPlanIsAppliedOnlyAsItWasShown(t *testing.T) {
 			p := onePlan("x")
 			p.Steps[0].Interrupts = "writes"
 			return p
-		}(), want: "it was altered after it was saved"},
+		}(), want: "does not match its spec, so it was altered"},
 		"the file shows other changes": {now: func() reconcile.Plan {
 			p := onePlan("x")
 			p.Changes = append(p.Changes, reconcile.Change{Action: reconcile.ActionUpdate, Object: "access"})
 			return p
-		}(), want: "it was altered after it was saved"},
+		}(), want: "does not match its spec, so it was altered"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

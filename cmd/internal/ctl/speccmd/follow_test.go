@@ -72,7 +72,7 @@ func TestFollowOutcomes(t *testing.T) {
 	}{
 		"a leader change is waited for": {
 			script: follows{{0, running}, {2, noLeader}, {30, ctltest.ErrDown}, {60, running}, {61, done}},
-			stdout: "the cluster does not answer, trying again: there is no leader\n  the cluster answers again\n",
+			stdout: "the cluster is not responding, retrying: there is no leader\n  the cluster is responding again\n",
 		},
 		"a failure that passes is no failure": {
 			script: follows{{0, trying(5)}, {14, running}, {20, trying(3)}, {34, done}},
@@ -85,7 +85,7 @@ func TestFollowOutcomes(t *testing.T) {
 		"a step that keeps failing ends the following": {
 			script: follows{{0, running}, {5, trying(3)}},
 			code:   1,
-			stderr: "ramctrl: run 7 is stuck: node b: disk full\nThe cluster keeps trying, and continues once this is resolved. Follow it again with: ramctrl apply --follow 7\n",
+			stderr: "ramctrl: run 7 is stuck: node b: disk full\nThe cluster keeps retrying, and continues once this is resolved. Follow it again with: ramctrl apply --follow 7\n",
 		},
 		"a run that is only blocked ends the following": {
 			script: follows{{0, running}, {5, waiting()}},
@@ -116,7 +116,7 @@ func TestFollowOutcomes(t *testing.T) {
 			script: follows{{0, running}},
 			args:   []string{"--timeout", "90s"},
 			code:   1,
-			stderr: "run 7 did not end before --timeout, and continues. Follow it again with: ramctrl apply --follow 7",
+			stderr: "run 7 did not finish before --timeout, and continues. Follow it again with: ramctrl apply --follow 7",
 		},
 		"a run that is not known yet is asked for again": {
 			script: follows{{0, ctltest.Refusal{Status: http.StatusNotFound, Message: "there is no run 7"}}, {2, done}},

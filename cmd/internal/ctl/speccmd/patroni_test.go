@@ -41,7 +41,7 @@ func TestPatroniStartsOnThePrimaryFirst(t *testing.T) {
 	if diff := cmp.Diff(want, commands); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
-	if !strings.Contains(text, "PostgreSQL on c is still ram's") {
+	if !strings.Contains(text, "PostgreSQL on c is still managed by ram") {
 		t.Errorf("nothing says that a server is missing:\n%s", text)
 	}
 }

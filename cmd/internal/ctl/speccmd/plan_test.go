@@ -22,7 +22,7 @@ func TestPlanFromASavedState(t *testing.T) {
 		t.Fatalf("%+v", got)
 	}
 	got := ctltest.Operator{Cluster: f}.Run(t.Context(), "plan", "--observed", path)
-	if got.Code != 2 || !strings.Contains(got.Stderr, "has no spec in force") {
+	if got.Code != 2 || !strings.Contains(got.Stderr, "has no applied spec") {
 		t.Errorf("%+v", got)
 	}
 }

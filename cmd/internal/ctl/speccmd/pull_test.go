@@ -55,7 +55,7 @@ variable "version" { default = 15 }
 		says    string
 		kept    bool
 	}{
-		"nothing":                 {file, first, file, nil, file, "says the same as revision 2", false},
+		"nothing":                 {file, first, file, nil, file, "already matches the current revision 2", false},
 		"a node":                  {file, more, "", nil, strings.Replace(file, "\n  }\n}", "\n  }\n\n  node \"node2\" {\n    host = \"10.0.0.2\"\n  }\n}", 1), "Wrote revision 2", false},
 		"a parameter":             {file, parse(memory), memory, nil, withMemory, "Wrote revision 2", false},
 		"a new sensitive value":   {file, parse(withSecret).Redacted(), withSecret, nil, withSecret, "Wrote revision 2", true},

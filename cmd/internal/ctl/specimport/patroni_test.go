@@ -67,8 +67,8 @@ func TestFilesOfPatroniThatDoNotBelongTogether(t *testing.T) {
 	a, b := file(t, "a.yml"), file(t, "b.yml")
 	b.Text = []byte(strings.Replace(string(b.Text), "orders_db", "other", 1))
 	for want, p := range map[string]Patroni{
-		"name the files of one cluster":               {Members: []File{a, b}},
-		"name the file with which Patroni is started": {Members: []File{file(t, "dynamic.yml")}},
+		"specify the files of one cluster":               {Members: []File{a, b}},
+		"specify Patroni's configuration file": {Members: []File{file(t, "dynamic.yml")}},
 		"not.yml: ":                       {Members: []File{{Name: "not.yml", Text: []byte("a: b: c")}}},
 		"name it with --postgres-version": {Members: []File{{Name: "a.yml", Text: a.Text}}},
 	} {

@@ -125,7 +125,7 @@ func TestPreviews(t *testing.T) {
 	}{
 		{api.ActionRestart, "b", "", "Restart PostgreSQL on b of cluster"},
 		{api.ActionRestart, "a", "", "Clients of the primary a are disconnected"},
-		{api.ActionPause, "", "", "Until ramctrl resume it begins no step, corrects no drift"},
+		{api.ActionPause, "", "", "it starts no steps, corrects no drift"},
 		{api.ActionResume, "", "No changes", "End the pause?"},
 		{api.ActionSwitchover, "b", "Refused:", ""},
 		{api.ActionBackup, "", "", "Back up nightly on b, in the repository main?"},
