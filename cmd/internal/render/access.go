@@ -12,7 +12,7 @@ import (
 	"github.com/ramhq/ram/reconcile/access"
 )
 
-// MadeToken says of a new token what its text does not.
+// MadeToken describes the role and expiry of a new token.
 func MadeToken(made api.TokenMade, style Style) string {
 	text := fmt.Sprintf("Token %s has the role %s", made.Name, made.Role)
 	if !made.Expires.IsZero() {
@@ -24,7 +24,7 @@ func MadeToken(made api.TokenMade, style Style) string {
 	return text + ". It is not shown again."
 }
 
-// Tokens writes what is known of tokens.
+// Tokens writes a table of tokens.
 func Tokens(w io.Writer, tokens []api.TokenInfo, style Style) error {
 	type token = api.TokenInfo
 	t := table[token]{style: style, columns: []column[token]{
@@ -54,8 +54,7 @@ func Tokens(w io.Writer, tokens []api.TokenInfo, style Style) error {
 	return t.write(w, tokens)
 }
 
-// Audit writes entries of the audit logs, in the order in which they come.
-// The titles of the columns are left out of more entries that follow others.
+// Audit writes audit log entries in the given order. If more is set, the header is omitted.
 func Audit(w io.Writer, entries []api.AuditEntry, more bool, style Style) error {
 	type entry = api.AuditEntry
 	t := table[entry]{style: style, untitled: more, columns: []column[entry]{
@@ -77,7 +76,7 @@ func Audit(w io.Writer, entries []api.AuditEntry, more bool, style Style) error 
 		{title: "REQUEST", cell: func(e entry) cell {
 			text := strings.TrimSuffix(e.Action, ".")
 			if text == "" {
-				text = e.Method + " " + e.Path // an earlier version has written it
+				text = e.Method + " " + e.Path // written by an earlier version
 			}
 			if e.Result != "" {
 				text += ": " + strings.TrimSpace(e.Result)
@@ -95,7 +94,7 @@ func hostOf(addr string) string {
 	return addr
 }
 
-// NotifyTested writes what became of test messages.
+// NotifyTested writes the results of test notifications.
 func NotifyTested(w io.Writer, tested []api.NotifyTested, style Style) error {
 	type test = api.NotifyTested
 	t := table[test]{style: style, columns: []column[test]{

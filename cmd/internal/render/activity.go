@@ -6,8 +6,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Activity says what an agent is doing: cloning from a, 412 MB of 1.2 GB. It does not name the
-// node. From may be empty.
+// Activity describes an agent's activity without naming its node, such as "cloning from a, 412 MB of 1.2 GB". from may
+// be empty.
 func Activity(a state.Activity, from string) string {
 	text := doing(a.Step)
 	if from != "" {

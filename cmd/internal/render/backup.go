@@ -11,8 +11,7 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// Backups writes backups, a line each, in the order in which they come. Their
-// repository is named when there are several.
+// Backups writes a table of backups in the given order. The repository is shown if there are several.
 func Backups(w io.Writer, list []api.BackupInfo, style Style) error {
 	type backup = api.BackupInfo
 	columns := []column[backup]{
@@ -53,10 +52,10 @@ func backupNote(b api.BackupInfo) cell {
 	return cell{}
 }
 
-// abandoned is said of a backup whose CatalogBackup.Left is set.
+// abandoned is the note for a backup with OnAbandonedTimeline set.
 const abandoned = "on a timeline that a later restore has abandoned"
 
-// unauthenticated is said of a backup whose CatalogBackup.Unauthenticated is set.
+// unauthenticated is the note for a backup with Unauthenticated set.
 const unauthenticated = "it was written by an earlier version of ram, without the key, or with a different key"
 
 func verified(b api.BackupInfo, style Style) cell {
@@ -69,7 +68,7 @@ func verified(b api.BackupInfo, style Style) cell {
 	return cell{text: "never", ink: faint}
 }
 
-// Backup writes everything about one backup; objects adds the objects in which it is stored.
+// Backup writes the details of one backup. If objects is set, it also lists the stored objects.
 func Backup(w io.Writer, b api.BackupDetail, objects bool, style Style) error {
 	var out strings.Builder
 	fmt.Fprintf(&out, "Backup %s%s\n", style.Bold(b.ID), in(b.Repository))
@@ -167,7 +166,7 @@ func pick(n int64, one, many string) string {
 	return strconv.FormatInt(n, 10) + " " + many
 }
 
-// reachLines say what can be restored, in two lines at most.
+// reachLines describes the recoverable range in at most two lines.
 func reachLines(r *api.RecoveryRange, style Style) []namedLine {
 	if r == nil {
 		return []namedLine{{"restorable", style.Notice("unknown: the WAL in the repository could not be read")}}
@@ -179,7 +178,7 @@ func reachLines(r *api.RecoveryRange, style Style) []namedLine {
 	return lines
 }
 
-// Reach says to which times a restore can go.
+// Reach describes a recoverable time range.
 func Reach(r api.RecoveryRange, style Style) string {
 	if r.UntilNow {
 		return fmt.Sprintf("from %s (%s) to the present; archived so far: to about %s (%s), timeline %s", style.stamp(r.Since), lsnText(r.From), style.stamp(r.Until), lsnText(r.To), timelineText(r.Timeline))
@@ -206,7 +205,7 @@ func backupObjects(out *strings.Builder, objects []api.BackupObject, style Style
 	return t.write(out, objects)
 }
 
-// Freed is how much space backups take in their repositories.
+// Freed returns the total stored size of the backups.
 func Freed(list []api.BackupInfo) pg.Bytes {
 	var sum pg.Bytes
 	for _, b := range list {

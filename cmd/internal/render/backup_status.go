@@ -8,7 +8,7 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// statusBackups writes a few lines about backups; nothing when the spec has no repository.
+// statusBackups writes the backup section of a status, which is empty if the spec has no repository.
 func statusBackups(out *strings.Builder, s *status.BackupStatus, style Style) {
 	if s == nil {
 		return
@@ -19,7 +19,7 @@ func statusBackups(out *strings.Builder, s *status.BackupStatus, style Style) {
 	}
 }
 
-// statusBackupLines returns the same. A line without a name continues the one before.
+// statusBackupLines returns the lines of the backup section. A line without a name continues the previous one.
 func statusBackupLines(s *status.BackupStatus, style Style) (lines []namedLine) {
 	line := func(name, text string) { lines = append(lines, namedLine{name, text}) }
 	line("last", lastBackup(s, style))
@@ -59,8 +59,7 @@ func lastVerified(s *status.BackupStatus, style Style) string {
 	return style.ago(s.LastVerified)
 }
 
-// archiveBacklog says how much WAL is waiting to be archived, and why; empty when none is and
-// archiving works.
+// archiveBacklog describes the WAL that awaits archiving, and any failure. It returns "" if there is neither.
 func archiveBacklog(a *state.ArchiveReport) string {
 	if a == nil || a.Backlog == 0 && a.Failure == "" {
 		return ""

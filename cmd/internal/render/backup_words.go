@@ -8,7 +8,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Age says how old something is: 42s, 5m, 3h, 12d.
+// Age formats an age in a single unit: 42s, 5m, 3h, 12d.
 func Age(d time.Duration) string {
 	d = max(d, 0)
 	switch {
@@ -22,7 +22,7 @@ func Age(d time.Duration) string {
 	return fmt.Sprintf("%dd", int(d.Hours()/24))
 }
 
-// ago says how long ago a moment was, or the moment itself when Now is not known.
+// ago formats t relative to s.Now, or as a timestamp if s.Now is zero.
 func (s Style) ago(t time.Time) string {
 	if s.Now.IsZero() {
 		return s.stamp(t)
@@ -30,7 +30,7 @@ func (s Style) ago(t time.Time) string {
 	return Age(s.Now.Sub(t)) + " ago"
 }
 
-// dated is a moment with its age.
+// dated formats t as a timestamp with its age.
 func (s Style) dated(t time.Time) string {
 	if t.IsZero() || s.Now.IsZero() {
 		return s.stamp(t)
@@ -38,7 +38,7 @@ func (s Style) dated(t time.Time) string {
 	return fmt.Sprintf("%s (%s)", s.stamp(t), s.ago(t))
 }
 
-// upcoming is a moment in the future, with the time until then.
+// upcoming formats a future time with the time remaining.
 func (s Style) upcoming(t time.Time) string {
 	if s.Now.IsZero() {
 		return s.stamp(t)
@@ -46,8 +46,7 @@ func (s Style) upcoming(t time.Time) string {
 	return fmt.Sprintf("in %s (%s)", Age(t.Sub(s.Now)), s.stamp(t))
 }
 
-// Moment repeats a time that an operator has asked for: in UTC, and in the time zone of the
-// reader if that is another.
+// Moment formats an operator-supplied time in UTC and, if it differs, in the reader's time zone.
 func (s Style) Moment(t time.Time) string {
 	const layout = "2006-01-02 15:04:05.999999"
 	text := t.UTC().Format(layout) + " UTC"
@@ -60,7 +59,7 @@ func (s Style) Moment(t time.Time) string {
 	return fmt.Sprintf("%s (%s on this machine)", text, t.In(s.Zone).Format(layout+" MST"))
 }
 
-// Target is the target of a restore, in words.
+// Target describes a recovery target.
 func (s Style) Target(t state.RecoveryTarget) string {
 	if !t.Time.IsZero() {
 		return s.Moment(t.Time)
@@ -68,8 +67,8 @@ func (s Style) Target(t state.RecoveryTarget) string {
 	return t.String()
 }
 
-// Transfer is how far a copy of data has come: 412 MB of 1.2 GB, 53 MB/s, 15s left.
-// Rate is in bytes per second; zero when it is not known.
+// Transfer formats the progress of a data transfer, such as "412 MB of 1.2 GB, 53 MB/s, 15s left". rate is in bytes per
+// second, or zero if unknown.
 func Transfer(done, total pg.Bytes, rate float64) string {
 	if done == 0 && total == 0 {
 		return ""
@@ -94,7 +93,7 @@ func left(rest pg.Bytes, rate float64) time.Duration {
 	return time.Duration(min(seconds, float64(1000*time.Hour/time.Second))) * time.Second
 }
 
-// phaseWords says in words what nodes do in each phase of a verification or a restore.
+// phaseWords holds the display names of verification and restore phases.
 var phaseWords = map[string]string{
 	"fetch":      "restoring",
 	"recover":    "recovering",
@@ -106,7 +105,7 @@ var phaseWords = map[string]string{
 // phaseIndexes is the only phase whose progress counts indexes, not bytes.
 const phaseIndexes = "indexes"
 
-// JobPhase is what a job is doing: backing up, 412 MB of 1.2 GB, 53 MB/s, 15s left.
+// JobPhase describes a job's current phase, such as "backing up, 412 MB of 1.2 GB, 53 MB/s, 15s left".
 func JobPhase(r *state.JobReport, rate float64) string {
 	if r == nil {
 		return "not started yet"
@@ -121,8 +120,7 @@ func JobPhase(r *state.JobReport, rate float64) string {
 	return text
 }
 
-// JobPhaseDone is what a job has done, with its mean rate in bytes per second; zero when
-// that is not known.
+// JobPhaseDone describes a completed phase. rate is its mean in bytes per second, or zero if unknown.
 func JobPhaseDone(name string, rate float64) string {
 	text := phase(name)
 	if name == phaseIndexes || rate < 1 {
@@ -150,7 +148,7 @@ func stored(size, kept pg.Bytes) string {
 	return fmt.Sprintf("%s (%.1f : 1)", kept.Human(), float64(size)/float64(kept))
 }
 
-// Volume is how large a backup is: 1.2 GB, stored as 412 MB (2.9 : 1).
+// Volume formats the size of a backup, such as "1.2 GB, stored as 412 MB (2.9 : 1)".
 func Volume(size, kept pg.Bytes) string {
 	return size.Human() + ", stored as " + stored(size, kept)
 }

@@ -60,7 +60,7 @@ func choiceInput(out *strings.Builder, in state.FailoverInput, chosen string, ev
 	fmt.Fprintf(out, "  rule      %s\n", choiceRule(in, chosen))
 }
 
-// choiceRule is the condition for choosing a primary.
+// choiceRule describes the safety condition for choosing a primary.
 func choiceRule(in state.FailoverInput, chosen string) string {
 	var sets []string
 	met, unconfirmed := true, false
@@ -103,8 +103,8 @@ func disconnectedOf(s state.SyncSet, in state.FailoverInput) int {
 	return have
 }
 
-// judgedNode is a node with what the choice was made from; candidate is nil for one that
-// could not be chosen, such as the old primary.
+// judgedNode is a node with its input to the decision. candidate is nil for an ineligible node, such as the old
+// primary.
 type judgedNode struct {
 	state.NodeDecision
 	candidate *state.Candidate
@@ -130,7 +130,7 @@ func judgedNodes(c state.DecisionRecord) []judgedNode {
 }
 
 func choiceNodes(out *strings.Builder, c state.DecisionRecord, style Style) error {
-	// known makes a cell with something that only candidates have.
+	// known builds a cell for a value that only candidates have.
 	known := func(text func(state.Candidate) string) func(judgedNode) cell {
 		return func(n judgedNode) cell {
 			if n.candidate == nil {

@@ -1,4 +1,3 @@
-// Package render writes what ram knows as text for people: plans, status, runs,
-// events. It reads no clock and no environment: the caller passes the time, the width of the
-// terminal and whether it has colours.
+// Package render formats plans, status, runs and events as human-readable text. The caller supplies the current time,
+// the terminal width and colour support. Functions that take an io.Writer return its write errors.
 package render

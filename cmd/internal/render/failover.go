@@ -44,7 +44,7 @@ func statusFailover(out *strings.Builder, s status.Status, style Style) {
 	out.WriteString("\n")
 }
 
-// Planned is a scheduled switchover in words.
+// Planned describes a scheduled switchover.
 func Planned(p state.ScheduledSwitchover, style Style) string {
 	text := "a switchover"
 	if p.To != "" {

@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Jobs writes jobs, a line each, in the order in which they come.
+// Jobs writes a table of jobs in the given order.
 func Jobs(w io.Writer, jobs []api.JobAnswer, style Style) error {
 	type job = api.JobAnswer
 	t := table[job]{style: style, columns: []column[job]{
@@ -42,7 +42,7 @@ func jobOrigin(j state.Job) string {
 	return j.By
 }
 
-// JobTitle is what a job does, in a few words.
+// JobTitle returns a short description of a job.
 func JobTitle(j state.Job) string {
 	title := oneLine(j.Title())
 	if j.Quick {
@@ -51,7 +51,7 @@ func JobTitle(j state.Job) string {
 	return title
 }
 
-// JobOnNode says what a job does, and on which node.
+// JobOnNode returns the job's title with its node.
 func JobOnNode(j state.Job) string {
 	if j.Node == "" {
 		return JobTitle(j)

@@ -9,7 +9,7 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// statusKept lists what the nodes have on disk and do not use.
+// statusKept lists the unused data that nodes retain on disk.
 func statusKept(out *strings.Builder, s status.Status) {
 	var lines, clean []string
 	for _, n := range s.Nodes {
@@ -32,7 +32,7 @@ func statusKept(out *strings.Builder, s status.Status) {
 	fmt.Fprintf(out, ":\n  %s\n", strings.Join(lines, "\n  "))
 }
 
-// Kept returns one line about something that a node keeps: where it is, how large, and why.
+// Kept describes retained files in one line, with their path, size and reason.
 func Kept(k pg.KeptFiles) string {
 	var line strings.Builder
 	line.WriteString(k.Path)

@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Nodes writes what the nodes are.
+// Nodes writes a table of the nodes' addresses, versions and data directories.
 func Nodes(w io.Writer, nodes []api.NodeInfo, style Style) error {
 	type node = api.NodeInfo
 	t := table[node]{style: style, columns: []column[node]{
@@ -31,7 +31,7 @@ func Nodes(w io.Writer, nodes []api.NodeInfo, style Style) error {
 	return t.write(w, nodes)
 }
 
-// ofData is something that only nodes with data have; a witness has none.
+// ofData builds a cell for a value that witnesses do not have.
 func ofData(n api.NodeInfo, text string) cell {
 	if n.Role == state.RoleWitness {
 		return plain("-")
@@ -102,7 +102,7 @@ func shortDigest(digest string) string {
 	return hex[:min(len(hex), 12)]
 }
 
-// Events writes events, a line each, in the order in which they come.
+// Events writes one line per event, in the given order.
 func Events(w io.Writer, events []state.Event, style Style) error {
 	var out strings.Builder
 	for _, e := range events {

@@ -12,8 +12,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Plan writes a plan for an operator who has to confirm it: what changes, in which steps, what
-// prevents a step, and a summary in one line. An empty plan is one line.
+// Plan writes a plan for review: its changes, steps and blockers, and a one-line summary. An empty plan is a single
+// line.
 func Plan(w io.Writer, p reconcile.Plan, style Style) error {
 	var out strings.Builder
 	r := planText{out: &out, style: style, plan: p}
@@ -252,7 +252,7 @@ func (r *planText) list(head string, texts []string) {
 	r.printf("\n")
 }
 
-// PlanSummary is a plan in one line.
+// PlanSummary summarizes a plan in one line.
 func PlanSummary(p reconcile.Plan) string {
 	s := p.Summary
 	switch {

@@ -14,8 +14,8 @@ type pooler struct {
 	*state.PoolerReport
 }
 
-// statusPoolers writes a line for each PgBouncer: first those that lead to the primary, then those of read_port. What is wrong with one
-// is among the warnings.
+// statusPoolers writes a line for each PgBouncer: first those that route to the primary, then those on read_port.
+// Pooler problems appear among the warnings.
 func statusPoolers(out *strings.Builder, s status.Status, style Style) error {
 	var writes, reads []pooler
 	for _, n := range s.Nodes {

@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Preflight writes what a failover or a switchover would do.
+// Preflight writes the preview of a failover or switchover.
 func Preflight(w io.Writer, p failover.Preview, style Style) error {
 	var out strings.Builder
 	preflightHeading(&out, p, style)
@@ -67,7 +67,7 @@ func preflightNodes(out *strings.Builder, p failover.Preview, style Style) error
 	return t.write(out, p.Nodes)
 }
 
-// chosen is the name of a node, marked when it is the one that becomes the primary.
+// chosen builds the cell for a node name, marked if the node is to be promoted.
 func chosen(node string, is bool) cell {
 	if is {
 		return cell{text: node, ink: green}
@@ -75,7 +75,7 @@ func chosen(node string, is bool) cell {
 	return plain(node)
 }
 
-// promiseOf says which writes a failover or switchover without a Loss keeps.
+// promiseOf describes the durability guarantee of a failover or switchover that has no Loss.
 func promiseOf(p failover.Preview) string {
 	mayBeUnlogged := func(x failover.NotSurviving) bool {
 		return x.Kind == failover.UnloggedTable || x.Kind == failover.NotKnown

@@ -11,36 +11,36 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// ProgressConfig says how a Progress looks.
+// ProgressConfig configures a Progress.
 type ProgressConfig struct {
 	Style Style
 	// Live redraws the lines about running tasks, for a terminal. Otherwise every line is written
 	// once, for a log.
 	Live bool
-	// Size is that of the terminal, in characters; nil or zeros when unknown.
+	// Size returns the terminal size in characters. It is nil, or returns zeros, if the size is unknown.
 	Size func() (width, height int)
 	// Every is the time between two lines about the same long step when Live is not set.
 	Every time.Duration
 }
 
-// Progress shows work while it goes on: a run, a failover, a job. Tasks that have ended
-// leave a line behind, running ones are redrawn below. It is used by one goroutine.
+// Progress displays the progress of a run, operation or job. Each finished task leaves a permanent line, and running
+// tasks are redrawn below. It is not safe for concurrent use.
 type Progress struct {
 	w      io.Writer
-	screen strings.Builder // what the next flush writes in one piece
+	screen strings.Builder // buffer for the next flush
 	config ProgressConfig
 
 	states   map[string]state.StepState // the state of each task that was last written
-	written  map[string]string          // other lines that were written, by what they are about
+	written  map[string]string          // other written lines, by ID
 	reported map[string]time.Time       // when a line about a running task was last written
 	since    map[string]time.Time       // when each of the present problems was first seen
 	waiting  map[string]time.Time       // since when each waiting step has been waiting
 	done     map[string]bool            // the tasks that have been done at least once
 	live     int                        // lines that the next draw replaces
-	lost     time.Time                  // since when the cluster has not answered; zero while it answers
+	lost     time.Time                  // when the cluster stopped responding, or zero
 }
 
-// NewProgress shows work on w.
+// NewProgress returns a Progress that writes to w.
 func NewProgress(w io.Writer, config ProgressConfig) *Progress {
 	p := &Progress{
 		w: w, config: config,
@@ -50,7 +50,7 @@ func NewProgress(w io.Writer, config ProgressConfig) *Progress {
 	return p
 }
 
-// Update shows the work as it is now.
+// Update displays the current state of work.
 func (p *Progress) Update(now time.Time, work Work) {
 	defer p.flush()
 	p.erase()
@@ -68,7 +68,7 @@ func (p *Progress) Update(now time.Time, work Work) {
 	p.log(now, work)
 }
 
-// Lost shows that the cluster does not answer.
+// Lost reports that the cluster is not responding.
 func (p *Progress) Lost(now time.Time, err error) {
 	defer p.flush()
 	first := p.lost.IsZero()
@@ -91,14 +91,14 @@ func (p *Progress) Note(text string) {
 	p.flush()
 }
 
-// End removes the lines that are redrawn. What is written next begins on a line of its own.
+// End erases the redrawn lines, leaving the cursor at the start of a line.
 func (p *Progress) End() {
 	p.erase()
 	p.flush()
 }
 
-// flush writes in one piece, so that nothing flickers. Errors are ignored: the work is followed
-// even when the terminal is gone.
+// flush writes the buffer in one call to avoid flicker. Errors are ignored, so that following continues if the terminal
+// is gone.
 func (p *Progress) flush() {
 	_, _ = io.WriteString(p.w, p.screen.String())
 	p.screen.Reset()
@@ -144,7 +144,7 @@ func (p *Progress) note(t Task) string {
 	return p.config.Style.Faint("  # " + t.Note)
 }
 
-// current are the lines about what goes on now, as many as fit.
+// current returns as many lines about the active tasks as fit.
 func (p *Progress) current(work Work) []string {
 	style := p.config.Style
 	var lines []string
@@ -208,8 +208,7 @@ func (p *Progress) erase() {
 	}
 }
 
-// log writes what is new since the last update, and now and then how far running tasks
-// have come.
+// log writes the changes since the last update and, periodically, the progress of running tasks.
 func (p *Progress) log(now time.Time, work Work) {
 	waiting := map[string]time.Time{}
 	for _, t := range work.Tasks {
@@ -237,8 +236,8 @@ func (p *Progress) log(now time.Time, work Work) {
 // waitDelay is how long a step must wait before a log gets a line about it. Shorter waits occur in most runs.
 const waitDelay = 5 * time.Second
 
-// problemDelay is how long a problem lasts before a log has a line about it: a leader
-// that was just elected has not received a report from any node yet.
+// problemDelay is how long a problem must last before it is logged. It hides the period in which a newly elected leader
+// has not yet received any reports.
 const problemDelay = 2 * time.Second
 
 // lasting writes the problems that have lasted for problemDelay.
@@ -308,25 +307,23 @@ func visible(text string) int {
 	return min(n, utf8.RuneCountInString(text))
 }
 
-// Work is what a Progress shows at one moment: a run with its steps, a failover with its
-// phases, a job with its parts.
+// Work is a snapshot for a Progress to display: a run with its steps, or an operation or job with its phases.
 type Work struct {
 	// Title names the work in the last line on a terminal.
 	Title string
 	Tasks []Task
-	// Counted adds how many tasks are done, of how many. It is for work whose tasks are
-	// all known from the beginning.
+	// Counted shows the number of completed and total tasks. Set it only if all tasks are known in advance.
 	Counted  bool
 	Elapsed  time.Duration
 	Problems []Problem
 }
 
-// Task is one line of some work.
+// Task is one line of a Work.
 type Task struct {
 	// ID stays the same from one update to the next.
 	ID    string
 	State state.StepState
-	// Text says what the task does, and once it is done, what it has done.
+	// Text describes the task.
 	Text string
 	// IsStep is set for a step of a plan. A log gets only its final line, unless it runs or waits for a long time.
 	IsStep bool
@@ -334,13 +331,12 @@ type Task struct {
 	Note string
 	// Unfinished is set for a dropped task that was still needed.
 	Unfinished bool
-	// Waiting is the line about a pending task that waits for something; empty when
-	// there is nothing to say about it.
+	// Waiting is the line shown for a pending task. If it is empty, no line is shown.
 	Waiting string
 	Elapsed time.Duration
 }
 
-// Problem is something that keeps work from going on.
+// Problem is a condition that blocks a Work.
 type Problem struct {
 	// ID stays the same while the problem lasts, although its text may change.
 	ID   string

@@ -10,13 +10,13 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// PauseEffects says what a pause does.
+// PauseEffects describes the effects of a pause.
 const PauseEffects = `Pause the cluster for manual maintenance. Until you run "ramctrl resume", it
 starts no steps, corrects no drift and does not fail over. PostgreSQL keeps
 running while a majority of the voting nodes is up; a primary that loses contact
 with the majority is still stopped.`
 
-// FailoverQuestion asks whether to begin what a preview has shown.
+// FailoverQuestion returns the confirmation prompt for a previewed failover or switchover.
 func FailoverQuestion(p failover.Preview, style Style) string {
 	if !p.At.IsZero() {
 		return fmt.Sprintf("Schedule it for %s, in %s?", style.Moment(p.At), Elapsed(time.Until(p.At)))
@@ -27,7 +27,8 @@ func FailoverQuestion(p failover.Preview, style Style) string {
 	return fmt.Sprintf("Make node %s the primary instead of %s?", p.To, p.Primary)
 }
 
-// RestartQuestion asks whether to restart PostgreSQL on nodes; on all if none is named.
+// RestartQuestion returns the confirmation prompt for restarting PostgreSQL on nodes, or on all nodes if nodes is
+// empty.
 func RestartQuestion(s status.Status, nodes []string) string {
 	which := "every node"
 	if len(nodes) > 0 {

@@ -9,7 +9,7 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// Replication writes what the standbys receive, and which WAL the slots of the primary keep.
+// Replication writes the replication status of the standbys, and the WAL retained by the primary's slots.
 func Replication(w io.Writer, r status.Replication, style Style) error {
 	if _, err := fmt.Fprintln(w, commitsWaitFor(r)); err != nil || len(r.Standbys) == 0 {
 		return err

@@ -8,7 +8,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 )
 
-// Restore writes what a restore of the whole cluster would do, and what it would lose.
+// Restore writes the plan of a cluster restore, including the data that would be lost.
 func Restore(w io.Writer, cluster string, r api.RestoreAnswer, style Style) error {
 	var out strings.Builder
 	fmt.Fprintf(&out, "Restore the whole cluster %s\n", style.Bold(cluster))

@@ -54,7 +54,7 @@ func addedNote(s state.RunStep) string {
 	return "added to the plan: " + oneLine(s.Reason)
 }
 
-// Problems are the failures that nodes report, then what is blocked for other reasons or was not completed.
+// Problems returns the failures reported by nodes, followed by other blockers and incomplete steps.
 func Problems(answer api.RunAnswer) []Problem {
 	var list []Problem
 	reported := map[string]bool{}
@@ -66,8 +66,7 @@ func Problems(answer api.RunAnswer) []Problem {
 	return slices.Concat(list, Blocked(answer.Blocked, reported), Unfinished(answer.Run))
 }
 
-// Unfinished are the steps that a run needed and did not complete. A removed node that did
-// not answer has left the cluster without stopping its PostgreSQL: it does that when it is back, and nothing is left to do here.
+// Unfinished returns the steps that a run needed but did not complete.
 func Unfinished(run state.Run) []Problem {
 	left := map[string]bool{}
 	for _, s := range run.Steps {
@@ -84,8 +83,7 @@ func Unfinished(run state.Run) []Problem {
 
 func isUnfinished(s state.RunStep) bool { return s.Incomplete != "" }
 
-// Blocked are the reasons why something cannot be done now, without those that were
-// reported already.
+// Blocked converts blockers to problems, omitting those already reported.
 func Blocked(blocked []reconcile.Obstacle, reported map[string]bool) []Problem {
 	var list []Problem
 	for _, b := range blocked {

@@ -6,14 +6,14 @@ import (
 )
 
 const (
-	// ScreenBegin turns to a screen of its own, without a cursor, and ScreenEnd back to what the terminal showed before.
+	// ScreenBegin switches to the alternate screen and hides the cursor. ScreenEnd restores both.
 	ScreenBegin = "\x1b[?1049h\x1b[?25l"
 	ScreenEnd   = "\x1b[?25h\x1b[?1049l"
 )
 
-// Screen returns what shows a text on a whole terminal in place of the text before. Nothing is erased before something else is
-// written there, so that nothing flickers. A line that is too long goes on in the next row, and if there are too many, the last row says
-// how many are missing. The size is in characters; zeros if it is not known.
+// Screen returns the escape sequences and text that redraw the whole terminal. To avoid flicker, it overwrites instead
+// of clearing first. Long lines wrap, and if the text does not fit, the last row shows the number of omitted lines.
+// width and height are in characters, or zero if unknown.
 func Screen(text string, width, height int) string {
 	lines := strings.Split(strings.TrimRight(text, "\n"), "\n")
 	rows := func(line string) int {

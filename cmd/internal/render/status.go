@@ -16,8 +16,7 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// Status writes the state of a cluster: a heading, a line for each node, and below them
-// what an operator should know or do.
+// Status writes the status of a cluster: a heading, a table of nodes, and any problems and warnings.
 func Status(w io.Writer, s status.Status, style Style) error {
 	var out strings.Builder
 	statusHeading(&out, s, style)
@@ -158,7 +157,7 @@ func dash(text string) string {
 	return text
 }
 
-// lastSeen is the time since the last report of a node; a negative one means that there was none.
+// lastSeen formats the time since a node's last report. A negative value means that it has never reported.
 func lastSeen(ms int64) string {
 	if ms < 0 {
 		return "never"
@@ -183,8 +182,8 @@ func note(n status.NodeStatus) string {
 	return strings.Join(notes, "; ")
 }
 
-// statusProblems lists what keeps the cluster from matching its spec, without what the lines
-// of the nodes have said already.
+// statusProblems lists the reasons why the cluster does not match its spec, except those already shown in the node
+// table.
 func statusProblems(out *strings.Builder, s status.Status, style Style) {
 	var shown []string
 	for _, n := range s.Nodes {
@@ -224,7 +223,7 @@ func driftSide(v string) string {
 	return value(v)
 }
 
-// list writes lines below a heading; nothing when there is no line.
+// list writes lines under a heading, or nothing if lines is empty.
 func list(out *strings.Builder, head string, lines []string) {
 	if len(lines) == 0 {
 		return
@@ -235,7 +234,7 @@ func list(out *strings.Builder, head string, lines []string) {
 	}
 }
 
-// Overview returns what the live page shows of a status and of the plan that is left to do, in the words of Status and Plan.
+// Overview returns the content of the web page for a status and the pending plan, worded as in [Status] and [Plan].
 func Overview(s status.Status, p reconcile.Plan, style Style) (api.Overview, error) {
 	o := api.Overview{Status: s, Verdict: statusVerdict(s, style), Nodes: []api.OverviewNode{}, Backups: []api.OverviewLine{}}
 	for _, n := range s.Nodes {

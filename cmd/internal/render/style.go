@@ -2,14 +2,13 @@ package render
 
 import "time"
 
-// Style says how text may look. The zero Style is plain.
+// Style controls the appearance of text. The zero value produces plain text.
 type Style struct {
 	// Color adds ANSI escapes for a terminal.
 	Color bool
 	// Zone is the time zone of the reader; nil is UTC.
 	Zone *time.Location
-	// Now is the present time, from which ages are computed. If it is zero, moments are shown
-	// without their age.
+	// Now is the current time, used to compute ages. If it is zero, times are shown without an age.
 	Now time.Time
 }
 
@@ -31,17 +30,17 @@ func (s Style) paint(i ink, text string) string {
 	return string(i) + text + reset
 }
 
-// Bold is for headings.
+// Bold styles text as a heading.
 func (s Style) Bold(text string) string { return s.paint(bold, text) }
 
-// Faint is for details.
+// Faint styles text as a detail.
 func (s Style) Faint(text string) string { return s.paint(faint, text) }
 
-// Good is for what is right, or is added.
+// Good styles text as a success or an addition.
 func (s Style) Good(text string) string { return s.paint(green, text) }
 
-// Notice is for changes and warnings.
+// Notice styles text as a change or a warning.
 func (s Style) Notice(text string) string { return s.paint(yellow, text) }
 
-// Bad is for errors, and for what is lost.
+// Bad styles text as an error or a loss.
 func (s Style) Bad(text string) string { return s.paint(red, text) }

@@ -9,7 +9,7 @@ import (
 // column is one column of a table whose rows show values of type T.
 type column[T any] struct {
 	title string
-	right bool // aligned to the right, as numbers are
+	right bool // right-aligned
 	cell  func(T) cell
 }
 
@@ -20,12 +20,12 @@ type cell struct {
 
 func plain(text string) cell { return cell{text: text} }
 
-// table writes values as aligned columns, a line each, below a line of titles.
+// table writes values as aligned columns, one row per value, under a header.
 type table[T any] struct {
 	style   Style
 	indent  string
 	columns []column[T]
-	// untitled leaves out the line of titles, for more lines of a table that was written before.
+	// untitled omits the header, to continue an earlier table.
 	untitled bool
 }
 
@@ -39,7 +39,7 @@ func (t table[T]) write(w io.Writer, values []T) error {
 		line := make([]cell, len(t.columns))
 		for i, c := range t.columns {
 			line[i] = c.cell(v)
-			line[i].text = printable(line[i].text) // others may have written it, for example into a backup repository
+			line[i].text = printable(line[i].text) // the text may be untrusted, for example from a backup repository
 		}
 		lines = append(lines, line)
 	}
@@ -60,7 +60,7 @@ func (t table[T]) write(w io.Writer, values []T) error {
 	return err
 }
 
-// line is without spaces at its end.
+// line formats a row without trailing spaces.
 func (t table[T]) line(cells []cell, widths []int) string {
 	var line strings.Builder
 	for i, c := range cells {

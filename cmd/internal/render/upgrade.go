@@ -13,7 +13,7 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// runningReleases are the releases of PostgreSQL that run, as a part of the heading of a status; empty if they are not known.
+// runningReleases formats the running PostgreSQL releases for the status heading. It returns "" if they are unknown.
 func runningReleases(s status.Status) string {
 	var releases []string
 	for _, n := range s.Nodes {
@@ -28,7 +28,7 @@ func runningReleases(s status.Status) string {
 	return "   PostgreSQL " + strings.Join(slices.Compact(releases), ", ")
 }
 
-// MinorUpgrade writes what a minor upgrade would do. The preview is that of its switchover; nil if it has none.
+// MinorUpgrade writes the plan of a minor upgrade. p is the preview of its switchover, or nil if there is none.
 func MinorUpgrade(w io.Writer, s status.Status, u minorupgrade.Plan, p *failover.Preview, style Style) error {
 	var out strings.Builder
 	fmt.Fprintf(&out, "%s of cluster %s:\n\n", style.Bold("Minor upgrade"), s.Cluster)

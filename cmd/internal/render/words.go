@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// Elapsed says how long something has taken: 0.4s, 8s, 2m05s, 1h02m.
+// Elapsed formats a duration: 0.4s, 8s, 2m05s, 1h02m.
 func Elapsed(d time.Duration) string {
 	d = max(d, 0)
 	switch {
@@ -40,7 +40,7 @@ func value(v string) string {
 	return strconv.Quote(v)
 }
 
-// stamp is a moment in the time zone of the reader.
+// stamp formats t in the reader's time zone.
 func (s Style) stamp(t time.Time) string {
 	if t.IsZero() {
 		return "-"
@@ -52,11 +52,10 @@ func (s Style) stamp(t time.Time) string {
 	return t.In(zone).Format("2006-01-02 15:04:05")
 }
 
-// oneLine removes line breaks and escape sequences from a text that others wrote, so that it
-// cannot redraw the terminal.
+// oneLine removes line breaks and control characters from untrusted text, so that it cannot manipulate the terminal.
 func oneLine(text string) string { return printable(strings.TrimSpace(text)) }
 
-// printable is oneLine for a text whose spaces at the ends matter.
+// printable is like oneLine, but keeps leading and trailing spaces.
 func printable(text string) string {
 	return strings.Map(func(r rune) rune {
 		switch {
@@ -69,7 +68,7 @@ func printable(text string) string {
 	}, text)
 }
 
-// Capital returns a text with a capital first letter.
+// Capital returns text with its first letter in upper case.
 func Capital(text string) string {
 	if text == "" {
 		return ""

@@ -6,7 +6,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// Flags say how what a command begins is followed.
+// Flags control how a command follows the work that it starts.
 type Flags struct {
 	AutoApprove bool
 	Detach      bool

@@ -1,5 +1,5 @@
-// Package follow shows something that the cluster does until it ends: a run, a job or an
-// operation. All of them continue when ramctrl stops following.
+// Package follow displays the progress of a run, job or operation until it finishes. The work continues in the cluster
+// when ramctrl stops following it.
 package follow
 
 import (
@@ -13,25 +13,25 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// Outcomes of what a command began or followed, as -o json has them.
+// Outcomes of a command, as they appear in JSON output.
 const (
 	Nothing    = "nothing"    // there was nothing to do
-	Refused    = "refused"    // nothing was begun
-	Done       = "done"       // it has ended well
-	Detached   = "detached"   // it goes on, and nobody follows it
-	TimedOut   = "timeout"    // it goes on after --timeout
-	Blocked    = "blocked"    // it cannot go on now; the cluster keeps trying
-	Waiting    = "waiting"    // the rest is done in a maintenance window
-	Superseded = "superseded" // something later took its place
-	Failed     = "failed"     // a job has failed, or a run has ended with an incomplete step
-	Cancelled  = "cancelled"  // an operator has cancelled it
-	Unknown    = "unknown"    // the cluster could not say
+	Refused    = "refused"    // rejected; nothing was started
+	Done       = "done"       // succeeded
+	Detached   = "detached"   // still running, but no longer followed
+	TimedOut   = "timeout"    // still running after --timeout
+	Blocked    = "blocked"    // cannot proceed; the cluster keeps retrying
+	Waiting    = "waiting"    // the remaining steps wait for a maintenance window
+	Superseded = "superseded" // replaced by later work
+	Failed     = "failed"     // a job failed, or a run finished with an incomplete step
+	Cancelled  = "cancelled"  // cancelled by an operator
+	Unknown    = "unknown"    // the cluster returned an error
 )
 
-// StatusCommand shows how a failover or a restore goes on that ramctrl no longer follows.
+// StatusCommand is the command for watching a failover or restore that ramctrl no longer follows.
 const StatusCommand = "ramctrl status --watch"
 
-// End is how following something ended. The zero End means that it goes on.
+// End is the result of following. The zero value means that the work is still in progress.
 type End struct {
 	Outcome string
 	Reason  string
@@ -39,25 +39,24 @@ type End struct {
 	Err error
 }
 
-// Poller asks the cluster about something until that has ended, the operator has pressed
-// Ctrl-C, or the time is up.
+// Poller polls the cluster until the work finishes, the context is cancelled or the timeout expires.
 type Poller[T any] struct {
 	View *render.Progress
-	// Every is the time between two requests. Timeout ends the polling; zero means never.
+	// Every is the polling interval. Timeout limits the total time; zero means no limit.
 	Every, Timeout time.Duration
 	Ask            func(context.Context) (T, error)
-	// Read takes an answer, shows it, and returns how it ended.
+	// Read displays a response. It returns the zero End to continue polling.
 	Read func(now time.Time, answer T) End
-	// NoAnswer is called when the cluster did not answer; nil when nobody has to know.
+	// NoAnswer, if not nil, is called when the cluster does not respond.
 	NoAnswer func()
-	// UnknownFor is how long "not found" is not believed: a leader that was just elected
-	// may not have read the whole log yet.
+	// UnknownFor is how long [api.ErrNotFound] is retried, because a newly elected leader may not have applied the
+	// whole log yet.
 	UnknownFor time.Duration
 
-	notFound time.Time // since when the answer is "not found"; zero when it is not
+	notFound time.Time // when the current series of ErrNotFound began, or zero
 }
 
-// Run asks until the end.
+// Run polls until there is an outcome, and returns it.
 func (p *Poller[T]) Run(ctx context.Context) End {
 	var timeout <-chan time.Time
 	if p.Timeout > 0 {
@@ -102,7 +101,7 @@ func (p *Poller[T]) once(ctx context.Context) End {
 	return p.Read(now, answer)
 }
 
-// mayAppear reports whether what was not found may still be found.
+// mayAppear reports whether ErrNotFound should still be retried.
 func (p *Poller[T]) mayAppear(now time.Time) bool {
 	if p.notFound.IsZero() {
 		p.notFound = now
@@ -110,14 +109,13 @@ func (p *Poller[T]) mayAppear(now time.Time) bool {
 	return now.Sub(p.notFound) < p.UnknownFor
 }
 
-// Obstacle measures for how long the same thing has been in the way. The zero Obstacle has
-// seen nothing.
+// Obstacle tracks how long the same blocker has persisted. The zero value is ready to use.
 type Obstacle struct {
 	since time.Time
 	what  string
 }
 
-// Lasts reports whether the same thing has been in the way for at least that long.
+// Lasts records the blocker what, and reports whether it has persisted for atLeast.
 func (o *Obstacle) Lasts(now time.Time, what string, atLeast time.Duration) bool {
 	if o.what != what {
 		o.since, o.what = now, what
@@ -125,14 +123,14 @@ func (o *Obstacle) Lasts(now time.Time, what string, atLeast time.Duration) bool
 	return now.Sub(o.since) >= atLeast
 }
 
-// NewProgress shows work where the text for people goes.
+// NewProgress returns a progress display that writes to [cli.App.HumanOut].
 func NewProgress(a *cli.App) *render.Progress {
 	return render.NewProgress(a.HumanOut(), render.ProgressConfig{
 		Style: a.Style(), Live: a.Sys.InteractiveOut && !a.JSON(), Size: a.Sys.Size, Every: a.Timing.Report,
 	})
 }
 
-// Node returns what a status says of a node.
+// Node returns the status of the named node, and reports whether it exists.
 func Node(s status.Status, name string) (status.NodeStatus, bool) {
 	for _, n := range s.Nodes {
 		if n.Name == name {

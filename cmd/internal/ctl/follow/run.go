@@ -13,33 +13,33 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// RunResult is the -o json of apply and of every other command that begins a run.
+// RunResult is the JSON output of apply and of every other command that starts a run.
 type RunResult struct {
 	Format   int    `json:"format"`
 	Outcome  string `json:"outcome"`
 	Revision uint64 `json:"revision,omitempty"`
 	Run      uint64 `json:"run,omitempty"`
-	// Reason is why the outcome is another than Done.
+	// Reason explains an outcome other than Done.
 	Reason    string          `json:"reason,omitempty"`
 	ElapsedMS int64           `json:"elapsed_ms,omitempty"`
 	Steps     []state.RunStep `json:"steps,omitempty"`
 	Plan      *reconcile.Plan `json:"plan,omitempty"`
 	// Window is set if the outcome is Waiting.
 	Window *state.WindowWait `json:"window,omitempty"`
-	// Remains says what removed nodes have left on their hosts, and which commands delete it.
+	// Remains lists the files that removed nodes left on their hosts, with the commands that delete them.
 	Remains []string `json:"remains,omitempty"`
 	// Failovers describes each change of the primary during the run.
 	Failovers []string `json:"failovers,omitempty"`
 }
 
-// Print writes the result when JSON is asked for.
+// Print writes the result if JSON output was requested.
 func (r RunResult) Print(a *cli.App) error {
 	r.Format = cli.OutputFormat
 	return a.PrintResult(r)
 }
 
-// Run shows a run until it ends or cannot go on, and tells the outcome. What the command
-// knows of the run already is in result.
+// Run follows result.Run until it finishes or is stuck, and prints the outcome. It returns an error unless the run
+// succeeds or waits for a maintenance window.
 func Run(ctx context.Context, a *cli.App, client *api.Client, result RunResult, timeout time.Duration) error {
 	result, outcome := Watch(ctx, a, client, result, timeout)
 	if err := result.Print(a); err != nil {
@@ -48,7 +48,7 @@ func Run(ctx context.Context, a *cli.App, client *api.Client, result RunResult, 
 	return outcome
 }
 
-// Watch is Run for a command that does more than this run. It leaves the JSON to the command.
+// Watch is like [Run], but returns the result instead of printing it as JSON.
 func Watch(ctx context.Context, a *cli.App, client *api.Client, result RunResult, timeout time.Duration) (RunResult, error) {
 	w := runWatcher{run: result.Run, stuckAfter: a.Timing.Stuck, view: NewProgress(a)}
 	poller := Poller[api.RunAnswer]{
@@ -86,7 +86,7 @@ func Watch(ctx context.Context, a *cli.App, client *api.Client, result RunResult
 	return result, runError(w.run, end)
 }
 
-// runError says why a run was not followed to its end, and what to do.
+// runError returns the error for an unsuccessful outcome, with the next action.
 func runError(run uint64, end End) error {
 	again := fmt.Sprintf("Follow it again with: ramctrl apply --follow %d", run)
 	switch end.Outcome {
@@ -104,14 +104,14 @@ func runError(run uint64, end End) error {
 	return end.Err
 }
 
-// runWatcher reads answers about a run.
+// runWatcher displays the responses for a polled run.
 type runWatcher struct {
 	run        uint64
 	stuckAfter time.Duration
 	view       *render.Progress
 
 	last api.RunAnswer
-	// stuck is since when every answer has shown the run to be stuck; zero while it goes on.
+	// stuck is when the run was first seen to be stuck, or zero while it makes progress.
 	stuck time.Time
 }
 
@@ -121,7 +121,7 @@ func (w *runWatcher) read(now time.Time, answer api.RunAnswer) End {
 	switch answer.Run.State {
 	case state.RunSuperseded:
 		w.view.Note(fmt.Sprintf("run %d was superseded; following run %d, which has a new plan", w.run, w.run+1))
-		w.run++ // the next run has taken over what was left
+		w.run++ // the next run continues the remaining steps
 		w.stuck = time.Time{}
 		return End{}
 	case state.RunDone:
@@ -149,11 +149,10 @@ func (w *runWatcher) read(now time.Time, answer api.RunAnswer) End {
 	return endWithProblems(Blocked, answer)
 }
 
-// manyAttempts is the number of failed attempts from which on a step counts as stuck.
+// manyAttempts is the number of failed attempts after which a step counts as stuck.
 const manyAttempts = 3
 
-// isStuck reports whether a step fails again and again, or no step goes on and what is left
-// is blocked.
+// isStuck reports whether a step keeps failing, or no step is making progress and the rest is blocked.
 func isStuck(answer api.RunAnswer) bool {
 	for _, problem := range answer.Problems {
 		if problem.Attempts >= manyAttempts {

@@ -16,14 +16,14 @@ import (
 	"github.com/ramhq/ram/spec/hclspec"
 )
 
-// drafting is a draft in the making.
+// drafting builds a Draft.
 type drafting struct {
 	Draft
 	found
-	primary *server // or the standby that is read in its place
+	primary *server // a standby if the primary was not found
 }
 
-// draft makes the spec of the servers.
+// draft generates the spec for the servers.
 func (f found) draft(name string) (Draft, error) {
 	d := drafting{found: f, primary: f.servers[0], Draft: Draft{comments: hclspec.Comments{Before: map[string][]string{}, After: map[string]string{}}}}
 	for _, m := range f.missing {
@@ -77,7 +77,7 @@ func (d *drafting) leaveOut(path, what, source, why string) {
 	d.LeftOut = append(d.LeftOut, LeftOut{What: what, Source: source, Why: why, path: path})
 }
 
-// debianName is how Debian names the cluster of a server: 15/main.
+// debianName matches the version prefix of a Debian cluster name such as 15/main.
 var debianName = regexp.MustCompile(`^\d+/`)
 
 const unnamed = "postgres"
@@ -101,7 +101,7 @@ func (d *drafting) addPostgres() {
 	}
 }
 
-// isUsualBinDir reports whether ramd finds the programs there by itself.
+// isUsualBinDir reports whether ramd finds binaries in dir without configuration.
 func isUsualBinDir(dir string, major int) bool {
 	n := strconv.Itoa(major)
 	return slices.Contains([]string{"", "/usr/lib/postgresql/" + n + "/bin", "/usr/pgsql-" + n + "/bin"}, path.Clean(dir))
@@ -144,7 +144,7 @@ func (d *drafting) addNodes() {
 	}
 }
 
-// outside returns an address of the server's own that other hosts may use, or an empty string.
+// outside returns an address of the server that other hosts can use, or "".
 func outside(s *server) string {
 	for _, address := range pg.SplitList(s.text("listen_addresses")) {
 		if ip := net.ParseIP(address); ip != nil && !ip.IsLoopback() && !ip.IsUnspecified() {
@@ -154,7 +154,7 @@ func outside(s *server) string {
 	return ""
 }
 
-// loopback returns the address at which its own host reaches a server.
+// loopback returns the address at which the server is reachable from its own host.
 func loopback(s *server) string {
 	for _, address := range append([]string{s.host}, pg.SplitList(s.text("listen_addresses"))...) {
 		if ip := net.ParseIP(address); ip.IsLoopback() && (address == s.host || ip.To4() != nil) {
@@ -171,7 +171,7 @@ func nodeNames(servers []*server) []string {
 		names[i] = spec.SuggestName(s.hostname)
 	}
 	for i, name := range names {
-		// A backup block may say from = "standby".
+		// "standby" and "primary" are keywords in a backup block's from attribute.
 		if name == "" || name == spec.FromStandby || name == spec.FromPrimary || slices.Index(names, name) != i || slices.Contains(names[i+1:], name) {
 			for i := range names {
 				names[i] = "node" + strconv.Itoa(i+1)
@@ -182,7 +182,9 @@ func nodeNames(servers []*server) []string {
 	return names
 }
 
-// quorumForm are the forms of synchronous_standby_names that say how many standbys a commit waits for.
+// quorumForm matches the forms of synchronous_standby_names that specify a number of standbys.
+//
+// See https://www.postgresql.org/docs/current/runtime-config-replication.html.
 var quorumForm = regexp.MustCompile(`(?i)^\s*(?:any|first)?\s*(\d+)\s*\(`)
 
 func (d *drafting) addReplication() {
@@ -214,9 +216,9 @@ func (d *drafting) addReplication() {
 	d.before(at, fmt.Sprintf("synchronous_standby_names is %s now (%s). With ram, commits wait for %s of this spec, whichever is first.", strconv.Quote(names.value), names.source, state.Count(r.SyncStandbys, "standby")))
 }
 
-// addSlots adds the replication slots of other programs. Standbys get new ones from ram.
+// addSlots adds the replication slots of external consumers. ram creates new slots for standbys.
 func (d *drafting) addSlots() {
-	if d.primary.standby && d.replication == nil { // Patroni says which slots there are
+	if d.primary.standby && d.replication == nil { // with Patroni, the slots come from its configuration
 		return
 	}
 	ofStandbys := d.memberSlots

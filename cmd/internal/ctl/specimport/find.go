@@ -26,46 +26,47 @@ const (
 	readTimeout    = 30 * time.Second
 )
 
-// found are the servers of one cluster.
+// found holds the discovered servers of one cluster.
 type found struct {
-	// servers are in the order in which they were found, the primary first if it was.
+	// servers are in discovery order, except that the primary comes first.
 	servers []*server
-	// missing says which servers there are besides, and why they were not read.
+	// missing lists the servers that could not be read, with the reasons.
 	missing []missing
 
-	// repmgr are the nodes that repmgr knows, if it manages the cluster.
+	// repmgr holds the nodes registered with repmgr, if it manages the cluster.
 	repmgr []repmgrNode
 
-	// The rest is what Patroni or repmgr says. Replication is nil if the primary says it.
+	// The remaining fields come from Patroni or repmgr. replication is nil if it is to be derived from the primary.
 	replication   *spec.Replication
 	onReplication string
 	remarks       []string
 	leftOut       []LeftOut
-	memberSlots   []string // which standbys use, also those that do not run
+	memberSlots   []string // slots of standbys, including stopped ones
 }
 
 type missing struct {
 	at         address
 	why        string
 	isReceiver bool // another server sends WAL to it
-	refused    bool // it does not let the role in
+	refused    bool // it rejected the login
 }
 
-// address is where a server may be.
+// address is the possible location of a server.
 type address struct {
 	host string
 	port int
-	// why says which server named the address, and isReceiver that it sends WAL there.
+	// why identifies the server that reported the address. isReceiver is set if that server sends WAL to it.
 	why        string
 	isReceiver bool
-	// node is the one whose address repmgr has noted; nil if it is another program's or a person's.
+	// node is the repmgr node with this address, or nil if the address has another origin.
 	node *repmgrNode
-	// cluster is the cluster_name of the server, if the address is only a guess: there may be none, or that of somebody else.
+	// cluster is the expected cluster_name if the address is a guess, at which there may be no server or an unrelated
+	// one.
 	cluster string
 }
 
-// find connects to the servers of a connection string, and to those that they replicate from and to. They all have to let the
-// same role in. If none answers, only missing is set. Guesses are tried first.
+// find connects to the servers in a connection string, and to their upstreams and standbys. All must accept the same
+// role. If none responds, only missing is set. Guesses are tried first.
 func find(ctx context.Context, conninfo string, guesses ...address) (found, error) {
 	config, err := pgx.ParseConfig(conninfo)
 	if err != nil {
@@ -92,8 +93,8 @@ func find(ctx context.Context, conninfo string, guesses ...address) (found, erro
 	return f.found, nil
 }
 
-// hasAllStandbys reports whether there are as many standbys as the servers send WAL to. Through a proxy, they are not where the
-// servers see them.
+// hasAllStandbys reports whether a standby was found for every WAL receiver. Behind a proxy, standbys are not at the
+// addresses that the servers report.
 func (f *finder) hasAllStandbys() bool {
 	standbys, receivers := 0, 0
 	for _, s := range f.servers {
@@ -123,7 +124,7 @@ func (f *finder) add(at address) {
 	}
 }
 
-// visit reads the server at an address, if it is not known yet, and notes its neighbours.
+// visit reads the server at an address, unless it was read already, and queues its neighbours.
 func (f *finder) visit(ctx context.Context, at address) error {
 	conn, err := connect(ctx, f.conninfo, at)
 	if err != nil {
@@ -141,7 +142,7 @@ func (f *finder) visit(ctx context.Context, at address) error {
 	}
 	for _, known := range f.servers {
 		if known.started.Equal(s.started) && known.dataDir == s.dataDir && known.text("port") == s.text("port") {
-			if at.why != "" && known.localOnly() { // others do not reach it at the address that ramctrl used
+			if at.why != "" && known.localOnly() { // other hosts cannot use the address that ramctrl used
 				known.host = at.host
 			}
 			known.take(at.node)
@@ -162,7 +163,7 @@ func (f *finder) visit(ctx context.Context, at address) error {
 	return nil
 }
 
-// neighbours notes where a server replicates from and to.
+// neighbours queues the upstream and the standbys of a server.
 func (f *finder) neighbours(s *server) {
 	if host := s.upstream["host"]; s.standby && host != "" {
 		port, _ := strconv.Atoi(cmp.Or(s.upstream["port"], "5432"))
@@ -172,7 +173,8 @@ func (f *finder) neighbours(s *server) {
 		}
 	}
 	for _, r := range s.receivers {
-		// The server knows from where a standby connects, and not where that one listens. Mostly all have one port.
+		// The server reports a standby's client address, but not its listening port. Usually all servers use the same
+		// port.
 		if r.replays && r.address != "" && !f.isRepmgrNode(r.name) {
 			port, _ := strconv.Atoi(s.text("port"))
 			f.add(address{host: r.address, port: port, why: fmt.Sprintf("standby %s at %s: ", s.standbysAt(r.address), r.address), isReceiver: true})
@@ -217,7 +219,7 @@ func connect(ctx context.Context, conninfo string, at address) (*pgx.Conn, error
 	config.RuntimeParams["application_name"] = "ramctrl import"
 	conn, err := pgx.ConnectConfig(ctx, config)
 	if err != nil && strings.HasPrefix(at.host, "/") {
-		// Debian's servers let only the system user postgres in without a password, and root may be that one.
+		// Debian allows passwordless login only for the system user postgres, which root can switch to.
 		if as, lookUpErr := sysuser.LookUp(""); lookUpErr == nil && as.Other {
 			conn, asErr := session.Config{SocketDir: at.host, Port: at.port, Role: config.User, As: as, Plain: true}.Connect(ctx)
 			if asErr == nil {
@@ -231,7 +233,7 @@ func connect(ctx context.Context, conninfo string, at address) (*pgx.Conn, error
 	return conn, nil
 }
 
-// cause returns what the server or the network said. The whole error says it once for each way in which pgx tried to connect.
+// cause extracts the server or network error, which pgx repeats for each connection attempt.
 func cause(err error, at address) error {
 	var refused *pgconn.PgError
 	var failed *net.OpError
@@ -261,7 +263,7 @@ func withAddress(conninfo string, at address) (string, error) {
 	if strings.Contains(conninfo, separator) {
 		separator = "&"
 	}
-	// The last value of a parameter counts, also against the hosts of the URI.
+	// The last value of a parameter wins, even over the hosts in the URI.
 	return conninfo + separator + url.Values{"host": {at.host}, "port": {strconv.Itoa(at.port)}}.Encode(), nil
 }
 

@@ -11,17 +11,17 @@ import (
 	running "github.com/ramhq/ram/pg/instance/outside"
 )
 
-// hbaLine is a line of pg_hba.conf, with the lists that it takes from other files written out, or one of pg_ident.conf.
+// hbaLine is a line of pg_ident.conf, or of pg_hba.conf with its included lists expanded.
 type hbaLine struct {
 	text   string
 	source string
-	// unreadable says why PostgreSQL does not know the line. It is empty for all others.
+	// unreadable is the reason why PostgreSQL could not parse the line, if any.
 	unreadable string
 }
 
 const readFileQuery = "SELECT coalesce(pg_read_file($1, 0, 10000000, true), '')"
 
-// readHBA reads the lines in the order in which the server compares them.
+// readHBA reads the rules in the order in which the server matches them.
 func (s *server) readHBA(ctx context.Context, conn *pgx.Conn) error {
 	rules, err := running.HBARules(ctx, conn, s.major)
 	if err != nil {
@@ -50,10 +50,13 @@ func (s *server) readHBA(ctx context.Context, conn *pgx.Conn) error {
 	return err
 }
 
-// hbaWords finds the words of a line with their quotes, and comments. A comma right after a word joins it to the next.
+// hbaWords matches the tokens of a line, including their quotes, and comments. A comma directly after a token joins it
+// to the next.
+//
+// See https://www.postgresql.org/docs/current/auth-pg-hba-conf.html.
 var hbaWords = regexp.MustCompile(`((?:"[^"]*"|[^\s,"#])+)(,?)|#.*`)
 
-// ruleAt returns the rule at a line. It goes on in the next one after a backslash.
+// ruleAt returns the rule that starts at a line, following backslash continuations.
 func ruleAt(lines []string, number int) (text string) {
 	for more := true; more && number <= len(lines); number++ {
 		text, more = strings.CutSuffix(text+strings.TrimRight(lines[number-1], "\r"), `\`)
@@ -61,7 +64,7 @@ func ruleAt(lines []string, number int) (text string) {
 	return text
 }
 
-// mayBeSecret finds the first word of a rule from which on it may have a secret.
+// mayBeSecret matches the first token of a rule that may contain or precede a secret.
 var mayBeSecret = regexp.MustCompile(`(?i)\S*(?:=|passw|secret)`)
 
 // unreadableRule returns a rule that PostgreSQL cannot read, up to its options, and why it is left out.
@@ -69,7 +72,7 @@ func unreadableRule(lines []string, number int, problem string) (text, why strin
 	const unreadable = "PostgreSQL cannot parse this line, and keeps using its previous rules"
 	text = strings.Join(strings.Fields(ruleAt(lines, number)), " ")
 	if at := mayBeSecret.FindStringIndex(text); at != nil {
-		return text[:at[0]] + "...", unreadable // PostgreSQL may name an option with its value
+		return text[:at[0]] + "...", unreadable // PostgreSQL's error may quote an option's value
 	}
 	return text, unreadable + ": " + problem
 }
@@ -95,7 +98,7 @@ func hbaOptions(lines []string, number int, method string) (options []string) {
 	return options
 }
 
-// isMethod reports whether a word is the name of a method. PostgreSQL takes ident for peer in lines for Unix sockets.
+// isMethod reports whether word names method. PostgreSQL treats ident as peer for local connections.
 func isMethod(word, method string) bool { return word == method || word == "ident" && method == "peer" }
 
 // linesOf returns the lines of a file that are neither empty nor comments.

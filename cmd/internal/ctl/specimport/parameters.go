@@ -13,18 +13,18 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// elsewhere are parameters that the spec says in another place, or that belong to the way in which a server was started.
+// elsewhere lists the parameters that the spec expresses in other ways, or that only reflect how a server was started.
 var elsewhere = []string{
 	"port", "cluster_name", "data_directory", "config_file", "hba_file", "ident_file", "external_pid_file", "ssl",
 	"primary_conninfo", "primary_slot_name", "synchronous_standby_names", "hot_standby", "listen_addresses", "unix_socket_directories",
 }
 
-// addParameters adds the parameters whose value would be another one without them: it differs from PostgreSQL's default, or ram
-// has another default.
+// addParameters adds the parameters that would change if omitted: those that differ from PostgreSQL's default, and
+// those for which ram has a different default.
 func (d *drafting) addParameters() {
 	d.addAddresses()
 	d.addTLS()
-	// What the primary has is for all nodes, and what a standby has otherwise for this one.
+	// The primary's values apply to all nodes. A standby's differing values become overrides.
 	usual := make([]map[string]string, len(d.servers))
 	for i, n := range d.Spec.Nodes {
 		usual[i] = pgconf.SettingsFor(d.Spec, n)
@@ -60,11 +60,11 @@ func (d *drafting) parameterNames() []string {
 	return slices.Sorted(maps.Keys(names))
 }
 
-// effective returns the value of a parameter that nobody has set as PostgreSQL's default. Some of these defaults depend on the
-// machine or on other parameters, and SHOW prints what came of them.
+// effective returns the value of a parameter or, if it is unset, PostgreSQL's default. Some defaults depend on the
+// machine or on other parameters, and SHOW prints only the computed value.
 func (s *server) effective(known pg.Setting, name string) string {
 	is := s.settings[name]
-	if !is.set && name != "wal_buffers" { // which ram would set otherwise
+	if !is.set && name != "wal_buffers" { // ram would otherwise set wal_buffers
 		return known.Normalize(is.byDefault)
 	}
 	return is.value
@@ -78,13 +78,13 @@ func ramsValue(usual map[string]string, s *server, name string) string {
 	return s.settings[name].byDefault
 }
 
-// addParameter adds a parameter to a block, unless a spec cannot have it.
+// addParameter adds a parameter to a block, unless specs do not allow it.
 func (d *drafting) addParameter(block string, parameters *map[string]string, known pg.Setting, value string, s *server, usual map[string]string) {
 	at := block + ".parameters." + known.Name
 	is := s.settings[known.Name]
 	if why := d.whyLeftOut(known.Name, value); why != "" {
 		if s != d.primary && !is.set {
-			return // it only lacks what the primary has, and that is named
+			return // the standby merely lacks the primary's value, which is already reported
 		}
 		what := known.Name
 		if !spec.LooksSecret(known.Name, value) {
@@ -107,7 +107,8 @@ func (d *drafting) addParameter(block string, parameters *map[string]string, kno
 	d.after(at, remark)
 }
 
-// whyLeftOut returns why a parameter cannot be in the spec, or an empty string. What the rules of specs refuse is found later.
+// whyLeftOut returns the reason why a parameter must be omitted from the spec, or "". Validation errors are handled
+// later.
 func (d *drafting) whyLeftOut(name, value string) string {
 	managed, is := d.Spec.ManagedParameter(name)
 	switch {
@@ -123,7 +124,7 @@ func (d *drafting) whyLeftOut(name, value string) string {
 
 const noSecrets = `a spec must not contain secrets; use env("NAME")`
 
-// addAddresses adds where clients find the servers. ram itself adds the host of each node, and a socket for itself.
+// addAddresses adds the listen addresses and socket directories. ram adds each node's host and its own socket.
 func (d *drafting) addAddresses() {
 	for i, s := range d.servers {
 		n := &d.Spec.Nodes[i]
@@ -152,7 +153,7 @@ func (d *drafting) setShared(name, value string, s *server) {
 	d.after("postgres.parameters."+name, cmp.Or(s.settings[name].source, "PostgreSQL's default"))
 }
 
-// addTLS leaves TLS as it is.
+// addTLS preserves the current TLS configuration.
 func (d *drafting) addTLS() {
 	ssl := cmp.Or(d.primary.text("ssl"), "off")
 	hasCertificate := slices.ContainsFunc(d.servers, func(s *server) bool { return s.settings["ssl_cert_file"].set || s.settings["ssl_key_file"].set })

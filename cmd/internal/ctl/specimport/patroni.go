@@ -19,26 +19,26 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// File is a file of Patroni.
+// File is a Patroni configuration file.
 type File struct {
 	Name string
 	Text []byte
 }
 
-// Patroni is what there is of a cluster that Patroni runs.
+// Patroni is the input for importing a Patroni cluster.
 type Patroni struct {
-	// Members are the configuration files of the hosts, one of each.
+	// Members holds one configuration file per host.
 	Members []File
-	// Dynamic is what patronictl show-config prints. Without it, Patroni is asked. If that does not answer, the values with which
-	// the cluster began are taken, if a member's file has them.
+	// Dynamic is the output of patronictl show-config. If it is nil, Patroni is queried. If Patroni does not respond,
+	// bootstrap.dcs from a member's file is used, if present.
 	Dynamic *File
-	// ReadFile reads a file of this host, which need not be that of a member.
+	// ReadFile reads a file on this host, which need not be a member.
 	ReadFile func(path string) ([]byte, error)
-	// Transport connects to Patroni's REST API. If it is nil, neither that nor the servers are asked.
+	// Transport connects to Patroni's REST API. If it is nil, neither the API nor the servers are queried.
 	Transport *http.Transport
 }
 
-// memberConfig is the file of one member, as far as it matters here.
+// memberConfig is the relevant subset of a member's configuration file.
 type memberConfig struct {
 	file     File
 	Scope    string     `yaml:"scope"`
@@ -73,7 +73,7 @@ type memberConfig struct {
 	Tags map[string]yaml.Node `yaml:"tags"`
 }
 
-// dynamicConfig is what all members share.
+// dynamicConfig is Patroni's dynamic configuration, which all members share.
 type dynamicConfig struct {
 	MaximumLag       *int64 `yaml:"maximum_lag_on_failover"`
 	SynchronousMode  string `yaml:"synchronous_mode"`
@@ -92,8 +92,9 @@ type dynamicConfig struct {
 	StandbyCluster yaml.Node `yaml:"standby_cluster"`
 }
 
-// FromPatroni makes a spec from the files of Patroni, and from what Patroni and the servers answer. The version is the major one of
-// PostgreSQL, if no server does; with zero, that of the data on this host.
+// FromPatroni generates a spec from Patroni's files, its REST API and the running servers. version is the PostgreSQL
+// major version to use if no server responds; if zero, it is read from the local data directory. FromPatroni returns an
+// error if a file is invalid, the files belong to different clusters, or the version cannot be determined.
 func FromPatroni(ctx context.Context, p Patroni, version int, name string) (Draft, error) {
 	members, err := p.parse()
 	if err != nil {
@@ -126,7 +127,7 @@ func FromPatroni(ctx context.Context, p Patroni, version int, name string) (Draf
 	return f.draft(name)
 }
 
-// parse reads the files of the members, which have to be of one cluster.
+// parse reads the members' files, which must belong to one cluster.
 func (p Patroni) parse() ([]memberConfig, error) {
 	members := make([]memberConfig, len(p.Members))
 	for i, file := range p.Members {
@@ -145,7 +146,7 @@ func (p Patroni) parse() ([]memberConfig, error) {
 	return members, nil
 }
 
-// shared returns what all members share, and the name of the file that says it.
+// shared returns the dynamic configuration and the name of its source file.
 func (p Patroni) shared(members []memberConfig, api apiAnswers) (shared dynamicConfig, file string, err error) {
 	from := p.Dynamic
 	if from == nil {
@@ -172,7 +173,7 @@ func decode(file File, into any) error {
 	return nil
 }
 
-// member returns what the files say of one server.
+// member describes one server from the configuration files.
 func (p Patroni) member(c memberConfig, shared dynamicConfig, sharedName string, version int) (*server, error) {
 	file, local := c.file, c.PostgreSQL
 	s := &server{
@@ -209,7 +210,7 @@ func (p Patroni) member(c memberConfig, shared dynamicConfig, sharedName string,
 	set("port", strconv.Itoa(s.port), file.Name)
 	set("cluster_name", c.Scope, file.Name)
 	s.hba = firstList(namedNode{file.Name, local.HBA}, namedNode{sharedName, shared.PostgreSQL.HBA})
-	if len(s.hba) == 0 && isHere { // Patroni leaves the file to others
+	if len(s.hba) == 0 && isHere { // Patroni does not manage the file
 		s.hba = p.readHBAFile(filepath.Join(cmp.Or(local.ConfigDir, local.DataDir), "pg_hba.conf"))
 	}
 	if len(s.hba) == 0 {
@@ -219,7 +220,8 @@ func (p Patroni) member(c memberConfig, shared dynamicConfig, sharedName string,
 	return s, nil
 }
 
-// sharedOnly are the parameters that Patroni takes only from what all members share. Its defaults are those of PostgreSQL 18.
+// sharedOnly lists the parameters that Patroni takes only from the dynamic configuration. Its defaults match those of
+// PostgreSQL 18.
 var sharedOnly = []string{
 	"max_connections", "max_locks_per_transaction", "max_worker_processes", "max_prepared_transactions", "wal_level", "track_commit_timestamp",
 	"max_wal_senders", "max_replication_slots", "wal_log_hints",
@@ -284,8 +286,8 @@ func (p Patroni) readHBAFile(path string) []hbaLine {
 	return linesOf(string(text), path)
 }
 
-// hasDataOf reports whether the data directory of a member is on this host. Another server may have the same path here, so the
-// command counts with which Patroni started it last.
+// hasDataOf reports whether a member's data directory is on this host. An unrelated server may use the same path, so it
+// checks the command line with which the server was last started.
 func (p Patroni) hasDataOf(c memberConfig) bool {
 	if p.ReadFile == nil {
 		return false
@@ -306,7 +308,7 @@ func (p Patroni) readData(s *server) {
 	}
 }
 
-// replication returns when a commit is acknowledged, and a remark.
+// replication returns the replication settings and a comment that explains them.
 func (c dynamicConfig) replication() (*spec.Replication, string) {
 	r := spec.NewCluster("x").Replication
 	if !slices.Contains([]string{"true", "on", "yes", "quorum"}, strings.ToLower(c.SynchronousMode)) {

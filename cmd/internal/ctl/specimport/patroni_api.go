@@ -26,7 +26,7 @@ const (
 	apiLimit   = 8 << 20
 )
 
-// restConfig says where the REST API of a member is, and ctlConfig how patronictl checks that it is the right one.
+// restConfig is the address of a member's REST API, and ctlConfig holds patronictl's TLS settings for it.
 type (
 	restConfig struct {
 		Listen         string `yaml:"listen"`
@@ -42,9 +42,9 @@ type (
 	}
 )
 
-// apiAnswers is what the REST API of a member says. It is empty if none answers.
+// apiAnswers holds the responses of a member's REST API. It is empty if no member responds.
 type apiAnswers struct {
-	// config is what patronictl show-config prints, and members are those that run.
+	// config is the dynamic configuration, and members lists the running members.
 	config  *File
 	members []apiMember
 }
@@ -58,7 +58,7 @@ type apiMember struct {
 	Tags map[string]yaml.Node `yaml:"tags"`
 }
 
-// askAPI asks one member after the other until one answers.
+// askAPI queries each member in turn until one responds.
 func (p Patroni) askAPI(ctx context.Context, members []memberConfig) (a apiAnswers) {
 	for _, c := range members {
 		if p.Transport == nil || a.config != nil {
@@ -81,7 +81,7 @@ func (p Patroni) askAPI(ctx context.Context, members []memberConfig) (a apiAnswe
 	return a
 }
 
-// get asks the REST API of a member. Its answers are JSON, which is YAML as well.
+// get queries a member's REST API. The JSON response is decoded as YAML, a superset of JSON.
 func (p Patroni) get(ctx context.Context, c memberConfig, resource string, into any) error {
 	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
 	defer cancel()
@@ -111,8 +111,8 @@ func (p Patroni) get(ctx context.Context, c memberConfig, resource string, into 
 	return yaml.Unmarshal(text, into)
 }
 
-// tlsConfig trusts whom patronictl would trust. Nothing secret is sent, so a member without an authority in its configuration is
-// believed.
+// tlsConfig trusts the same CAs as patronictl. No secrets are sent, so verification is skipped if the member's
+// configuration has no CA.
 func (p Patroni) tlsConfig(c memberConfig) *tls.Config {
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	if p.ReadFile == nil {
@@ -135,7 +135,7 @@ func (p Patroni) tlsConfig(c memberConfig) *tls.Config {
 	return config
 }
 
-// findServers connects to the servers of the members as Patroni does. There are none if nobody answers.
+// findServers connects to the members' servers as Patroni does. The result has no servers if none responds.
 func (p Patroni) findServers(ctx context.Context, members []memberConfig, api apiAnswers) (found, error) {
 	if p.Transport == nil {
 		return found{}, nil
@@ -166,8 +166,8 @@ func (p Patroni) findServers(ctx context.Context, members []memberConfig, api ap
 	return find(ctx, login.String(), members[0].sockets()...)
 }
 
-// sockets returns where the server of a member may have its Unix socket, if that is on this host. Patroni starts it with the
-// cluster's name.
+// sockets returns the possible Unix sockets of a member's server on this host. Patroni sets cluster_name, which
+// identifies the server.
 func (c memberConfig) sockets() (all []address) {
 	dirs := "/var/run/postgresql"
 	eachPair(c.PostgreSQL.Parameters, func(name, value string, _ int) {
@@ -196,7 +196,7 @@ func (c memberConfig) listens() (addresses string, port int) {
 	return addresses, cmp.Or(port, defaultPort)
 }
 
-// address returns where others reach the server of a member.
+// address returns the address that other hosts use for a member's server.
 func (c memberConfig) address() address {
 	_, port := c.listens()
 	host, number, err := net.SplitHostPort(c.PostgreSQL.ConnectAddress)

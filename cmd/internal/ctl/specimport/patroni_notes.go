@@ -15,7 +15,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// addPatroni adds to the servers what only Patroni knows of them, and notes what a spec cannot say.
+// addPatroni adds Patroni-specific information to the servers, and records the settings that a spec cannot express.
 func (f *found) addPatroni(members []memberConfig, api apiAnswers, shared dynamicConfig, sharedFile string) {
 	known := api.members
 	for _, c := range members {
@@ -53,8 +53,8 @@ func (f *found) addPatroni(members []memberConfig, api apiAnswers, shared dynami
 	f.note("standby_cluster", shared.StandbyCluster, sharedFile, "ram does not support standby clusters: promote it first")
 }
 
-// addUnread adds the members whose servers let nobody in: with Debian's configuration, Patroni has no password and uses the Unix
-// socket of each host. They are like those that were read.
+// addUnread adds the members whose servers rejected the login, assuming that they match the servers that were read.
+// With Debian's configuration, Patroni has no password and connects through each host's Unix socket.
 func (f *found) addUnread(members []memberConfig, known []apiMember) {
 	for _, s := range f.servers {
 		for _, c := range members {
@@ -67,7 +67,7 @@ func (f *found) addUnread(members []memberConfig, known []apiMember) {
 	isAt := func(host string, port int) bool {
 		return slices.ContainsFunc(f.servers, func(s *server) bool { return s.host == host && s.port == port })
 	}
-	if !f.servers[0].started.IsZero() { // otherwise all are only known from files
+	if !f.servers[0].started.IsZero() { // otherwise all servers come from files
 		f.missing = slices.DeleteFunc(f.missing, func(m missing) bool { return isAt(m.at.host, m.at.port) })
 	}
 	for _, m := range known {
@@ -103,7 +103,7 @@ type part struct {
 	why  string
 }
 
-// withoutPlace returns the parts that ram does in another way, or not at all.
+// withoutPlace returns the settings that ram handles differently or does not support.
 func (c memberConfig) withoutPlace() []part {
 	local := c.PostgreSQL
 	return []part{
@@ -123,7 +123,7 @@ func (f *found) note(what string, node yaml.Node, file, why string) {
 	f.leftOut = append(f.leftOut, LeftOut{What: what, Source: place(file, node.Line), Why: why})
 }
 
-// knownTags are Patroni's own tags. The value is why a spec has no such thing, or empty if it has.
+// knownTags maps Patroni's built-in tags to the reason why a spec has no equivalent, or to "" if it has one.
 var knownTags = map[string]string{
 	"nofailover": "", "failover_priority": "",
 	"noloadbalance": "all standbys respond to load balancer health checks: exclude the host in the load balancer",
@@ -133,7 +133,7 @@ var knownTags = map[string]string{
 	"clonefrom":     "ramd chooses the source of a clone",
 }
 
-// addTags notes what the tags of a member say.
+// addTags imports a member's tags.
 func (f *found) addTags(s *server, m apiMember) {
 	for _, name := range slices.Sorted(maps.Keys(m.Tags)) {
 		value := m.Tags[name]
@@ -152,8 +152,8 @@ func (f *found) addTags(s *server, m apiMember) {
 	}
 }
 
-// priorityOf returns the priority of a member by its tags. Patroni's default is 1, so its priorities are counted in ram's default.
-// With zero or less, a member never becomes the leader.
+// priorityOf returns a member's failover priority from its tags. Patroni's default is 1, so its priorities are scaled
+// by ram's default. A member with a priority of zero or less is never promoted.
 func priorityOf(tags map[string]yaml.Node) int {
 	if !isOff(tags["nofailover"]) {
 		return 0

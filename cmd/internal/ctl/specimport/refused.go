@@ -10,10 +10,10 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// atSystemID is the place of what the files of Patroni do not say.
+// atSystemID is the spec path of the system identifier, which Patroni's files do not contain.
 const atSystemID = "bootstrap.existing.system_identifier"
 
-// removeWhatIsRefused removes from the spec what ram does not run a cluster with, such as fsync = off, and notes why.
+// removeWhatIsRefused removes the settings that validation rejects, such as fsync = off, and records the reasons.
 func (d *drafting) removeWhatIsRefused() error {
 	for {
 		problems := slices.DeleteFunc(d.Spec.Validate(), func(p spec.Problem) bool {
@@ -29,14 +29,14 @@ func (d *drafting) removeWhatIsRefused() error {
 	}
 }
 
-// needsSecret reports whether a problem is one that only people can solve: WAL is archived with a command that has a secret in it.
-// Without archive_mode the spec would be valid, and the archive would end.
+// needsSecret reports whether a problem must be fixed manually: the archive command contains a secret. Removing
+// archive_mode would make the spec valid, but would stop archiving.
 func (d *drafting) needsSecret(p spec.Problem) bool {
 	return strings.HasSuffix(p.Path, ".parameters.archive_mode") &&
 		slices.ContainsFunc(d.LeftOut, func(l LeftOut) bool { return l.What == "archive_command" || l.What == "archive_library" })
 }
 
-// remove removes the part of the spec that a problem is about. It returns false if the spec needs that part.
+// remove removes the part of the spec that causes a problem. It returns false if that part is required.
 func (d *drafting) remove(p spec.Problem) bool {
 	why := p.Summary
 	if name, is := strings.CutPrefix(p.Path, "postgres.parameters."); is {
@@ -72,7 +72,7 @@ func (d *drafting) removeParameter(block string, parameters map[string]string, n
 	return had
 }
 
-// removeHBA removes a line, and moves the remarks of those after it.
+// removeHBA removes a rule, and renumbers the comments of the following rules.
 func (d *drafting) removeHBA(i int, why string) {
 	at := func(i int) string { return fmt.Sprintf("postgres.hba[%d]", i) }
 	lines := d.Spec.Postgres.HBA

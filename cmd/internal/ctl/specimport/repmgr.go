@@ -24,7 +24,7 @@ const (
 	repmgrWitness = "witness"
 )
 
-// addRepmgrNodes notes where the other nodes are, if repmgr manages the server: nothing else says it so well.
+// addRepmgrNodes queues the nodes registered with repmgr, which is the most reliable source of their addresses.
 func (f *finder) addRepmgrNodes(ctx context.Context, conn *pgx.Conn, s *server) {
 	if f.repmgr == nil {
 		f.repmgr = readRepmgrNodes(ctx, conn, s)
@@ -38,7 +38,7 @@ func (f *finder) addRepmgrNodes(ctx context.Context, conn *pgx.Conn, s *server) 
 	}
 }
 
-// findRepmgrReceivers finds out which of the nodes that were not read replicate. repmgr has standbys connect with their names.
+// findRepmgrReceivers determines which unread nodes are replicating. repmgr standbys connect under their node names.
 func (f *found) findRepmgrReceivers() {
 	for i, m := range f.missing {
 		f.missing[i].isReceiver = m.isReceiver || m.at.node != nil && slices.ContainsFunc(f.servers, func(s *server) bool {
@@ -51,7 +51,8 @@ func (f *finder) isRepmgrNode(name string) bool {
 	return slices.ContainsFunc(f.repmgr, func(n repmgrNode) bool { return n.name == name })
 }
 
-// readRepmgrNodes returns the nodes that repmgr has registered. They are in any one database, usually in one that is called like it.
+// readRepmgrNodes returns the nodes registered with repmgr. Its metadata can be in any database, usually one named
+// repmgr.
 func readRepmgrNodes(ctx context.Context, conn *pgx.Conn, s *server) []repmgrNode {
 	rows, err := conn.Query(ctx, "SELECT datname::text FROM pg_database WHERE datallowconn AND datconnlimit <> -2 AND (datname = $1 OR $2) ORDER BY datname <> $1, datname", repmgr, s.preloadsRepmgr())
 	if err != nil {
@@ -68,7 +69,7 @@ func readRepmgrNodes(ctx context.Context, conn *pgx.Conn, s *server) []repmgrNod
 	return nil
 }
 
-// preloadsRepmgr reports whether the server has the library without which repmgrd does not run.
+// preloadsRepmgr reports whether the server preloads the library that repmgrd requires.
 func (s *server) preloadsRepmgr() bool {
 	return slices.Contains(pg.SplitList(s.text("shared_preload_libraries")), repmgr)
 }
@@ -103,7 +104,7 @@ func (s *server) take(n *repmgrNode) {
 	}
 }
 
-// addRepmgr notes what repmgr says of the servers, and what it leaves behind.
+// addRepmgr adds comments about repmgr, and records the nodes that cannot be imported.
 func (f *found) addRepmgr() {
 	for i, n := range f.repmgr {
 		f.memberSlots = append(f.memberSlots, n.slot)

@@ -15,12 +15,12 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// server is what a running server says of itself.
+// server is the configuration and state read from a running server.
 type server struct {
-	// host and port are how ramctrl reached it.
+	// host and port are the address that ramctrl connected to.
 	host string
 	port int
-	// started and address tell one server from another, whatever way leads to it.
+	// started and address identify the server, regardless of how it was reached.
 	started time.Time
 	address string
 
@@ -32,36 +32,36 @@ type server struct {
 	superuser string
 	binDir    string
 	dataDir   string
-	confDir   string // where postgresql.conf is
+	confDir   string // directory of postgresql.conf
 	settings  map[string]setting
 	hba       []hbaLine
 	ident     []hbaLine
 	receivers []receiver
 	slots     []slot
-	upstream  pg.Conninfo // of a standby; without its password
-	ownSlot   string      // of a standby, on its upstream
-	priority  int         // for a failover
+	upstream  pg.Conninfo // standby only; without the password
+	ownSlot   string      // standby only; its slot on the upstream
+	priority  int         // failover priority
 
-	// These are of Patroni: the port of its REST API, and tags that people have chosen.
+	// From Patroni: the port of its REST API, and user-defined tags.
 	healthPort int
-	// likeOther is the host of the server that was read in its place.
+	// likeOther is the host whose settings were copied because this server could not be read.
 	likeOther string
 	tags      map[string]string
 }
 
-// setting is a parameter as the server has it.
+// setting is the state of one parameter on a server.
 type setting struct {
 	value     string // as SHOW prints it
 	byDefault string // PostgreSQL's own default
 	set       bool   // by a file, the command line or the environment, and not by default
-	source    string // where it is set; empty if nobody has set it
-	awaits    string // another value that a file has, and that the next restart would bring
+	source    string // where it is set; empty for a default
+	awaits    string // a different value in a file, pending a restart
 }
 
-// receiver is a program that streams WAL from a server.
+// receiver is a client that streams WAL from a server.
 type receiver struct {
 	address, name, slot string
-	replays             bool // a standby does, and neither pg_receivewal nor a subscription
+	replays             bool // true for a standby; false for pg_receivewal or a subscription
 }
 
 // slot is a replication slot.
@@ -71,7 +71,7 @@ type slot struct {
 	neverUsed              bool // it holds no WAL
 }
 
-// errNotSuperuser says that a role may not read what an import needs.
+// errNotSuperuser indicates that the role lacks the privileges that an import needs.
 var errNotSuperuser = errors.New("is not a superuser, and cannot read the configuration: connect as one, such as user=postgres")
 
 const identityQuery = `
@@ -79,7 +79,7 @@ SELECT pg_postmaster_start_time(), coalesce(host(inet_server_addr()), ''), curre
   (SELECT system_identifier::text FROM pg_control_system()), pg_is_in_recovery(), current_setting('is_superuser') = 'on',
   current_user, (SELECT rolname FROM pg_roles WHERE oid = 10)`
 
-// readServer asks a server for everything that a spec can say of it.
+// readServer reads everything from a server that a spec can describe.
 func readServer(ctx context.Context, conn *pgx.Conn) (*server, error) {
 	s := &server{host: conn.Config().Host, port: int(conn.Config().Port), priority: spec.DefaultPriority}
 	var isSuperuser bool
@@ -100,8 +100,9 @@ func readServer(ctx context.Context, conn *pgx.Conn) (*server, error) {
 	return s, nil
 }
 
-// The value of a role or a database, or of this session, hides the one that a file has. pg_file_settings has that. Some parameters
-// are shown as they are for this session: those of TCP are 0 over a Unix socket, and archive_command is disabled without archive_mode.
+// Role, database and session settings hide the value from a file, so the query takes that from pg_file_settings. Some
+// parameters are also displayed specially: TCP settings are 0 over a Unix socket, and archive_command is shown as
+// disabled without archive_mode.
 const settingsQuery = `
 SELECT s.name, coalesce(CASE WHEN s.name LIKE 'tcp_%' OR s.name = 'archive_command' THEN s.reset_val ELSE current_setting(s.name, true) END, ''), coalesce(s.boot_val, ''), s.source, coalesce(s.sourcefile, ''), coalesce(s.sourceline, 0), s.pending_restart,
   coalesce(f.setting, ''), coalesce(f.sourcefile, ''), coalesce(f.sourceline, 0)
@@ -134,7 +135,7 @@ func (s *server) readSettings(ctx context.Context, conn *pgx.Conn) error {
 		case "command line":
 			is.set, is.source = true, source
 		case "environment variable":
-			is.set, is.source = name != "max_stack_depth", "environment of the server" // that one is the kernel's limit
+			is.set, is.source = name != "max_stack_depth", "environment of the server" // max_stack_depth derives from the kernel's limit
 		case "database", "user", "database user", "client", "session":
 			is.set, is.source, is.value = writtenIn != "", place(writtenIn, writtenAt), written
 		}
@@ -153,7 +154,7 @@ func place(file string, line int) string {
 	return file + ":" + strconv.Itoa(line)
 }
 
-// shorten leaves out of the sources the directory with the configuration.
+// shorten removes the configuration and data directory prefixes from the sources.
 func (s *server) shorten() {
 	s.confDir = path.Dir(s.text("config_file"))
 	short := func(source string) string {
@@ -170,7 +171,7 @@ func (s *server) shorten() {
 	}
 }
 
-// text returns the value of a setting, whoever has set it.
+// text returns the value of a setting, regardless of its source.
 func (s *server) text(name string) string { return s.settings[name].value }
 
 const receiversQuery = `
@@ -207,7 +208,7 @@ SELECT coalesce((SELECT setting FROM pg_config() WHERE name = 'BINDIR'), ''),
   coalesce(substring(pg_read_file('/proc/self/status', 0, 10000, true) FROM 'Uid:\s+(\d+)'), ''),
   coalesce(pg_read_file('/etc/passwd', 0, 1000000, true), '')`
 
-// readHost reads what the server knows of its host. If it may not read the files, the spec has the defaults.
+// readHost reads information about the server's host. If the files are unreadable, the spec uses the defaults.
 func (s *server) readHost(ctx context.Context, conn *pgx.Conn) error {
 	var uid, users string
 	if err := conn.QueryRow(ctx, hostQuery).Scan(&s.binDir, &s.hostname, &uid, &users); err != nil && conn.IsClosed() {

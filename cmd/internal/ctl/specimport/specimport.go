@@ -1,6 +1,6 @@
-// Package specimport makes a spec from a PostgreSQL cluster that exists already, so that ram can take it over: from its running
-// servers, or from the files of Patroni. A plan of that spec changes
-// no setting of the servers but cluster_name and wal_log_hints.
+// Package specimport generates a spec from an existing PostgreSQL cluster, so that ram can adopt it. It reads the
+// running servers or Patroni's configuration files. Applying the spec changes no server setting except cluster_name and
+// wal_log_hints.
 package specimport
 
 import (
@@ -13,17 +13,17 @@ import (
 	"github.com/ramhq/ram/spec/hclspec"
 )
 
-// Draft is a spec, with remarks about where its parts come from.
+// Draft is a generated spec, with comments on the origin of its parts.
 type Draft struct {
 	Spec     *spec.Cluster
 	comments hclspec.Comments
-	// LeftOut is what the cluster has and the spec has not.
+	// LeftOut lists the configuration that was not imported.
 	LeftOut []LeftOut
-	// Missing says which servers of the cluster could not be read.
+	// Missing lists the servers that could not be read, with the reasons.
 	Missing []string
 }
 
-// LeftOut is a part of the cluster's configuration that a spec cannot say, or that ram decides itself.
+// LeftOut is a part of the cluster's configuration that a spec cannot express, or that ram manages itself.
 type LeftOut struct {
 	// What is a parameter or a line, without its value if that may be a secret. Source is the file and the line.
 	What   string `json:"what"`
@@ -33,7 +33,7 @@ type LeftOut struct {
 	path string // where it would be in the spec
 }
 
-// String returns a remark for the place in the spec where it would be.
+// String formats l as a comment for the spec.
 func (l LeftOut) String() string {
 	if l.Source == "" {
 		return fmt.Sprintf("Left out: %s: %s", l.What, l.Why)
@@ -41,7 +41,7 @@ func (l LeftOut) String() string {
 	return fmt.Sprintf("Left out: %s (%s): %s", l.What, l.Source, l.Why)
 }
 
-// Text returns the spec with its remarks as comments.
+// Text returns the spec as HCL, with its comments.
 func (d Draft) Text() []byte {
 	comments := hclspec.Comments{Before: map[string][]string{}, After: d.comments.After}
 	for path, lines := range d.comments.Before {
@@ -53,11 +53,12 @@ func (d Draft) Text() []byte {
 	return hclspec.Annotate(hclspec.Encode(d.Spec), comments)
 }
 
-// IsConninfo reports whether a text is a connection string, and not the name of a file.
+// IsConninfo reports whether text is a connection string rather than a file name.
 func IsConninfo(text string) bool { return isURI(text) || strings.Contains(text, "=") }
 
-// FromServers makes a spec from running servers. The connection string names at least one of them, and a superuser whom all
-// let in. The name is that of the new spec; if it is empty, it comes from the servers.
+// FromServers generates a spec from running servers. conninfo must name at least one of them, and a superuser that all
+// of them accept. name is the cluster name; if empty, it is derived from the servers. FromServers returns an error if
+// conninfo is invalid, no server can be read, or a spec cannot describe the servers.
 func FromServers(ctx context.Context, conninfo, name string) (Draft, error) {
 	f, err := find(ctx, conninfo)
 	if err != nil {

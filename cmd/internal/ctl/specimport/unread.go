@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// refusedError is a login that the server has refused.
+// refusedError is an authentication failure reported by a server.
 type refusedError struct {
 	at      address
 	message string
@@ -34,7 +34,7 @@ func (s *server) isAt(at address) bool {
 	return slices.Contains(listens, at.host) || slices.Contains(listens, "*") && isOfThisHost(at.host)
 }
 
-// isOfThisHost reports whether an address or a host name is one of this host's.
+// isOfThisHost reports whether an address or host name refers to this host.
 func isOfThisHost(host string) bool {
 	own, _ := net.InterfaceAddrs()
 	addresses, _ := net.LookupHost(host)
@@ -47,7 +47,8 @@ func isOfThisHost(host string) bool {
 	})
 }
 
-// recognise drops the missing upstreams that were read through their Unix socket, and notes where others reach these.
+// recognise removes from missing the upstreams that were read through their Unix socket, and records their network
+// addresses.
 func (f *found) recognise() {
 	f.missing = slices.DeleteFunc(f.missing, func(m missing) bool {
 		i := slices.IndexFunc(f.servers, func(s *server) bool { return m.at.why != "" && (!m.isReceiver || m.at.node != nil) && s.isAt(m.at) })
@@ -58,13 +59,13 @@ func (f *found) recognise() {
 	})
 }
 
-// addStandbys adds the standbys on other hosts that replicate and let nobody in, as those of Debian do: a standby without a node
-// would be left behind. They are taken to be like the primary.
+// addStandbys adds the remote standbys that are replicating but reject the login, as is usual on Debian. Without a
+// node, such a standby would not be adopted. Their settings are copied from the primary.
 func (f *found) addStandbys() {
 	for i, m := range f.missing {
 		switch {
 		case !m.isReceiver:
-		case isOfThisHost(m.at.host), m.at.host == f.servers[0].host: // its data are somewhere else than the primary's
+		case isOfThisHost(m.at.host), m.at.host == f.servers[0].host: // it cannot share the primary's data directory
 			f.missing[i].why += ". It has no node in this spec: add one if ram should adopt it"
 		default:
 			f.servers = append(f.servers, f.servers[0].twin(m.at.host, m.at.port))
@@ -72,7 +73,7 @@ func (f *found) addStandbys() {
 	}
 }
 
-// twin describes a standby that was not read like this server.
+// twin describes an unread standby by copying this server.
 func (s *server) twin(host string, port int) *server {
 	other := *s
 	other.host, other.port, other.standby, other.likeOther = host, port, true, s.host
