@@ -92,7 +92,7 @@ func TestBackupShowsVerificationAndRestorableTimes(t *testing.T) {
   PostgreSQL  15.10, timeline 2
   WAL         0/5000028 to 0/5000100
   size        1.2 GB, stored as 400 MB (3.0 : 1), 3 parts, compression zstd, encrypted
-  verified    2026-11-22 13:00:00 (1h ago): restored on c to 0/5000100 in 12s, the checksums of 153600 pages are right, 41 indexes without an error
+  verified    2026-11-22 13:00:00 (1h ago): restored on c to 0/5000100 in 12s, 153600 page checksums verified, 41 indexes verified
   restorable  from 2026-11-22 12:00:00 (0/5000100) to about 2026-11-22 13:40:00 (0/7000000), timeline 3
               not to a later time, because WAL file 000000030000000000000009 is missing, although later ones exist
 

@@ -109,7 +109,7 @@ Blocked:
   ! the disk of b is full
 
 Changed manually, to be corrected:
-  ! node b: work_mem (ALTER SYSTEM) is "1GB", the spec says not set
+  ! node b: work_mem (ALTER SYSTEM) is "1GB", in the spec it is not set
 
 Watched file:
   ! a changed spec waits for ramctrl apply --allow-destroy: node c leaves

@@ -179,7 +179,7 @@ func TestKeygen(t *testing.T) {
 	if _, err := age.ParseIdentities(strings.NewReader(got.Stdout)); err != nil || got.Code != 0 {
 		t.Errorf("%v: %+v", err, got)
 	}
-	if !strings.Contains(got.Stderr, "EVERY node") || strings.Contains(got.Stderr, "AGE-SECRET-KEY") {
+	if !strings.Contains(got.Stderr, "EVERY data node") || strings.Contains(got.Stderr, "AGE-SECRET-KEY") {
 		t.Errorf("standard error: %s", got.Stderr)
 	}
 

@@ -278,7 +278,7 @@ func TestCancelWaitsUntilTheJobHasEnded(t *testing.T) {
 				got := ctltest.Operator{Cluster: f}.Run(context.Background(), "backup", "cancel", "12")
 				var sent api.CancelJobRequest
 				f.Sent("POST /backup/cancel", &sent)
-				if got.Code != rule.code || !strings.Contains(got.Stdout+got.Stderr, rule.says) || sent.Job != 12 || !strings.Contains(got.Stdout, "is being cancelled") {
+				if got.Code != rule.code || !strings.Contains(got.Stdout+got.Stderr, rule.says) || sent.Job != 12 || !strings.Contains(got.Stdout, "cancelling") {
 					t.Errorf("%+v", got)
 				}
 			})

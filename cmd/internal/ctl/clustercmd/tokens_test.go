@@ -62,7 +62,7 @@ func TestWhatIsWrongWithATokensFlagsIsSaid(t *testing.T) {
 		"create ci":                           `required flag(s) "role" not set`,
 		"create ci --role viewer --expires x": `"x" is not a duration such as 90d`,
 		"rotate ci --keep-old -1h":            `"-1h" is not a time`,
-		"rotate ci --keep-old 99999999d":      "is not a time",
+		"rotate ci --keep-old 99999999d":      "is not a duration",
 	} {
 		got := ctltest.Operator{Cluster: tokenCluster(t)}.Run(t.Context(), append([]string{"token"}, strings.Fields(args)...)...)
 		if got.Code != 2 || !strings.Contains(got.Stderr, want) {

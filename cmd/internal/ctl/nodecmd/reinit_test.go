@@ -33,7 +33,7 @@ func TestReinitFromABackup(t *testing.T) {
 		{"the primary", c, nil, 0, nil, "with a new clone of primary a?"},
 		{"the latest", c, []string{"--from", "backup"}, 0, order("main", "latest"), "with the latest backup in repository main?"},
 		{"one by its ID", two, []string{"--from", "backup:" + dailyID, "--repository", "offsite"}, 0, order("offsite", dailyID), "with backup " + dailyID + " in repository offsite?"},
-		{"several repositories", two, []string{"--from", "backup"}, 2, nil, "name one of main, offsite with --repository"},
+		{"several repositories", two, []string{"--from", "backup"}, 2, nil, "select one of main, offsite with --repository"},
 		{"a repository that is not there", c, []string{"--from", "backup", "--repository", "x"}, 2, nil, `there is no repository "x": the spec has main`},
 		{"no repository", ctltest.Spec(), []string{"--from", "backup"}, 1, nil, "the spec has no repository"},
 	} {

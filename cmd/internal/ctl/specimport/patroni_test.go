@@ -70,7 +70,7 @@ func TestFilesOfPatroniThatDoNotBelongTogether(t *testing.T) {
 		"specify the files of one cluster":               {Members: []File{a, b}},
 		"specify Patroni's configuration file": {Members: []File{file(t, "dynamic.yml")}},
 		"not.yml: ":                       {Members: []File{{Name: "not.yml", Text: []byte("a: b: c")}}},
-		"name it with --postgres-version": {Members: []File{{Name: "a.yml", Text: a.Text}}},
+		"set it with --postgres-version": {Members: []File{{Name: "a.yml", Text: a.Text}}},
 	} {
 		version := 15
 		if strings.Contains(want, "version") {

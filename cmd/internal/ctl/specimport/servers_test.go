@@ -323,7 +323,7 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 	port := closed.Addr().(*net.TCPAddr).Port
 	closed.Close()
 	_, err = FromServers(t.Context(), fmt.Sprintf("host=127.0.0.1 port=%d user=postgres password=%s", port, secret), "")
-	if err == nil || !strings.Contains(err.Error(), "name a running server of the cluster and a superuser") || strings.Contains(err.Error(), secret) {
+	if err == nil || !strings.Contains(err.Error(), "specify a running server of the cluster and a superuser") || strings.Contains(err.Error(), secret) {
 		t.Errorf("%v", err)
 	}
 	if _, err = FromServers(t.Context(), "host=127.0.0.1 password="+secret+" port=x", ""); err == nil || strings.Contains(err.Error(), secret) {
