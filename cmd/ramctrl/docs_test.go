@@ -18,8 +18,8 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ramd"
 )
 
-// These tests hold the pages for people against the programs: links lead somewhere, specs are
-// valid, commands and flags exist, and messages that are quoted can still be seen.
+// These tests check the documentation against the binaries: links resolve, specs are valid, commands and flags exist,
+// and quoted messages occur in the code.
 
 const top = "../.."
 
@@ -94,7 +94,7 @@ var (
 	notInAnchor = regexp.MustCompile(`[^\p{L}\p{N} _-]`)
 )
 
-// anchors are where a link can lead within a page.
+// anchors returns the link targets within a page.
 func (p page) anchors() []string {
 	var all []string
 	for _, h := range heading.FindAllStringSubmatch(p.prose, -1) {
@@ -224,7 +224,7 @@ func TestCommandsInPagesExist(t *testing.T) {
 	}
 }
 
-// checkCall says what is wrong with a call, by the program's own help.
+// checkCall validates a command line against the binary's help, and returns the problem, if any.
 func checkCall(t *testing.T, call []string, helps map[string]string) string {
 	if end := slices.Index(call, "--"); end >= 0 {
 		call = call[:end] // the rest is another program's
@@ -282,7 +282,7 @@ func askHelp(t *testing.T, program string, names []string) string {
 	return string(text)
 }
 
-// usageOf is the line of a help that says how the command is called.
+// usageOf returns the usage line of a help text.
 func usageOf(help string) string {
 	_, after, _ := strings.Cut(help, "\nUsage:\n  ")
 	line, _, _ := strings.Cut(after, "\n")
