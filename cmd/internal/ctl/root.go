@@ -41,7 +41,8 @@ Exit codes: 0 success, 1 error, 2 invalid usage.`,
 	addGroup(root, "spec", "Spec:", append(speccmd.Commands(a), sourcecmd.Commands(a)...))
 	addGroup(root, "cluster", "Cluster:", append(clustercmd.Commands(a), failovercmd.Explain(a)))
 	addGroup(root, "actions", "Actions:", slices.Concat(
-		nodecmd.Commands(a), failovercmd.Commands(a), clustercmd.PauseCommands(a), []*cobra.Command{backupcmd.Command(a), operationcmd.Command(a)}, clustercmd.SecretsCommands(a),
+		nodecmd.Commands(a), failovercmd.Commands(a), clustercmd.PauseCommands(a),
+		[]*cobra.Command{backupcmd.Command(a), operationcmd.Command(a)}, clustercmd.SecretsCommands(a),
 	))
 	addGroup(root, "other", "Other:", []*cobra.Command{devCommand(a), versionCommand(a), completionCommand(a)})
 	root.SetHelpCommandGroupID("other")

@@ -181,12 +181,14 @@ func reachLines(r *api.RecoveryRange, style Style) []namedLine {
 // Reach describes a recoverable time range.
 func Reach(r api.RecoveryRange, style Style) string {
 	if r.UntilNow {
-		return fmt.Sprintf("from %s (%s) to the present; archived so far: to about %s (%s), timeline %s", style.stamp(r.Since), lsnText(r.From), style.stamp(r.Until), lsnText(r.To), timelineText(r.Timeline))
+		return fmt.Sprintf("from %s (%s) to the present; archived so far: to about %s (%s), timeline %s",
+			style.stamp(r.Since), lsnText(r.From), style.stamp(r.Until), lsnText(r.To), timelineText(r.Timeline))
 	}
 	if r.To <= r.From {
 		return fmt.Sprintf("only to %s (%s), the end of the backup: no later WAL is archived yet", style.stamp(r.Since), lsnText(r.From))
 	}
-	return fmt.Sprintf("from %s (%s) to about %s (%s), timeline %s", style.stamp(r.Since), lsnText(r.From), style.stamp(r.Until), lsnText(r.To), timelineText(r.Timeline))
+	return fmt.Sprintf("from %s (%s) to about %s (%s), timeline %s", style.stamp(r.Since), lsnText(r.From),
+		style.stamp(r.Until), lsnText(r.To), timelineText(r.Timeline))
 }
 
 func gapText(gap string) string {

@@ -82,11 +82,14 @@ func choiceRule(in state.FailoverInput, chosen string) string {
 	case slices.ContainsFunc(in.Nodes, func(n state.Candidate) bool { return n.Node == chosen && in.HasShutdownCheckpoint(n) }):
 		return fmt.Sprintf("%s has shut down cleanly, and %s has all of its WAL", in.OldPrimary.Node, chosen)
 	case len(sets) > 0:
-		return strings.Join(sets, ", and ") + " must disconnect from the old primary, so that one of them has every acknowledged write: not met"
+		return strings.Join(sets, ", and ") + " must disconnect from the old primary, " +
+			"so that one of them has every acknowledged write: not met"
 	case unconfirmed:
-		return fmt.Sprintf("too few standbys followed %s to confirm a commit, so nothing that it wrote was acknowledged", in.OldPrimary.Node)
+		return fmt.Sprintf("too few standbys followed %s to confirm a commit, "+
+			"so nothing that it wrote was acknowledged", in.OldPrimary.Node)
 	case in.Mode == spec.ModeAsync:
-		return fmt.Sprintf("async mode: the old primary is dead or its lease has expired, and the new one is at most %s behind", in.MaxLag.Human())
+		return fmt.Sprintf("async mode: the old primary is dead or its lease has expired, "+
+			"and the new one is at most %s behind", in.MaxLag.Human())
 	}
 	return "synchronous replication was not active: the old primary is dead or its lease has expired"
 }

@@ -129,18 +129,18 @@ Warnings:
 func TestStatusVerdicts(t *testing.T) {
 	up := status.RaftStatus{HasQuorum: true}
 	cases := map[string]status.Status{
-		"converged":                           {Converged: true, Revision: 1, Raft: up},
+		"converged": {Converged: true, Revision: 1, Raft: up},
 		"paused: the cluster makes no automatic changes": {Converged: true, Paused: true, Revision: 1, Raft: up},
-		"no spec applied yet":                 {},
-		"not converged: see ramctrl plan":     {Revision: 1, Raft: up},
-		"run 4 in progress":                   {Revision: 1, Run: 4, Raft: up},
-		"demo  WRITES WAIT: commits need 1":   {Cluster: "demo", Revision: 1, Run: 4, Paused: true, Raft: up, WritesWait: "commits need 1 of b, and 0 of them replicate"},
-		"NO QUORUM: writes stop until":        {Revision: 1, Run: 4, Paused: true},
-		"THE DISK OF THE PRIMARY IS FULL":     {Revision: 1, Run: 4, Raft: up, Nodes: []status.NodeStatus{{Role: state.RolePrimary, DiskFull: true}}},
-		"a disk is full":                      {Revision: 1, Raft: up, Nodes: []status.NodeStatus{{Role: state.RoleStandby, DiskFull: true}}},
-		"primary none   raft leader none":     {},
-		"0 voters, NO QUORUM":                 {},
-		"raft leader x, 1 voter, NO QUORUM":   {Raft: status.RaftStatus{Leader: "x", Voters: []string{"x"}}},
+		"no spec applied yet":                            {},
+		"not converged: see ramctrl plan":                {Revision: 1, Raft: up},
+		"run 4 in progress":                              {Revision: 1, Run: 4, Raft: up},
+		"demo  WRITES WAIT: commits need 1":              {Cluster: "demo", Revision: 1, Run: 4, Paused: true, Raft: up, WritesWait: "commits need 1 of b, and 0 of them replicate"},
+		"NO QUORUM: writes stop until":                   {Revision: 1, Run: 4, Paused: true},
+		"THE DISK OF THE PRIMARY IS FULL":                {Revision: 1, Run: 4, Raft: up, Nodes: []status.NodeStatus{{Role: state.RolePrimary, DiskFull: true}}},
+		"a disk is full":                                 {Revision: 1, Raft: up, Nodes: []status.NodeStatus{{Role: state.RoleStandby, DiskFull: true}}},
+		"primary none   raft leader none":                {},
+		"0 voters, NO QUORUM":                            {},
+		"raft leader x, 1 voter, NO QUORUM":              {Raft: status.RaftStatus{Leader: "x", Voters: []string{"x"}}},
 	}
 	for want, s := range cases {
 		var out bytes.Buffer

@@ -206,7 +206,8 @@ func statusProblems(out *strings.Builder, s status.Status, style Style) {
 	var reported []string
 	for _, d := range s.ReportedDrift {
 		x := d.Change
-		reported = append(reported, fmt.Sprintf("node %s: %s (%s) is %s; in the spec it is %s", d.Node, x.Name, x.Where, driftSide(x.Have), driftSide(x.Want)))
+		reported = append(reported, fmt.Sprintf("node %s: %s (%s) is %s; in the spec it is %s", d.Node, x.Name,
+			x.Where, driftSide(x.Have), driftSide(x.Want)))
 	}
 	list(out, style.Notice("Reported drift (see ramctrl drift):"), reported)
 	list(out, style.Notice("Watched file:"), s.Watch)
@@ -239,7 +240,10 @@ func Overview(s status.Status, p reconcile.Plan, style Style) (api.Overview, err
 	o := api.Overview{Status: s, Verdict: statusVerdict(s, style), Nodes: []api.OverviewNode{}, Backups: []api.OverviewLine{}}
 	for _, n := range s.Nodes {
 		state := statusState(n)
-		o.Nodes = append(o.Nodes, api.OverviewNode{Name: n.Name, State: style.paint(state.ink, state.text), Lag: lag(n, n.ReplayLagBytes), Note: note(n)})
+		o.Nodes = append(o.Nodes, api.OverviewNode{
+			Name: n.Name, State: style.paint(state.ink, state.text),
+			Lag: lag(n, n.ReplayLagBytes), Note: note(n),
+		})
 	}
 	if s.Backups != nil {
 		for _, line := range statusBackupLines(s.Backups, style) {

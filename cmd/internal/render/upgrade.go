@@ -81,13 +81,15 @@ func upgradeSteps(s status.Status, u minorupgrade.Plan, p *failover.Preview) (st
 	switch {
 	case u.Primary == "":
 	case u.InPlace:
-		steps = append(steps, fmt.Sprintf("restart PostgreSQL on %s: clients wait or are disconnected until it is back, because no standby can be promoted", u.Primary))
+		steps = append(steps, fmt.Sprintf("restart PostgreSQL on %s: clients wait or are disconnected until it is "+
+			"back, because no standby can be promoted", u.Primary))
 	default:
 		to := "the best standby"
 		if p != nil && p.To != "" {
 			to = p.To + ", or to a standby that is further ahead by then"
 		}
-		steps = append(steps, fmt.Sprintf("switch over from %s to %s; %[1]s then starts with the installed binaries, as a standby", s.Primary, to))
+		steps = append(steps, fmt.Sprintf("switch over from %s to %s; %[1]s then starts with the installed "+
+			"binaries, as a standby", s.Primary, to))
 	}
 	return steps
 }

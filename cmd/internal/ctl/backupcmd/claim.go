@@ -42,7 +42,8 @@ you emptied it intentionally, run this command to use it again.`,
 		if found.Own {
 			return a.showOwner(found, "already belongs to this cluster")
 		}
-		question := fmt.Sprintf("Repository %s belongs to cluster %q (id %q) since %s.\nClaim it? Continue only if that cluster is permanently gone.",
+		question := fmt.Sprintf("Repository %s belongs to cluster %q (id %q) since %s.\nClaim it? Continue only if "+
+			"that cluster is permanently gone.",
 			found.Repository, found.Cluster, found.ClusterID, found.Since.Local().Format("2006-01-02 15:04:05"))
 		if found.ClusterID == "" {
 			question = fmt.Sprintf("Repository %s is empty and belongs to no cluster.\nShould this cluster use it again?", found.Repository)

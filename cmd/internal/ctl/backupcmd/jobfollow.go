@@ -87,7 +87,8 @@ func (a app) tellJob(answer api.JobAnswer, end follow.End) error {
 		}
 		return nil
 	case follow.Failed:
-		return fmt.Errorf("%s failed on %s after %s: %s\n%s", jobCalled(j), j.Node, render.Elapsed(answer.Elapsed), j.Error, afterFailure(j))
+		return fmt.Errorf("%s failed on %s after %s: %s\n%s", jobCalled(j), j.Node, render.Elapsed(answer.Elapsed),
+			j.Error, afterFailure(j))
 	case follow.Cancelled:
 		by := ""
 		if j.Cancelled != "" {

@@ -45,7 +45,8 @@ With --follow, show the progress of one job until it finishes.`,
 	cmd.Flags().StringVar(&f.kind, "kind", "", "show only jobs of this `KIND`: "+strings.Join(jobKinds, ", "))
 	cmd.Flags().IntVarP(&f.limit, "limit", "n", 20, "show the last `NUMBER` jobs (0: all)")
 	cmd.Flags().Uint64Var(&f.follow, "follow", 0, "follow this `JOB` instead of listing jobs")
-	cmd.Flags().DurationVar(&f.Timeout, "timeout", 0, "stop following after `TIME`, such as 10m, with exit code 1; the job continues (0: never)")
+	cmd.Flags().DurationVar(&f.Timeout, "timeout", 0, "stop following after `TIME`, such as 10m, with exit code 1; "+
+		"the job continues (0: never)")
 	_ = cmd.RegisterFlagCompletionFunc("kind", cobra.FixedCompletions(jobKinds, cobra.ShellCompDirectiveNoFileComp))
 	names.CompleteFlag(a.App, cmd, "follow", names.Jobs)
 	cmd.RunE = a.Do(func(ctx context.Context, cmd *cobra.Command, _ []string) error {
@@ -147,7 +148,8 @@ func (a app) cancelJob(ctx context.Context, r api.CancelJobRequest, f follow.Fla
 		if err := a.printJob(last, end); err != nil {
 			return err
 		}
-		return fmt.Errorf("%s finished before it could be cancelled; its state is %s: see ramctrl backup jobs", jobCalled(last.Job), last.Job.State)
+		return fmt.Errorf("%s finished before it could be cancelled; its state is %s: see ramctrl backup jobs",
+			jobCalled(last.Job), last.Job.State)
 	}
 	return a.tellJob(last, end)
 }

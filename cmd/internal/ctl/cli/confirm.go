@@ -22,7 +22,8 @@ func (a *App) ConfirmWord(ctx context.Context, question, word string, autoApprov
 		return nil
 	}
 	if !a.Sys.InteractiveIn {
-		return errors.New("cannot prompt for confirmation without a terminal, so nothing was changed: add --auto-approve to skip the prompt")
+		return errors.New("cannot prompt for confirmation without a terminal, so nothing was changed: " +
+			"add --auto-approve to skip the prompt")
 	}
 	fmt.Fprint(a.HumanOut(), question)
 	if a.answers == nil {

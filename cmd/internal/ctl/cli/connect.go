@@ -54,7 +54,8 @@ func (a *App) warnOfClearText(token string) {
 	for _, addr := range a.addrs() {
 		address, _ := transport.ParseAddress(addr, api.DefaultPort) // the client reports the error
 		if host, _, err := net.SplitHostPort(address); err == nil && !transport.IsLoopback(host) {
-			a.Warn("Warning: this token is sent in clear text, because it lacks the part after the dot. Copy admin.token again from the data directory of a ramd.")
+			a.Warn("Warning: this token is sent in clear text, because it lacks the part after the dot. " +
+				"Copy admin.token again from the data directory of a ramd.")
 			return
 		}
 	}
@@ -160,7 +161,8 @@ func (a *App) token() (string, error) {
 		return "", fmt.Errorf("permission denied for token file %s: run ramctrl as the ramd user, or copy the file", path)
 	}
 	if err != nil {
-		return "", fmt.Errorf("could not read the token: %w. ramd writes it to admin.token in its --data-dir once the cluster has formed: see ramd status on that host", err)
+		return "", fmt.Errorf("could not read the token: %w. ramd writes it to admin.token in its --data-dir once "+
+			"the cluster has formed: see ramd status on that host", err)
 	}
 	token = strings.TrimSpace(string(text))
 	if token == "" || strings.ContainsAny(token, " \t\r\n") {

@@ -14,7 +14,8 @@ type app struct{ *cli.App }
 func Commands(of *cli.App) []*cobra.Command {
 	a := app{of}
 	return []*cobra.Command{
-		a.statusCommand(), a.nodesCommand(), a.eventsCommand(), a.auditCommand(), a.logLevelCommand(), a.healthCommand(), a.notifyCommand(), a.dsnCommand(), a.psqlCommand(), a.exampleCommand(),
+		a.statusCommand(), a.nodesCommand(), a.eventsCommand(), a.auditCommand(), a.logLevelCommand(),
+		a.healthCommand(), a.notifyCommand(), a.dsnCommand(), a.psqlCommand(), a.exampleCommand(),
 	}
 }
 

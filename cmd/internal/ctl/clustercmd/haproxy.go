@@ -109,7 +109,8 @@ backend {{.Cluster}}_standbys
 func (p haproxy) configFor(c *spec.Cluster) (string, error) {
 	var servers []string
 	for _, n := range dataNodes(c) {
-		servers = append(servers, fmt.Sprintf("server %s %s port %d", n.Name, net.JoinHostPort(n.Host, strconv.Itoa(n.Ports.Postgres)), n.Ports.API))
+		servers = append(servers, fmt.Sprintf("server %s %s port %d", n.Name, net.JoinHostPort(n.Host,
+			strconv.Itoa(n.Ports.Postgres)), n.Ports.API))
 	}
 	var text strings.Builder
 	err := haproxyConfig.Execute(&text, struct {

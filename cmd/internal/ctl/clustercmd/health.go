@@ -61,14 +61,18 @@ func (a app) health(ctx context.Context, client *api.Client) error {
 	if err != nil {
 		return err
 	}
-	out := healthOutput{Format: cli.OutputFormat, Cluster: status.Cluster, Paused: status.Paused, Reasons: status.Problems(), Disks: status.Disks, Certificates: status.Certificates}
+	out := healthOutput{
+		Format: cli.OutputFormat, Cluster: status.Cluster, Paused: status.Paused,
+		Reasons: status.Problems(), Disks: status.Disks, Certificates: status.Certificates,
+	}
 	out.Problems = status.ProblemReasons()
 	out.Healthy, out.Warnings = len(out.Reasons) == 0, status.ConditionWarnings()
 	switch {
 	case a.JSON():
 		err = a.PrintJSON(out)
 	case out.Healthy:
-		a.Say("Cluster %s is healthy: primary %s, %d nodes, revision %d.", status.Cluster, status.Primary, len(status.Nodes), status.Revision)
+		a.Say("Cluster %s is healthy: primary %s, %d nodes, revision %d.", status.Cluster, status.Primary,
+			len(status.Nodes), status.Revision)
 	default:
 		a.Say("Cluster %s is not healthy:\n%s", status.Cluster, render.Alerts(out.Reasons))
 	}

@@ -42,11 +42,13 @@ used to join, and you can remove it with --drop-old on every host.
 	cmd.RunE = a.Do(func(_ context.Context, _ *cobra.Command, args []string) error {
 		switch {
 		case rotate:
-			return a.keygen(args[0], clusterkey.Rotate, "%s now contains a new key and the previous one. Copy it to every other host; ramctrl status lists the remaining hosts.")
+			return a.keygen(args[0], clusterkey.Rotate, "%s now contains a new key and the previous one. "+
+				"Copy it to every other host; ramctrl status lists the remaining hosts.")
 		case dropOld:
 			return a.keygen(args[0], clusterkey.DropOld, "%s now contains only the latest key.")
 		}
-		return a.keygen(args[0], clusterkey.Create, "The key is in %s. Copy the file to every other host of the cluster, owned by the ramd user with mode 0600.")
+		return a.keygen(args[0], clusterkey.Create, "The key is in %s. Copy the file to every other host of the "+
+			"cluster, owned by the ramd user with mode 0600.")
 	})
 	return cmd
 }

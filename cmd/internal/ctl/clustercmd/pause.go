@@ -52,7 +52,8 @@ node's disk.`,
 		Args: cobra.NoArgs,
 	}
 	cmd.Flags().StringVar(&request.Primary, "primary", "", "continue with the data of `NODE` after a manual promotion")
-	cmd.Flags().BoolVar(&request.OldPrimaryStopped, "old-primary-stopped", false, "confirm that PostgreSQL is stopped on the unreachable primary")
+	cmd.Flags().BoolVar(&request.OldPrimaryStopped, "old-primary-stopped", false,
+		"confirm that PostgreSQL is stopped on the unreachable primary")
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
 		client, err := a.Client()
 		if err != nil {

@@ -158,5 +158,6 @@ func findPsql(c *spec.Cluster) (string, error) {
 			return path, nil
 		}
 	}
-	return "", errors.New("psql is not installed on this machine: install the PostgreSQL client, or use the output of ramctrl dsn on another machine")
+	return "", errors.New("psql is not installed on this machine: install the PostgreSQL client, " +
+		"or use the output of ramctrl dsn on another machine")
 }

@@ -19,14 +19,20 @@ func (a app) replicationCommand() *cobra.Command {
 		Args:  cobra.NoArgs,
 		RunE:  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	stop := a.setReplicationCommand(replicationChange{stopped: true, request: (*api.Client).StopReplication, done: "Replication to standby %s is stopped. Restart it with: ramctrl replication start %[1]s"})
+	stop := a.setReplicationCommand(replicationChange{
+		stopped: true, request: (*api.Client).StopReplication,
+		done: "Replication to standby %s is stopped. Restart it with: ramctrl replication start %[1]s",
+	})
 	stop.Use, stop.Short, stop.Example = "stop NODE", "Stop replication to a standby", "  ramctrl replication stop c"
 	stop.Long = `Stop the WAL receiver of a standby. It stays stopped across restarts of
 PostgreSQL and ramd. The standby keeps serving reads, and commits do not wait
 for it. The request is rejected if it would block all commits.
 
 The primary retains all WAL that the standby lacks, which eventually fills its disk.`
-	start := a.setReplicationCommand(replicationChange{request: (*api.Client).StartReplication, done: "Replication to standby %s is starting."})
+	start := a.setReplicationCommand(replicationChange{
+		request: (*api.Client).StartReplication,
+		done:    "Replication to standby %s is starting.",
+	})
 	start.Use, start.Short, start.Example = "start NODE", "Restart replication to a standby", "  ramctrl replication start c"
 	cmd.AddCommand(a.replicationStatusCommand(), stop, start)
 	return cmd

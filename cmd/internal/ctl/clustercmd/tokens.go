@@ -88,13 +88,17 @@ user and application. These tokens are not affected by "ramctrl secrets rotate".
 	cmd.Flags().StringVar(&role, "role", "", "`ROLE` of the token: viewer, operator or admin")
 	cmd.Flags().Var(&expires, "expires", "`TIME` until the token expires, such as 90d (default: never)")
 	_ = cmd.MarkFlagRequired("role") // fails only if the flag is not defined
-	_ = cmd.RegisterFlagCompletionFunc("role", cobra.FixedCompletions([]string{"viewer", "operator", "admin"}, cobra.ShellCompDirectiveNoFileComp|cobra.ShellCompDirectiveKeepOrder))
+	_ = cmd.RegisterFlagCompletionFunc("role", cobra.FixedCompletions([]string{"viewer", "operator", "admin"},
+		cobra.ShellCompDirectiveNoFileComp|cobra.ShellCompDirectiveKeepOrder))
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
 		client, err := a.Client()
 		if err != nil {
 			return err
 		}
-		made, err := client.CreateToken(ctx, api.CreateTokenRequest{Name: args[0], Role: access.Role(role), ValidFor: spec.Duration(expires), By: a.Sys.User})
+		made, err := client.CreateToken(ctx, api.CreateTokenRequest{
+			Name: args[0], Role: access.Role(role),
+			ValidFor: spec.Duration(expires), By: a.Sys.User,
+		})
 		if err != nil {
 			return err
 		}

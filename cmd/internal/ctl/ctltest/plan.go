@@ -41,8 +41,14 @@ func Status() status.Status {
 		Raft:    status.RaftStatus{Leader: "b", Voters: []string{"a", "b", "w"}, HasQuorum: true},
 		Primary: "a", Term: 2, Timeline: 2,
 		Nodes: []status.NodeStatus{
-			{Name: "a", Role: state.RolePrimary, State: status.NodeRunning, Host: "10.0.0.11", Port: 5432, Timeline: 2, LSN: "0/5000060", Healthy: true, LastSeen: 40},
-			{Name: "b", Role: state.RoleStandby, State: status.NodeRunning, Host: "10.0.0.12", Port: 5432, Timeline: 2, LSN: "0/5000000", LagBytes: 96, Sync: "quorum", Healthy: true, LastSeen: 52},
+			{
+				Name: "a", Role: state.RolePrimary, State: status.NodeRunning, Host: "10.0.0.11", Port: 5432,
+				Timeline: 2, LSN: "0/5000060", Healthy: true, LastSeen: 40,
+			},
+			{
+				Name: "b", Role: state.RoleStandby, State: status.NodeRunning, Host: "10.0.0.12", Port: 5432,
+				Timeline: 2, LSN: "0/5000000", LagBytes: 96, Sync: "quorum", Healthy: true, LastSeen: 52,
+			},
 		},
 	}
 }

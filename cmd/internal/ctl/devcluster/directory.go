@@ -199,7 +199,8 @@ func checkAccess(dir, systemUser string) error {
 	for ; ; dir = filepath.Dir(dir) {
 		info, err := os.Stat(dir)
 		if err == nil && info.Mode()&0o001 == 0 && owner.Uid != fmt.Sprint(info.Sys().(*syscall.Stat_t).Uid) {
-			return fmt.Errorf("PostgreSQL runs as system user %s, which cannot traverse %s (%s): choose another directory with --dir, or chmod o+x %s",
+			return fmt.Errorf("PostgreSQL runs as system user %s, which cannot traverse %s (%s): "+
+				"choose another directory with --dir, or chmod o+x %s",
 				systemUser, dir, info.Mode(), dir)
 		}
 		if dir == filepath.Dir(dir) {
@@ -218,7 +219,8 @@ func checkLength(dir string, node string, port int) error {
 	if longest <= maxSocketPath {
 		return nil
 	}
-	return fmt.Errorf("%s is %d characters too long for the unix sockets below it: choose a shorter directory with --dir", dir, longest-maxSocketPath)
+	return fmt.Errorf("%s is %d characters too long for the unix sockets below it: "+
+		"choose a shorter directory with --dir", dir, longest-maxSocketPath)
 }
 
 // find returns the dev cluster selected by the arguments or --dir.
@@ -243,7 +245,8 @@ func (d *dev) find(args []string) (*clusterDir, error) {
 		}
 		return nil, fmt.Errorf("there are %d dev clusters: name the spec of one of them (%s)", len(clusters), strings.Join(specs, ", "))
 	case len(args) > 0:
-		return nil, fmt.Errorf("%w was started from %s: start it with %s, or name its directory with --dir", errNone, args[0], d.command("dev", "up", args[0]))
+		return nil, fmt.Errorf("%w was started from %s: start it with %s, or name its directory with --dir", errNone,
+			args[0], d.command("dev", "up", args[0]))
 	}
 	return nil, fmt.Errorf("%w was started: start one with ramctrl dev up SPEC, or name its directory with --dir", errNone)
 }

@@ -37,7 +37,8 @@ func (d *dev) down(ctx context.Context, args []string, keep bool) error {
 		return fmt.Errorf("%w\nNothing was removed. Try again with: %s", err, d.command("dev", "down", relativePath(p.Spec)))
 	}
 	if keep {
-		d.say("Dev cluster %s has stopped (%s). Its data is kept in %s. Start it again with: %s", p.Cluster, stopped, p.dir, d.command("dev", "up", relativePath(p.Spec)))
+		d.say("Dev cluster %s has stopped (%s). Its data is kept in %s. Start it again with: %s", p.Cluster, stopped,
+			p.dir, d.command("dev", "up", relativePath(p.Spec)))
 		return nil
 	}
 	if err := d.remove(p); err != nil {

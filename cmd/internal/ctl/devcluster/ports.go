@@ -56,7 +56,8 @@ func checkPort(n spec.Node, p port) error {
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
 		return fmt.Errorf("node %s: this machine does not have the address %s: use an address such as 127.0.0.11", n.Name, n.Host)
 	case errors.Is(err, os.ErrPermission):
-		return fmt.Errorf("node %s: this user may not listen on port %d (%s): use one above 1023 in ports.%s", n.Name, p.number, p.name, p.name)
+		return fmt.Errorf("node %s: this user may not listen on port %d (%s): use one above 1023 in ports.%s",
+			n.Name, p.number, p.name, p.name)
 	}
 	return fmt.Errorf("node %s: port %d (%s) cannot be used: %w", n.Name, p.number, p.name, err)
 }

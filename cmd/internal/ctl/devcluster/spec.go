@@ -42,10 +42,12 @@ func checkHere(c *spec.Cluster, dir string) error {
 	var problems []error
 	for _, n := range c.Nodes {
 		if !transport.IsLoopback(n.Host) {
-			problems = append(problems, fmt.Errorf("node %s has host %s, but a dev cluster can only use loopback addresses: use an address such as 127.0.0.%d in a copy of the spec", n.Name, n.Host, 10+n.ID))
+			problems = append(problems, fmt.Errorf("node %s has host %s, but a dev cluster can only use loopback "+
+				"addresses: use an address such as 127.0.0.%d in a copy of the spec", n.Name, n.Host, 10+n.ID))
 		}
 		if n.DataDir != "" {
-			problems = append(problems, fmt.Errorf("node %s has data_dir %s, but a dev cluster keeps its data in %s, so that dev down can delete it: remove data_dir", n.Name, n.DataDir, dir))
+			problems = append(problems, fmt.Errorf("node %s has data_dir %s, but a dev cluster keeps its data in %s, "+
+				"so that dev down can delete it: remove data_dir", n.Name, n.DataDir, dir))
 		}
 	}
 	if len(problems) > 0 {

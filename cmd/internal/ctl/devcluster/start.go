@@ -38,7 +38,8 @@ func ramdProgram(own, path string) (string, error) {
 			return candidate, nil
 		}
 	}
-	return "", fmt.Errorf("ramd is neither in the directory of ramctrl (%s) nor in PATH: install both in one directory, or run make build", filepath.Dir(own))
+	return "", fmt.Errorf("ramd is neither in the directory of ramctrl (%s) nor in PATH: "+
+		"install both in one directory, or run make build", filepath.Dir(own))
 }
 
 func inPath(path string) []string {
@@ -89,7 +90,10 @@ func (p *clusterDir) start(program, node string, environ []string) (*started, er
 }
 
 func (p *clusterDir) arguments(node string) []string {
-	args := []string{"start", "--spec", p.Spec, "--node", node, "--data-dir", p.data(node), "--host-file", p.hostFile(), "--log-format", "text"}
+	args := []string{
+		"start", "--spec", p.Spec, "--node", node, "--data-dir", p.data(node), "--host-file",
+		p.hostFile(), "--log-format", "text",
+	}
 	args = append(args, "--key-file", p.keyFile())
 	if root := specfile.WorkTree(p.Spec); root != "" {
 		args = append(args, "--spec-root", root)

@@ -136,11 +136,13 @@ func (d *dev) env(args []string) error {
 		return err
 	}
 	if !p.formed() {
-		return fmt.Errorf("the ramds of dev cluster %s have not formed a cluster yet: run %s", p.Cluster, d.command("dev", "up", relativePath(p.Spec)))
+		return fmt.Errorf("the ramds of dev cluster %s have not formed a cluster yet: run %s", p.Cluster,
+			d.command("dev", "up", relativePath(p.Spec)))
 	}
 	if d.getenv("RAM_TOKEN") != "" { // it would take precedence over the file
 		fmt.Fprintln(d.Stdout, "unset RAM_TOKEN")
 	}
-	_, err = fmt.Fprintf(d.Stdout, "export RAM_ADDR=%s\nexport RAM_TOKEN_FILE=%s\n", shellWord(strings.Join(p.addresses(), ",")), shellWord(p.tokenFile()))
+	_, err = fmt.Fprintf(d.Stdout, "export RAM_ADDR=%s\nexport RAM_TOKEN_FILE=%s\n",
+		shellWord(strings.Join(p.addresses(), ",")), shellWord(p.tokenFile()))
 	return err
 }

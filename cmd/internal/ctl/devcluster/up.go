@@ -80,7 +80,8 @@ func (d *dev) up(ctx context.Context, path string, f upFlags) error {
 	defer cancel()
 	waiting, err := d.await(ctx, p, cluster, run, fresh)
 	if err != nil {
-		return fmt.Errorf("%w\nTo remove what was started, run: %s\nTo try again, run: %s", err, d.command("dev", "down", relativePath(p.Spec)), d.command("dev", "up", relativePath(p.Spec)))
+		return fmt.Errorf("%w\nTo remove what was started, run: %s\nTo try again, run: %s", err, d.command("dev",
+			"down", relativePath(p.Spec)), d.command("dev", "up", relativePath(p.Spec)))
 	}
 	switch took := render.Elapsed(time.Since(began)); {
 	case len(run) == 0:
@@ -125,7 +126,8 @@ func (d *dev) prepareDir(c *spec.Cluster, path string, f upFlags) (*clusterDir, 
 		return nil, err
 	}
 	if p.Cluster != c.Name || !sameFile(path, p.Spec) {
-		return nil, fmt.Errorf("%s contains the dev cluster %s of another spec, %s: remove it with ramctrl dev down --dir %s, or choose another directory with --dir",
+		return nil, fmt.Errorf("%s contains the dev cluster %s of another spec, %s: "+
+			"remove it with ramctrl dev down --dir %s, or choose another directory with --dir",
 			dir, p.Cluster, p.Spec, shellWord(dir))
 	}
 	p.Spec, p.Vars, p.VarFiles, p.Watch = now.Spec, now.Vars, now.VarFiles, now.Watch

@@ -103,7 +103,8 @@ func (a app) explainFile(path string) error {
 	}
 	switch {
 	case hasDecision && !same:
-		return fmt.Errorf("the result differs from the one in the file, which is: %s. The file was edited, or was written by another version of ram", verdictLine(saved))
+		return fmt.Errorf("the result differs from the one in the file, which is: %s. The file was edited, "+
+			"or was written by another version of ram", verdictLine(saved))
 	case hasDecision && !a.JSON():
 		a.Say("\nThe result is the same as in the file.")
 	}
@@ -127,7 +128,8 @@ func (a app) readChoice(path string) (choice api.DecisionAnswer, hasDecision boo
 		text, err = os.ReadFile(path)
 	}
 	if err != nil {
-		return choice, false, fmt.Errorf("could not read the saved decision: %w; EVENT is a number, and FILE the output of ramctrl explain -o json", err)
+		return choice, false, fmt.Errorf("could not read the saved decision: %w; EVENT is a number, "+
+			"and FILE the output of ramctrl explain -o json", err)
 	}
 	var keys map[string]json.RawMessage
 	if json.Unmarshal(text, &keys) != nil {

@@ -39,7 +39,8 @@ const scheduled = "planned"
 
 // tellScheduled prints the confirmation of a scheduled switchover.
 func (a app) tellScheduled(p state.ScheduledSwitchover) error {
-	a.Say("Scheduled: %s, in %s. The cluster repeats its checks at that time, and reports any failure in ramctrl events.", render.Planned(p, a.Style()), render.Elapsed(time.Until(p.At)))
+	a.Say("Scheduled: %s, in %s. The cluster repeats its checks at that time, "+
+		"and reports any failure in ramctrl events.", render.Planned(p, a.Style()), render.Elapsed(time.Until(p.At)))
 	a.Say("ramctrl status shows it. Cancel it with: ramctrl switchover --cancel")
 	return follow.OperationResult{Outcome: scheduled, Operation: &state.Operation{ID: p.ID}, Plan: p}.Print(a.App, nil)
 }

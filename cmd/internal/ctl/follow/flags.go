@@ -16,7 +16,8 @@ type Flags struct {
 // Add adds --detach and --timeout.
 func (f *Flags) Add(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&f.Detach, "detach", false, "return immediately instead of following the progress")
-	cmd.Flags().DurationVar(&f.Timeout, "timeout", 0, "stop following after `TIME`, such as 10m, with exit code 1; the cluster continues (0: never)")
+	cmd.Flags().DurationVar(&f.Timeout, "timeout", 0, "stop following after `TIME`, such as 10m, with exit code 1; "+
+		"the cluster continues (0: never)")
 }
 
 // AddApprove adds --auto-approve.

@@ -63,7 +63,8 @@ func Watch(ctx context.Context, a *cli.App, client *api.Client, result RunResult
 		result.Revision = w.last.Run.Revision
 	}
 	if now := w.last.Run.Revision; (end.Outcome == Done || end.Outcome == Waiting) && now != result.Revision {
-		end = End{Outcome: Superseded, Reason: fmt.Sprintf("revision %d was replaced by revision %d before it was complete", result.Revision, now)}
+		end = End{Outcome: Superseded, Reason: fmt.Sprintf("revision %d was replaced by revision %d before "+
+			"it was complete", result.Revision, now)}
 	}
 	result.Run, result.Outcome, result.Reason = w.run, end.Outcome, end.Reason
 	result.Steps, result.ElapsedMS, result.Remains = w.last.Run.Steps, w.last.Elapsed.Milliseconds(), w.last.Remains
@@ -99,7 +100,8 @@ func runError(run uint64, end End) error {
 	case Failed:
 		return fmt.Errorf("run %d has ended: %s\nSee what is left to do with: ramctrl plan", run, end.Reason)
 	case Blocked:
-		return fmt.Errorf("run %d is stuck: %s\nThe cluster keeps retrying, and continues once this is resolved. %s", run, end.Reason, again)
+		return fmt.Errorf("run %d is stuck: %s\nThe cluster keeps retrying, and continues once this is resolved. %s",
+			run, end.Reason, again)
 	}
 	return end.Err
 }

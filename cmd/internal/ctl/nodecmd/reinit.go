@@ -54,7 +54,8 @@ streaming. The primary cannot be reinitialized.`,
 			},
 			check: func(ctx context.Context, client *api.Client, s status.Status) error {
 				if args[0] == s.Primary {
-					return fmt.Errorf("node %s is the primary: it cannot be reinitialised; switch over to another node first (ramctrl switchover)", args[0])
+					return fmt.Errorf("node %s is the primary: it cannot be reinitialised; "+
+						"switch over to another node first (ramctrl switchover)", args[0])
 				}
 				return findRepository(ctx, client, order)
 			},
@@ -103,7 +104,8 @@ func findRepository(ctx context.Context, client *api.Client, order *state.Restor
 	}
 	switch {
 	case len(names) == 0:
-		return errors.New("the spec has no repository, so there is no backup: add a repository and an archive block to the spec, and apply it")
+		return errors.New("the spec has no repository, so there is no backup: " +
+			"add a repository and an archive block to the spec, and apply it")
 	case order.Repository != "":
 		return cli.Usagef("there is no repository %q: the spec has %s", order.Repository, strings.Join(names, ", "))
 	case len(names) > 1:
@@ -140,7 +142,8 @@ func reinitQuestion(s status.Status, node string, order *state.RestoreSource) st
 	}
 	old := "The old data is deleted once the new standby streams."
 	if n.PromotedByHand != nil {
-		old = fmt.Sprintf("The cluster discards %s, which only this node has. Its data directory is kept beside the new one.", n.PromotedByHand)
+		old = fmt.Sprintf("The cluster discards %s, which only this node has. "+
+			"Its data directory is kept beside the new one.", n.PromotedByHand)
 	}
 	return fmt.Sprintf("Replace the data of node %s of cluster %s%s with %s?\n%s Until then the cluster has one fewer standby.",
 		node, s.Cluster, at, source, old)

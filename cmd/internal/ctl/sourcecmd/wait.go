@@ -67,7 +67,10 @@ func (a app) wait(ctx context.Context, client *api.Client, commit string, timeou
 				a.Say("Waiting: %s", s.Reason)
 			}
 			last = s
-			return follow.End{Outcome: map[state.CommitState]string{state.CommitSuccess: follow.Done, state.CommitFailure: follow.Failed}[s.State]}
+			return follow.End{Outcome: map[state.CommitState]string{
+				state.CommitSuccess: follow.Done,
+				state.CommitFailure: follow.Failed,
+			}[s.State]}
 		},
 	}
 	end := poller.Run(ctx)

@@ -176,11 +176,13 @@ func (a app) confirmPlan(ctx context.Context, plan *reconcile.Plan, p proposal, 
 	case plan.Refused():
 		return nil, a.notApplied(plan, follow.Refused, "the cluster rejected this spec for the reasons above; nothing was changed")
 	case plan.Empty() && len(plan.Blocked) > 0:
-		return nil, a.notApplied(plan, follow.Blocked, "nothing can be changed now for the reasons above. The cluster continues automatically once they are resolved")
+		return nil, a.notApplied(plan, follow.Blocked, "nothing can be changed now for the reasons above. "+
+			"The cluster continues automatically once they are resolved")
 	case plan.Empty():
 		return nil, follow.RunResult{Outcome: follow.Nothing, Revision: plan.Revision, Plan: plan}.Print(a.App)
 	case plan.Summary.Destructive && !f.allowDestroy:
-		return nil, a.notApplied(plan, follow.Refused, "nothing was changed, because the plan is destructive: review it, and add --allow-destroy to proceed")
+		return nil, a.notApplied(plan, follow.Refused, "nothing was changed, because the plan is destructive: "+
+			"review it, and add --allow-destroy to proceed")
 	}
 	return plan, a.Confirm(ctx, "\nApply this plan?", f.AutoApprove)
 }
@@ -215,7 +217,8 @@ func (a app) followApplied(ctx context.Context, client *api.Client, answer api.A
 		if err := result.Print(a.App); err != nil {
 			return err
 		}
-		return fmt.Errorf("applied revision %d, but nothing can be changed now: %s. The cluster continues automatically once this is resolved", answer.Revision, result.Reason)
+		return fmt.Errorf("applied revision %d, but nothing can be changed now: %s. "+
+			"The cluster continues automatically once this is resolved", answer.Revision, result.Reason)
 	case answer.Run == 0:
 		a.Say("Applied revision %d. No node had to change.", answer.Revision)
 		result.Outcome = follow.Done

@@ -13,6 +13,7 @@ type app struct{ *cli.App }
 func Commands(of *cli.App) []*cobra.Command {
 	a := app{of}
 	return []*cobra.Command{
-		a.validateCommand(), a.fmtCommand(), a.planCommand(), a.applyCommand(), a.driftCommand(), a.historyCommand(), a.rollbackCommand(), a.releaseCommand(), a.importCommand(), a.configCommand(), a.specCommand(),
+		a.validateCommand(), a.fmtCommand(), a.planCommand(), a.applyCommand(), a.driftCommand(), a.historyCommand(),
+		a.rollbackCommand(), a.releaseCommand(), a.importCommand(), a.configCommand(), a.specCommand(),
 	}
 }

@@ -47,7 +47,8 @@ standard input.`,
 			return nil
 		},
 	}
-	cmd.Flags().IntVar(&version, "postgres-version", 0, "PostgreSQL major `VERSION` (default: detected from the paths in the file, or the newest installed)")
+	cmd.Flags().IntVar(&version, "postgres-version", 0, "PostgreSQL major `VERSION` (default: "+
+		"detected from the paths in the file, or the newest installed)")
 	cmd.RunE = a.Do(func(_ context.Context, _ *cobra.Command, args []string) error {
 		return a.importConfig(args[0], version)
 	})

@@ -46,7 +46,8 @@ are never included.`,
 		Args: func(_ *cobra.Command, args []string) error {
 			switch {
 			case len(args) == 0:
-				return cli.Usagef("import takes a connection string in quotes, such as \"host=10.0.0.11 user=postgres\", or Patroni configuration files")
+				return cli.Usagef("import takes a connection string in quotes, such as \"host=10.0.0.11 " +
+					"user=postgres\", or Patroni configuration files")
 			case len(args) > 1 && specimport.IsConninfo(args[0]):
 				return cli.Usagef("import takes one connection string: put it in quotes, and separate hosts with commas")
 			}
@@ -111,7 +112,8 @@ func (a app) showDraft(draft specimport.Draft) error {
 	text := draft.Text()
 	var err error
 	if a.JSON() {
-		err = a.PrintJSON(draftOutput{cli.OutputFormat, string(text), append([]specimport.LeftOut{}, draft.LeftOut...), append([]string{}, draft.Missing...)})
+		err = a.PrintJSON(draftOutput{cli.OutputFormat, string(text), append([]specimport.LeftOut{},
+			draft.LeftOut...), append([]string{}, draft.Missing...)})
 	} else {
 		_, err = a.Sys.Stdout.Write(text)
 	}

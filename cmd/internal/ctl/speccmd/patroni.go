@@ -51,11 +51,14 @@ func releasedPrimary(nodes []api.NodeInfo) (string, error) {
 	}
 	switch len(primaries) {
 	case 0:
-		return "", errors.New("no reachable node is the primary. If Patroni is already running on the primary's host, continue with the commands printed earlier. Otherwise start ramd there, or promote a standby with pg_ctl promote if that host is lost, and run ramctrl release --to patroni again")
+		return "", errors.New("no reachable node is the primary. If Patroni is already running on the primary's " +
+			"host, continue with the commands printed earlier. Otherwise start ramd there, " +
+			"or promote a standby with pg_ctl promote if that host is lost, and run ramctrl release --to patroni again")
 	case 1:
 		return primaries[0], nil
 	}
-	return "", fmt.Errorf("nodes %s are all primaries: make one of them a standby of the other, and run ramctrl release --to patroni again", strings.Join(primaries, " and "))
+	return "", fmt.Errorf("nodes %s are all primaries: make one of them a standby of the other, "+
+		"and run ramctrl release --to patroni again", strings.Join(primaries, " and "))
 }
 
 // wayToPatroni returns the commands in a safe order: Patroni must start on the primary first, and must stay paused
@@ -82,14 +85,17 @@ func wayToPatroni(c *spec.Cluster, nodes []api.NodeInfo, primary string) string 
 		files = append(files, on(n.Name, "mv --backup=numbered "+file+" "+patroniFile))
 	}
 	patronictl := "patronictl -c " + patroniFile
-	text := []string{"\nPostgreSQL now runs without ram. There is no automatic failover until Patroni is active. Run these commands as root, in this order:\n"}
+	text := []string{"\nPostgreSQL now runs without ram. There is no automatic failover until Patroni is active. " +
+		"Run these commands as root, in this order:\n"}
 	if len(missing) > 0 {
-		text = append(text, fmt.Sprintf("BUT FIRST: PostgreSQL on %s is still managed by ram. Wait until its ramd is reachable and has released it, and run ramctrl release --to patroni again. "+
+		text = append(text, fmt.Sprintf("BUT FIRST: PostgreSQL on %s is still managed by ram. "+
+			"Wait until its ramd is reachable and has released it, and run ramctrl release --to patroni again. "+
 			"Continue without it only if that host is lost.\n", strings.Join(missing, ", ")))
 	}
 	text = append(text, "1. Install the Patroni configuration. In each file, replace ETCD with the etcd addresses.")
 	text = append(text, files...)
-	text = append(text, "\n2. Remove any etcd state left by a previous cluster of this name. patronictl prompts for confirmation.", on(primary, patronictl+" remove "+c.Name))
+	text = append(text, "\n2. Remove any etcd state left by a previous cluster of this name. "+
+		"patronictl prompts for confirmation.", on(primary, patronictl+" remove "+c.Name))
 	text = append(text, "\n3. Replace ramd with Patroni, starting with the primary.")
 	text = append(text, starts...)
 	ready := `every member, and "Maintenance mode: on"`
@@ -97,7 +103,8 @@ func wayToPatroni(c *spec.Cluster, nodes []api.NodeInfo, primary string) string 
 	if synchronous {
 		ready = `every member, one of them as "Sync Standby", and "Maintenance mode: on"`
 	}
-	text = append(text, "\n4. When the list shows "+ready+", resume Patroni.", on(primary, patronictl+" list"), on(primary, patronictl+" resume"))
+	text = append(text, "\n4. When the list shows "+ready+", resume Patroni.", on(primary, patronictl+" list"),
+		on(primary, patronictl+" resume"))
 	if synchronous && c.Replication.WhenShort == spec.WhenShortDegrade {
 		text = append(text, "\n5. Commits still block if no standby is left. To match on_standby_loss = \"degrade\", disable strict mode:",
 			on(primary, patronictl+" edit-config --force -s synchronous_mode_strict=false"))

@@ -155,7 +155,8 @@ func planOffline(path string, p proposal) (api.PlanAnswer, error) {
 		return api.PlanAnswer{}, fmt.Errorf("read the saved state of the cluster: %w", err)
 	}
 	if err := json.Unmarshal(text, &file); err != nil || file.Format == 0 || file.Record == nil {
-		return api.PlanAnswer{}, fmt.Errorf("%s was not written by ramctrl plan --save-observed: specify a file written by that command", path)
+		return api.PlanAnswer{}, fmt.Errorf("%s was not written by ramctrl plan --save-observed: "+
+			"specify a file written by that command", path)
 	}
 	if file.Format > api.ObservedFormat || file.Record.Format > state.RecordFormat {
 		return api.PlanAnswer{}, fmt.Errorf("%s was saved by a newer ramctrl: use that version", path)

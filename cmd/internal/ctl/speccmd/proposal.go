@@ -103,7 +103,8 @@ func (p proposal) checkAgainst(now reconcile.Plan) error {
 		return fmt.Errorf("encode plan: %w", err)
 	}
 	if !bytes.Equal(shown, done) {
-		return errors.New("the saved plan does not match its spec, so it was altered or comes from another version of ram: nothing was changed; plan again")
+		return errors.New("the saved plan does not match its spec, so it was altered or comes from another version " +
+			"of ram: nothing was changed; plan again")
 	}
 	return nil
 }
@@ -140,7 +141,8 @@ func (a app) propose(ctx context.Context, f specFlags, args []string, plans bool
 			return proposal{}, err
 		}
 		if is && valued {
-			return proposal{}, cli.Usagef("%s is a saved plan, whose variables are already set: omit --var and --var-file, or plan again", path)
+			return proposal{}, cli.Usagef("%s is a saved plan, whose variables are already set: "+
+				"omit --var and --var-file, or plan again", path)
 		}
 		if is {
 			return proposal{spec: saved.Spec, source: saved.ownSource(ctx), plan: &saved.Plan}, nil

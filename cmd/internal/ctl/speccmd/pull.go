@@ -61,7 +61,8 @@ values are neither compared nor written.`,
 			return err
 		}
 		if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() && !info.IsDir() {
-			return cli.Usagef("ramctrl spec pull needs a spec file or directory, and %q is neither: ramctrl history shows the revisions", path)
+			return cli.Usagef("ramctrl spec pull needs a spec file or directory, and %q is neither: "+
+				"ramctrl history shows the revisions", path)
 		}
 		return a.pull(ctx, path, f, force)
 	})
@@ -97,7 +98,8 @@ func (a app) pull(ctx context.Context, path string, f specFlags, force bool) err
 		return err
 	}
 	if !force && !slices.ContainsFunc(history, func(r state.Revision) bool { return r.Digest == digest }) {
-		return fmt.Errorf("%s has changes that were never applied, so nothing was changed: ramctrl plan shows them; --force replaces them", path)
+		return fmt.Errorf("%s has changes that were never applied, so nothing was changed: ramctrl plan shows them; "+
+			"--force replaces them", path)
 	}
 	return a.write(ctx, path, f, loaded, inForce)
 }

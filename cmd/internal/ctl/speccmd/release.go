@@ -39,7 +39,8 @@ user. Rerun the command to print the instructions again.`,
 	}
 	f.Flags.Add(cmd)
 	f.AddApprove(cmd)
-	cmd.Flags().StringVar(&to, "to", "", "hand the servers to `TARGET`: service (on each host) or patroni (default: service, or the target already chosen)")
+	cmd.Flags().StringVar(&to, "to", "", "hand the servers to `TARGET`: service (on each host) or patroni (default: "+
+		"service, or the target already chosen)")
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
 		if !slices.Contains([]string{"", spec.ReleaseToService, spec.ReleaseToPatroni}, to) {
 			return cli.Usagef("invalid --to %q: must be service or patroni", to)
@@ -74,11 +75,13 @@ func (a app) release(ctx context.Context, to string, f applyFlags) error {
 		return err
 	}
 	if f.Detach {
-		a.Say("\nThe release continues in the background. ramctrl status shows its progress, and ramctrl events shows how each server is started at boot.")
+		a.Say("\nThe release continues in the background. ramctrl status shows its progress, " +
+			"and ramctrl events shows how each server is started at boot.")
 	}
 	switch {
 	case to == spec.ReleaseToPatroni && f.Detach:
-		a.Say("\nOnce all servers are released, run ramctrl release --to patroni again to print the commands that hand them over to Patroni.")
+		a.Say("\nOnce all servers are released, run ramctrl release --to patroni again to print the commands that " +
+			"hand them over to Patroni.")
 	case to == spec.ReleaseToPatroni:
 		if _, err := a.showWayToPatroni(ctx, client, &next, false); err != nil {
 			return err
@@ -87,7 +90,9 @@ func (a app) release(ctx context.Context, to string, f applyFlags) error {
 		a.Say("\nOnce all servers are released: on every host, run systemctl disable --now ramd@%s, and remove the package ram. "+
 			"Keep /var/lib/ram as long as a data directory is in it.", next.Name)
 	}
-	a.Say("\nServers keep any certificate issued by ram as server.pem in the data directory. It is valid for at most two years and is no longer renewed: " +
-		"openssl x509 -enddate -noout -in server.pem prints its expiry date. Replace it before then if clients verify it (sslmode=verify-full).")
+	a.Say("\nServers keep any certificate issued by ram as server.pem in the data directory. " +
+		"It is valid for at most two years and is no longer renewed: " +
+		"openssl x509 -enddate -noout -in server.pem prints its expiry date. " +
+		"Replace it before then if clients verify it (sslmode=verify-full).")
 	return nil
 }

@@ -30,7 +30,8 @@ func (f found) draft(name string) (Draft, error) {
 		d.Missing = append(d.Missing, m.why)
 	}
 	if d.primary.major < spec.MinVersion {
-		return Draft{}, fmt.Errorf("the servers run PostgreSQL %d, and ram needs %d or later: upgrade them first", d.primary.major, spec.MinVersion)
+		return Draft{}, fmt.Errorf("the servers run PostgreSQL %d, and ram needs %d or later: upgrade them first",
+			d.primary.major, spec.MinVersion)
 	}
 	if d.primary.standby {
 		d.Missing = append(d.Missing, "the primary was not found: the spec is based on its standby")
@@ -50,10 +51,12 @@ func (f found) draft(name string) (Draft, error) {
 		return Draft{}, err
 	}
 	if len(d.Spec.Voters()) == 2 {
-		d.before("", "With two nodes, the loss of either host stops writes, even the standby's host. To prevent that, "+d.Spec.AdviceForTwoVoters()+".")
+		d.before("", "With two nodes, the loss of either host stops writes, even the standby's host. "+
+			"To prevent that, "+d.Spec.AdviceForTwoVoters()+".")
 	}
 	if d.primary.confDir != "" {
-		d.before("", fmt.Sprintf("Generated from the running servers. Comments refer to files in %s on %s, or in its data directory.", d.primary.confDir, d.Spec.Nodes[0].Host))
+		d.before("", fmt.Sprintf("Generated from the running servers. Comments refer to files in %s on %s, "+
+			"or in its data directory.", d.primary.confDir, d.Spec.Nodes[0].Host))
 	}
 	d.before("", d.remarks...)
 	d.LeftOut = append(d.LeftOut, d.leftOut...)
@@ -130,7 +133,8 @@ func (d *drafting) addNodes() {
 		onHost[n.Host]++
 		switch {
 		case s.likeOther != "":
-			d.before(at, "This server was not read. Its settings, including data_dir, were copied from the server at "+s.likeOther+": check it.")
+			d.before(at, "This server was not read. Its settings, including data_dir, "+
+				"were copied from the server at "+s.likeOther+": check it.")
 		case s.standby:
 			d.before(at, "A standby of "+cmp.Or(s.upstream["host"], "an unknown server")+".")
 		case !s.started.IsZero():
@@ -195,7 +199,8 @@ func (d *drafting) addReplication() {
 	case len(d.Spec.Nodes) == 1 && (names.value != "" || !slices.ContainsFunc(d.primary.receivers, func(r receiver) bool { return r.replays })):
 		d.Spec.SetDefaultSyncStandbys()
 		if names.value != "" {
-			d.leaveOut("", "synchronous_standby_names = "+names.value, names.source, "with ram, commits wait only for nodes of the spec, and it has no standby")
+			d.leaveOut("", "synchronous_standby_names = "+names.value, names.source,
+				"with ram, commits wait only for nodes of the spec, and it has no standby")
 		}
 		return
 	case d.replication != nil:
@@ -205,7 +210,8 @@ func (d *drafting) addReplication() {
 		return
 	case strings.TrimSpace(names.value) == "":
 		r.Mode, r.SyncStandbys = spec.ModeAsync, 0
-		d.before(at, "Replication is currently asynchronous. Without this block it would be synchronous, and a failover would lose no acknowledged write.")
+		d.before(at, "Replication is currently asynchronous. Without this block it would be synchronous, "+
+			"and a failover would lose no acknowledged write.")
 		return
 	}
 	r.SyncStandbys = 1
@@ -213,7 +219,8 @@ func (d *drafting) addReplication() {
 		r.SyncStandbys, _ = strconv.Atoi(form[1])
 	}
 	r.SyncStandbys = min(r.SyncStandbys, d.Spec.MaxSyncStandbys())
-	d.before(at, fmt.Sprintf("synchronous_standby_names is %s now (%s). With ram, commits wait for %s of this spec, whichever is first.", strconv.Quote(names.value), names.source, state.Count(r.SyncStandbys, "standby")))
+	d.before(at, fmt.Sprintf("synchronous_standby_names is %s now (%s). With ram, commits wait for %s of this spec, "+
+		"whichever is first.", strconv.Quote(names.value), names.source, state.Count(r.SyncStandbys, "standby")))
 }
 
 // addSlots adds the replication slots of external consumers. ram creates new slots for standbys.

@@ -177,7 +177,8 @@ func (f *finder) neighbours(s *server) {
 		// port.
 		if r.replays && r.address != "" && !f.isRepmgrNode(r.name) {
 			port, _ := strconv.Atoi(s.text("port"))
-			f.add(address{host: r.address, port: port, why: fmt.Sprintf("standby %s at %s: ", s.standbysAt(r.address), r.address), isReceiver: true})
+			f.add(address{host: r.address, port: port, why: fmt.Sprintf("standby %s at %s: ",
+				s.standbysAt(r.address), r.address), isReceiver: true})
 		}
 	}
 }

@@ -185,7 +185,8 @@ func (d *drafting) addHBA() {
 	}
 	for i, s := range d.servers[1:] {
 		if !slices.EqualFunc(s.hba, d.primary.hba, func(a, b hbaLine) bool { return a.text == b.text }) {
-			d.before("postgres.hba", fmt.Sprintf("Node %s has different rules in its pg_hba.conf. These are the primary's.", d.Spec.Nodes[i+1].Name))
+			d.before("postgres.hba", fmt.Sprintf("Node %s has different rules in its pg_hba.conf. "+
+				"These are the primary's.", d.Spec.Nodes[i+1].Name))
 		}
 	}
 	for _, line := range d.primary.ident {

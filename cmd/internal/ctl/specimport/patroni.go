@@ -120,7 +120,8 @@ func FromPatroni(ctx context.Context, p Patroni, version int, name string) (Draf
 		}
 	}
 	if file == members[0].file.Name {
-		f.remarks = append(f.remarks, "The dynamic configuration is taken from bootstrap.dcs. For the current values, pass the output of patronictl show-config with --dynamic.")
+		f.remarks = append(f.remarks, "The dynamic configuration is taken from bootstrap.dcs. "+
+			"For the current values, pass the output of patronictl show-config with --dynamic.")
 	}
 	f.replication, f.onReplication = shared.replication()
 	f.addPatroni(members, api, shared, file)
@@ -138,9 +139,11 @@ func (p Patroni) parse() ([]memberConfig, error) {
 		c.file = file
 		switch first := members[0]; {
 		case c.Scope == "" || c.PostgreSQL.DataDir == "":
-			return nil, fmt.Errorf("%s has no scope or no postgresql.data_dir: specify Patroni's configuration file, such as /etc/patroni/config.yml", file.Name)
+			return nil, fmt.Errorf("%s has no scope or no postgresql.data_dir: specify Patroni's configuration file, "+
+				"such as /etc/patroni/config.yml", file.Name)
 		case c.Scope != first.Scope:
-			return nil, fmt.Errorf("%s belongs to cluster %q, but %s to %q: specify the files of one cluster", file.Name, c.Scope, first.file.Name, first.Scope)
+			return nil, fmt.Errorf("%s belongs to cluster %q, but %s to %q: specify the files of one cluster",
+				file.Name, c.Scope, first.file.Name, first.Scope)
 		}
 	}
 	return members, nil
@@ -223,15 +226,18 @@ func (p Patroni) member(c memberConfig, shared dynamicConfig, sharedName string,
 // sharedOnly lists the parameters that Patroni takes only from the dynamic configuration. Its defaults match those of
 // PostgreSQL 18.
 var sharedOnly = []string{
-	"max_connections", "max_locks_per_transaction", "max_worker_processes", "max_prepared_transactions", "wal_level", "track_commit_timestamp",
+	"max_connections", "max_locks_per_transaction", "max_worker_processes", "max_prepared_transactions", "wal_level",
+	"track_commit_timestamp",
 	"max_wal_senders", "max_replication_slots", "wal_log_hints",
 }
 
 // defaults are PostgreSQL's defaults of the parameters for which ram or Patroni has a value. A test compares them with a server.
 func defaults(major int) map[string]string {
 	values := map[string]string{
-		"wal_buffers": "-1", "wal_retrieve_retry_interval": "5s", "wal_receiver_timeout": "60s", "wal_sender_timeout": "60s", "authentication_timeout": "60s",
-		"tcp_keepalives_idle": "0", "tcp_keepalives_interval": "0", "tcp_keepalives_count": "0", "tcp_user_timeout": "0", "password_encryption": "scram-sha-256",
+		"wal_buffers": "-1", "wal_retrieve_retry_interval": "5s", "wal_receiver_timeout": "60s",
+		"wal_sender_timeout": "60s", "authentication_timeout": "60s",
+		"tcp_keepalives_idle": "0", "tcp_keepalives_interval": "0", "tcp_keepalives_count": "0",
+		"tcp_user_timeout": "0", "password_encryption": "scram-sha-256",
 		"max_connections": "100", "max_locks_per_transaction": "64", "max_worker_processes": "8", "max_prepared_transactions": "0",
 		"wal_level": "replica", "track_commit_timestamp": "off", "max_wal_senders": "10", "max_replication_slots": "10",
 	}
@@ -316,7 +322,8 @@ func (c dynamicConfig) replication() (*spec.Replication, string) {
 		if c.MaximumLag != nil {
 			r.MaxLag = pg.Bytes(*c.MaximumLag)
 		}
-		return &r, "Replication is currently asynchronous, because synchronous_mode is off. Without this block it would be synchronous, and a failover would lose no acknowledged write."
+		return &r, "Replication is currently asynchronous, because synchronous_mode is off. " +
+			"Without this block it would be synchronous, and a failover would lose no acknowledged write."
 	}
 	r.SyncStandbys, r.WhenShort = max(1, c.SynchronousNodes), spec.WhenShortDegrade
 	if c.Strict {

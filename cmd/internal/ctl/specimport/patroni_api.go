@@ -156,7 +156,8 @@ func (p Patroni) findServers(ctx context.Context, members []memberConfig, api ap
 	login := pg.Conninfo{"user": pg.Superuser, "dbname": pg.Database}
 	superuser := members[0].PostgreSQL.Authentication.Superuser
 	for name, parameter := range map[string]string{
-		"username": "user", "password": "password", "sslmode": "sslmode", "sslrootcert": "sslrootcert", "sslcert": "sslcert", "sslkey": "sslkey", "sslpassword": "sslpassword",
+		"username": "user", "password": "password", "sslmode": "sslmode", "sslrootcert": "sslrootcert",
+		"sslcert": "sslcert", "sslkey": "sslkey", "sslpassword": "sslpassword",
 	} {
 		if superuser[name] != "" {
 			login[parameter] = superuser[name]

@@ -21,7 +21,10 @@ func (f *found) addPatroni(members []memberConfig, api apiAnswers, shared dynami
 	for _, c := range members {
 		at := c.address()
 		if !slices.ContainsFunc(known, func(m apiMember) bool { return m.Name == c.Name }) {
-			known = append(known, apiMember{Name: c.Name, Host: at.host, Port: at.port, URL: cmp.Or(c.REST.ConnectAddress, c.REST.Listen), Tags: c.Tags})
+			known = append(known, apiMember{
+				Name: c.Name, Host: at.host, Port: at.port,
+				URL: cmp.Or(c.REST.ConnectAddress, c.REST.Listen), Tags: c.Tags,
+			})
 		}
 	}
 	f.addUnread(members, known)
@@ -41,7 +44,10 @@ func (f *found) addPatroni(members []memberConfig, api apiAnswers, shared dynami
 	for _, name := range slices.Sorted(maps.Keys(shared.Slots)) {
 		for _, s := range f.servers {
 			if !slices.ContainsFunc(s.slots, func(is slot) bool { return is.name == name }) {
-				s.slots = append(s.slots, slot{name: name, plugin: shared.Slots[name].Plugin, database: shared.Slots[name].Database, active: true})
+				s.slots = append(s.slots, slot{
+					name: name, plugin: shared.Slots[name].Plugin,
+					database: shared.Slots[name].Database, active: true,
+				})
 			}
 		}
 	}
@@ -107,12 +113,14 @@ type part struct {
 func (c memberConfig) withoutPlace() []part {
 	local := c.PostgreSQL
 	return []part{
-		{"callbacks", local.Callbacks, "ram has no role change callbacks: use a notify block with a command, or GET /primary for load balancers"},
+		{"callbacks", local.Callbacks, "ram has no role change callbacks: use a notify block with a command, " +
+			"or GET /primary for load balancers"},
 		{"pre_promote", local.PrePromote, "a promotion must not wait for a command"},
 		{"before_stop", local.BeforeStop, "a stop must not wait for a command"},
 		{"create_replica_methods", local.ReplicaMethods, "ramd clones standbys from the primary or from its own backups"},
 		{"recovery_conf", local.RecoveryConf, "standbys get all WAL from the primary; with an archive block, also from the archive"},
-		{"watchdog", c.Watchdog.Mode, "ramd's guard stops PostgreSQL when its lease expires; enable the kernel watchdog with ramd start --watchdog"},
+		{"watchdog", c.Watchdog.Mode, "ramd's guard stops PostgreSQL when its lease expires; " +
+			"enable the kernel watchdog with ramd start --watchdog"},
 	}
 }
 

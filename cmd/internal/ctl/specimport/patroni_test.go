@@ -67,10 +67,10 @@ func TestFilesOfPatroniThatDoNotBelongTogether(t *testing.T) {
 	a, b := file(t, "a.yml"), file(t, "b.yml")
 	b.Text = []byte(strings.Replace(string(b.Text), "orders_db", "other", 1))
 	for want, p := range map[string]Patroni{
-		"specify the files of one cluster":               {Members: []File{a, b}},
+		"specify the files of one cluster":     {Members: []File{a, b}},
 		"specify Patroni's configuration file": {Members: []File{file(t, "dynamic.yml")}},
-		"not.yml: ":                       {Members: []File{{Name: "not.yml", Text: []byte("a: b: c")}}},
-		"set it with --postgres-version": {Members: []File{{Name: "a.yml", Text: a.Text}}},
+		"not.yml: ":                            {Members: []File{{Name: "not.yml", Text: []byte("a: b: c")}}},
+		"set it with --postgres-version":       {Members: []File{{Name: "a.yml", Text: a.Text}}},
 	} {
 		version := 15
 		if strings.Contains(want, "version") {

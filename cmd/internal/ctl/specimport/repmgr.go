@@ -114,12 +114,16 @@ func (f *found) addRepmgr() {
 			}
 		}
 		if n.kind == repmgrWitness {
-			f.leftOut = append(f.leftOut, LeftOut{What: fmt.Sprintf("witness %q of repmgr at %s", n.name, n.at.host), Why: "ram's witness has no PostgreSQL: add a node with witness = true"})
+			f.leftOut = append(f.leftOut, LeftOut{
+				What: fmt.Sprintf("witness %q of repmgr at %s", n.name, n.at.host),
+				Why:  "ram's witness has no PostgreSQL: add a node with witness = true",
+			})
 		}
 	}
 	if len(f.repmgr) > 0 && f.servers[0].preloadsRepmgr() {
 		f.remarks = append(f.remarks,
-			"repmgr manages these servers. Before you apply this spec, pause it: ramctrl plan has the command. ram stops repmgrd, and drops its replication slots.",
+			"repmgr manages these servers. Before you apply this spec, pause it: ramctrl plan has the command. "+
+				"ram stops repmgrd, and drops its replication slots.",
 			"Keep the repmgr packages installed while shared_preload_libraries includes it: without them, PostgreSQL does not start.")
 	}
 }

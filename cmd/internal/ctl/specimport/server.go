@@ -84,7 +84,8 @@ func readServer(ctx context.Context, conn *pgx.Conn) (*server, error) {
 	s := &server{host: conn.Config().Host, port: int(conn.Config().Port), priority: spec.DefaultPriority}
 	var isSuperuser bool
 	var role string
-	err := conn.QueryRow(ctx, identityQuery).Scan(&s.started, &s.address, &s.major, &s.systemID, &s.standby, &isSuperuser, &role, &s.superuser)
+	err := conn.QueryRow(ctx, identityQuery).Scan(&s.started, &s.address, &s.major, &s.systemID, &s.standby,
+		&isSuperuser, &role, &s.superuser)
 	switch {
 	case err != nil:
 		return nil, err

@@ -69,7 +69,8 @@ func FromServers(ctx context.Context, conninfo, name string) (Draft, error) {
 		if last.refused {
 			return Draft{}, errors.New(last.why)
 		}
-		return Draft{}, fmt.Errorf("%s; specify a running server of the cluster and a superuser, such as \"host=10.0.0.11 user=postgres\"", last.why)
+		return Draft{}, fmt.Errorf("%s; specify a running server of the cluster and a "+
+			"superuser, such as \"host=10.0.0.11 user=postgres\"", last.why)
 	}
 	f.addStandbys()
 	f.addRepmgr()
