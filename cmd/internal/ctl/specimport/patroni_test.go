@@ -94,7 +94,7 @@ func TestArchiveWithASecretHasToBeCompleted(t *testing.T) {
 		t.Errorf("archive_mode is %q", got)
 	}
 	text := string(draft.Text())
-	if !strings.Contains(text, "Left out: archive_command (dynamic.yml:5): a spec has no secrets") || strings.Contains(text, "hidden") {
+	if !strings.Contains(text, "Left out: archive_command (dynamic.yml:5): a spec must not contain secrets") || strings.Contains(text, "hidden") {
 		t.Error(text)
 	}
 }
@@ -123,7 +123,7 @@ func TestPatroniIsAskedForWhatAllMembersShare(t *testing.T) {
 	if n := c.Nodes[0]; n.Name != "db-a" || n.Ports.Health != 8009 || n.Priority != 700 || n.Tags["rack"] != "r1" || len(n.Tags) != 1 {
 		t.Errorf("%+v", n)
 	}
-	if text := string(draft.Text()); !strings.Contains(text, "Left out: tag nosync of db-a: ") || !strings.Contains(text, "Not read: connect to 127.0.0.1:1 as ") {
+	if text := string(draft.Text()); !strings.Contains(text, "Left out: tag nosync of db-a: ") || !strings.Contains(text, "Not read: could not connect to 127.0.0.1:1 as ") {
 		t.Error(text)
 	}
 }
