@@ -12,7 +12,6 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// newCluster is a cluster for the commands of this package.
 func newCluster(t *testing.T) *ctltest.Cluster {
 	return ctltest.NewCluster(t, func(a *cli.App) []*cobra.Command { return []*cobra.Command{versionCommand(a)} })
 }

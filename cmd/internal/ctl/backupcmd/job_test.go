@@ -20,7 +20,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// newCluster is a cluster for the commands of this package.
 func newCluster(t *testing.T) *ctltest.Cluster {
 	return ctltest.NewCluster(t, func(a *cli.App) []*cobra.Command { return []*cobra.Command{Command(a)} })
 }
@@ -30,7 +29,7 @@ const (
 	manualID = "20261122T101500Z-before-migration"
 )
 
-// job12 is a job on b in a state, as a ramd tells of it after some seconds.
+// job12 returns the response for job 12 on node b in the given state.
 func job12(kind state.JobKind, current state.JobState, seconds int, report *state.JobReport) api.JobAnswer {
 	a := api.JobAnswer{
 		Job:      state.Job{ID: 12, Kind: kind, Repository: "main", Name: "daily", Backup: dailyID, Node: "b", By: "ann@desk", State: current},
@@ -46,8 +45,7 @@ func copying(done pg.Bytes) *state.JobReport {
 	return &state.JobReport{Phase: "backing up", Done: done, Total: 1200 * pg.MB}
 }
 
-// runningJob is a cluster that takes a backup as job 12, as scenes tell one after the
-// other; the last one stays.
+// runningJob returns a cluster that reports backup job 12 with each scene in turn, and repeats the last.
 func runningJob(t *testing.T, scenes ...any) *ctltest.Cluster {
 	f := newCluster(t)
 	f.Always("POST /backup", job12(state.JobBackup, state.JobRunning, 0, nil))
@@ -95,7 +93,7 @@ Done: backup 20261122T030000Z-daily, 1.2 GB, stored as 400 MB (3.0 : 1), took 24
 	})
 }
 
-// A long copy has a line now and then, with the rate of late.
+// A long transfer logs a line periodically, with the recent rate.
 func TestBackupCreateShowsRateAndRemainingTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		begin := time.Now()
@@ -177,7 +175,7 @@ func TestCtrlCLeavesAJobRunning(t *testing.T) {
 	})
 }
 
-// On a terminal the line of what goes on is redrawn in place.
+// On a terminal, the progress line is redrawn in place.
 func TestJobProgressIsRedrawnOnATerminal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var stdout strings.Builder
@@ -286,7 +284,7 @@ func TestCancelWaitsUntilTheJobHasEnded(t *testing.T) {
 	}
 }
 
-// The whole answer of a job is in the JSON, for scripts that want more.
+// The JSON output includes the complete job.
 func TestJobJSONHasTheWholeJob(t *testing.T) {
 	f := runningJob(t, backupDone())
 	got := ctltest.Operator{Cluster: f}.Run(t.Context(), "backup", "create", "-o", "json")

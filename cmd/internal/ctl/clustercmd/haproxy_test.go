@@ -71,7 +71,7 @@ func TestExampleHAProxyOfQuickstartIsInTheGuides(t *testing.T) {
 	}
 }
 
-// The image of the load balancer has a file of its own, because Docker's DNS server knows the nodes.
+// The load balancer image has its own configuration, because it resolves nodes through Docker's DNS.
 func TestHAProxyInContainersChecksAsTheExampleDoes(t *testing.T) {
 	text, err := os.ReadFile("../../../../examples/docker/haproxy.cfg")
 	if err != nil {

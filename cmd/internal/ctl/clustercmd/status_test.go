@@ -21,7 +21,6 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// newCluster is a cluster for the commands of this package.
 func newCluster(t *testing.T) *ctltest.Cluster {
 	return ctltest.NewCluster(t, func(a *cli.App) []*cobra.Command { return append(Commands(a), PauseCommands(a)...) })
 }
@@ -132,7 +131,7 @@ func TestStatusWatchLeavesANodeThatIsCutOff(t *testing.T) {
 	}
 }
 
-// While nobody answers, operators see what was known last, and how old that is.
+// While no node responds, the last status is shown with its age.
 func TestStatusWatchOnATerminalKeepsTheLastStatus(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newCluster(t)

@@ -23,7 +23,7 @@ func tokenCluster(t *testing.T) *ctltest.Cluster {
 	return ctltest.NewCluster(t, func(a *cli.App) []*cobra.Command { return append(Commands(a), SecretsCommands(a)...) })
 }
 
-// A shell writes standard output to a file, which then is the token.
+// Standard output can be redirected to create a token file.
 func TestOnlyTheTokenIsOnStandardOutput(t *testing.T) {
 	f := tokenCluster(t)
 	made := api.TokenMade{Token: "5ec4e7.a07", TokenInfo: api.TokenInfo{Name: "ci", Role: access.Viewer, Expires: time.Date(2027, 3, 24, 1, 2, 3, 0, time.UTC)}}
@@ -90,7 +90,7 @@ func TestAuditNamesNodesThatDoNotAnswer(t *testing.T) {
 	}
 }
 
-// Each node's log goes on from its own latest entry, because the clocks of the nodes may differ.
+// Each node's log continues from its own latest entry, because clocks may differ.
 func TestAuditFollowsTheLogOfEachNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, at := tokenCluster(t), time.Date(2026, 12, 24, 1, 2, 3, 4, time.UTC)

@@ -10,12 +10,11 @@ import (
 	"time"
 )
 
-// standIn is a process with a command line of one's own, its first argument a
-// file name, that only sleeps.
+// standIn starts a sleeping process with the given command line. The first argument is a file name.
 func standIn(t *testing.T, stderr string, argv ...string) int {
 	t.Helper()
 	dir := t.TempDir()
-	// The shell stays, for it has another command to run after the sleep.
+	// The command after the sleep prevents the shell from replacing itself.
 	if err := os.WriteFile(filepath.Join(dir, argv[1]), []byte("sleep 60; :\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
@@ -88,7 +87,7 @@ func TestOnlyProcessesOfTheDevClusterAreSignalled(t *testing.T) {
 			if ok != (test.want != "") || ok && (q.kind != test.want || q.node != "a") {
 				t.Errorf("judged as %q of node %q (%t), want %q", q.kind, q.node, ok, test.want)
 			}
-			// As if the number had been that of a process of the cluster a moment ago.
+			// Simulate PID reuse.
 			before := process{pid: pid, kind: test.want, node: "a"}
 			if test.want == "" {
 				before.kind = ramd

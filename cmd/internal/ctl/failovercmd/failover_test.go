@@ -15,7 +15,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// newCluster is a cluster for the commands of this package.
 func newCluster(t *testing.T) *ctltest.Cluster { return ctltest.NewCluster(t, Commands) }
 
 // failingOver is a cluster in term 4 whose primary a is replaced at once.

@@ -12,7 +12,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// newCluster is a cluster for the commands of this package.
 func newCluster(t *testing.T) *ctltest.Cluster { return ctltest.NewCluster(t, Commands) }
 
 func TestRestartAndReinitNeedConfirmation(t *testing.T) {

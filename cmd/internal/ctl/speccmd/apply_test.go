@@ -21,7 +21,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// newCluster is a cluster for the commands of this package.
 func newCluster(t *testing.T) *ctltest.Cluster { return ctltest.NewCluster(t, Commands) }
 
 const planText = `Cluster demo, revision 3 -> 4:
@@ -166,7 +165,7 @@ func TestAllowDestroyAppliesAWaitingWatchedSpec(t *testing.T) {
 	})
 }
 
-// A stale plan is made and shown again; what is applied is what was shown last.
+// A stale plan is recomputed and shown again. The last plan shown is the one applied.
 func TestApplyPlansAgainWhenThePlanIsStale(t *testing.T) {
 	for name, who := range map[string]func(*ctltest.Cluster) ctltest.Operator{
 		"approved beforehand": func(f *ctltest.Cluster) ctltest.Operator { return ctltest.Operator{Cluster: f} },
@@ -212,7 +211,7 @@ func TestApplyReportsOtherConflicts(t *testing.T) {
 	})
 }
 
-// Only the cluster knows what a spec does. A saved plan is refused when it says something else.
+// A saved plan is rejected if it differs from the cluster's plan for its spec.
 func TestASavedPlanIsAppliedOnlyAsItWasShown(t *testing.T) {
 	for name, test := range map[string]struct {
 		now     reconcile.Plan // what the cluster plans when the file is applied

@@ -17,7 +17,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// trying is a run whose step on b fails again and again.
+// trying is a run whose step on node b keeps failing.
 func trying(attempts int) api.RunAnswer {
 	answer := ctltest.Run7(state.RunRunning, state.StepRunning)
 	answer.Problems = map[string]state.Problem{"b": {Text: "disk full", Attempts: attempts}}
@@ -25,14 +25,14 @@ func trying(attempts int) api.RunAnswer {
 	return answer
 }
 
-// waiting is a run of which nothing is under way.
+// waiting is a run with no running step.
 func waiting() api.RunAnswer {
 	answer := ctltest.Run7(state.RunRunning, state.StepPending)
 	answer.Blocked = []reconcile.Obstacle{{Node: "b", Reason: "ramd on node b does not answer"}}
 	return answer
 }
 
-// follows is the script of a run: what is answered from a second on.
+// follows scripts the responses for a run, by the second from which each applies.
 type follows []struct {
 	from   int
 	answer any
@@ -163,7 +163,7 @@ func TestCtrlCLeavesARunRunning(t *testing.T) {
 	})
 }
 
-// On a terminal the lines of what goes on are redrawn in place.
+// On a terminal, the progress lines are redrawn in place.
 func TestRunProgressIsRedrawnOnATerminal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := planning(t)

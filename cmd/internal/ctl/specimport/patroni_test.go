@@ -54,7 +54,7 @@ func TestFilesOfPatroni(t *testing.T) {
 			if strings.Contains(string(got), "hidden") {
 				t.Error("a password is in the spec")
 			}
-			// Only the servers know their system identifier.
+			// The system identifier is available only from the servers.
 			_, findings := hclspec.Parse([]hclspec.Source{{Name: "spec", Text: got}}, hclspec.Options{})
 			if n := findings.Errors(); n != 1 {
 				t.Errorf("%d errors: %v", n, findings)
@@ -82,7 +82,7 @@ func TestFilesOfPatroniThatDoNotBelongTogether(t *testing.T) {
 	}
 }
 
-// The archive must not end because a spec cannot have its password.
+// Archiving must not stop just because its command contains a password.
 func TestArchiveWithASecretHasToBeCompleted(t *testing.T) {
 	dynamic := file(t, "dynamic.yml")
 	dynamic.Text = []byte(strings.Replace(string(dynamic.Text), "pgbackrest ", "env PGPASSWORD=hidden pgbackrest ", 1))
@@ -99,7 +99,7 @@ func TestArchiveWithASecretHasToBeCompleted(t *testing.T) {
 	}
 }
 
-// What the REST API says counts, and not what the cluster began with.
+// The REST API takes precedence over bootstrap.dcs.
 func TestPatroniIsAskedForWhatAllMembersShare(t *testing.T) {
 	api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
@@ -174,7 +174,7 @@ postgresql:
 	}
 }
 
-// Patroni prefers the member with the highest priority. All have 1 unless they say otherwise.
+// Patroni prefers the member with the highest priority. The default is 1.
 func TestPrioritiesKeepTheirOrder(t *testing.T) {
 	for tags, want := range map[string]int{
 		"{}": 100, "{failover_priority: 1}": 100, "{failover_priority: 2}": 200, "{failover_priority: 0}": 0, "{failover_priority: -1}": 0,
@@ -190,7 +190,7 @@ func TestPrioritiesKeepTheirOrder(t *testing.T) {
 	}
 }
 
-// The usual path may lead to the data of somebody else on the host where ramctrl runs.
+// The default path may hold another cluster's data on the host where ramctrl runs.
 func TestOnlyDataOfTheSameClusterAreRead(t *testing.T) {
 	for name, want := range map[string]bool{"orders_db": true, "orders_db2": false, "": false} {
 		p := Patroni{Members: []File{file(t, "a.yml")}, ReadFile: func(path string) ([]byte, error) {

@@ -25,7 +25,7 @@ import (
 	"github.com/ramhq/ram/spec/hclspec"
 )
 
-// byHand are servers that ram knows nothing of: a primary and a standby, each at an address of its own.
+// byHand is a primary and a standby that were set up without ram, each with its own address.
 type byHand struct {
 	t    *testing.T
 	dir  string
@@ -118,7 +118,7 @@ func (b *byHand) sql(host string, statements ...string) {
 	}
 }
 
-// setUp makes a primary with settings from all kinds of places, and a standby as pg_basebackup -R makes it.
+// setUp creates a primary with settings from several sources, and a standby as pg_basebackup -R does.
 func (b *byHand) setUp() {
 	b.write("password", secret+"\n")
 	b.run("initdb", "-D", b.path("a"), "-U", "postgres", "--pwfile="+b.path("password"), "-N", "--locale=C", "--encoding=UTF8")
@@ -377,7 +377,7 @@ func TestUnreadableRuleIsShownWithoutSecrets(t *testing.T) {
 	}
 }
 
-// A backup block may take its backup from the "standby", whatever a host is called.
+// "standby" is a keyword in backup blocks, so it cannot be a node name.
 func TestNodesAreNumberedIfAHostHasAReservedName(t *testing.T) {
 	if got := nodeNames([]*server{{hostname: "primary"}, {hostname: "db"}}); got[0] != "node1" || got[1] != "node2" {
 		t.Errorf("%q", got)
