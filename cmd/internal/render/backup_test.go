@@ -115,7 +115,7 @@ func TestBackupSaysWhatIsMissing(t *testing.T) {
 		}, "FAILED 2026-11-22 12:00:00 (2h ago) on c: page 7 is damaged"},
 		"broken":          {func(b *api.BackupDetail) { b.Invalid = "part 1 is gone" }, "BROKEN      part 1 is gone"},
 		"left behind":     {func(b *api.BackupDetail) { b.OnAbandonedTimeline = true }, "ABANDONED   on a timeline that a later restore"},
-		"reach not known": {func(*api.BackupDetail) {}, "restorable  not known"},
+		"reach not known": {func(*api.BackupDetail) {}, "restorable  unknown"},
 		"no WAL after it": {
 			func(b *api.BackupDetail) { b.Range = &api.RecoveryRange{From: 0x5000100, To: 0x5000100, Since: noon} },
 			"only to 2026-11-22 12:00:00 (0/5000100), the end of the backup",

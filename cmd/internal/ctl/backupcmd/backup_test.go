@@ -157,7 +157,7 @@ func TestBackupUsage(t *testing.T) {
 		{"backup delete", "requires at least 1 arg"},
 		{"backup delete latest", "latest cannot be used here"},
 		{"backup cancel first", `invalid job number "first"`},
-		{"backup jobs --kind clone", "--kind clone: write one of backup, verify, prune, point"},
+		{"backup jobs --kind clone", "--kind clone: must be one of backup, verify, prune, point"},
 		{"backup restore --to-lsn 5", `--to-lsn "5" is not of the form`},
 		{"backup restore --to-lsn 0/0", `--to-lsn "0/0" is not of the form`},
 		{"backup restore --to-lsn 0/1 --to-backup-end", "--to-lsn and --to-backup-end cannot be combined"},

@@ -61,7 +61,7 @@ func TestWhatIsWrongWithATokensFlagsIsSaid(t *testing.T) {
 	for args, want := range map[string]string{
 		"create ci":                           `required flag(s) "role" not set`,
 		"create ci --role viewer --expires x": `"x" is not a duration such as 90d`,
-		"rotate ci --keep-old -1h":            `"-1h" is not a time`,
+		"rotate ci --keep-old -1h":            `"-1h" is not a duration`,
 		"rotate ci --keep-old 99999999d":      "is not a duration",
 	} {
 		got := ctltest.Operator{Cluster: tokenCluster(t)}.Run(t.Context(), append([]string{"token"}, strings.Fields(args)...)...)

@@ -268,7 +268,7 @@ func TestServersThatSomebodyHasSetUp(t *testing.T) {
 		for _, want := range []string{
 			"conf.d/10-app.conf:2\n", "postgresql.auto.conf:3\n", "# command line", "pg_hba.conf:3\n",
 			"Left out: fsync = off (" + b.path("conf.d/10-app.conf:15") + "): fsync", "Left out: restore_command = ", "Left out: app.password (", "Left out: slot old_archive: ", "Left out: host all all 10.9.9.9/32 ldap",
-			"Left out: local all eve rejct (pg_hba.conf:9): PostgreSQL cannot read this line", `invalid authentication method "rejct"`,
+			"Left out: local all eve rejct (pg_hba.conf:9): PostgreSQL cannot parse this line", `invalid authentication method "rejct"`,
 		} {
 			if !strings.Contains(text, want) {
 				t.Errorf("%q is missing", want)
