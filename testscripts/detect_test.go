@@ -31,7 +31,7 @@ func TestRaftFollowsAChangedDetect(t *testing.T) {
 	s.Swift, s.Cluster = true, "failover {\n  detect = \"1s\"\n  lease = \"9s\"\n}\n"+tells
 	c.Apply(s.String())
 
-	const reopened = "failover.detect has changed: opening Raft again with other timeouts"
+	const reopened = "failover.detect has changed: reopening Raft with new timeouts"
 	for _, node := range s.Nodes {
 		c.Until("node "+node+" has opened Raft again", cluster.Patience, func() bool {
 			_, since, _ := strings.Cut(c.Log(node), reopened)

@@ -57,7 +57,7 @@ func TestRamdThatCannotStartSaysWhatToDo(t *testing.T) {
 		{
 			name: "no node with an address of this host",
 			spec: strings.ReplaceAll(good, `"@a"`, `"192.0.2.1"`),
-			want: []string{"None of a has a host that is an address of this machine", "--node"},
+			want: []string{"none of the nodes a has a host that is an address of this machine", "--node"},
 		},
 		{
 			name: "a missing file", node: "a", spec: good, flags: []string{"--spec", "/nowhere/cluster.hcl"},

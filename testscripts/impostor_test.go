@@ -146,7 +146,7 @@ func checkImpostor(t *testing.T, c *cluster.Cluster, node string) {
 	told := map[string]int{}
 	for _, line := range impersonate(t, c, node) {
 		told[line]++
-		if line != calledLine && !strings.Contains(line, "does not prove that it has the same cluster key") {
+		if line != calledLine && !strings.Contains(line, "could not be authenticated with the cluster key") {
 			t.Errorf("another user was told %s", line)
 		}
 	}

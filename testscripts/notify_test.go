@@ -69,7 +69,7 @@ func checkNotified(t *testing.T, c *cluster.Cluster, r *receiver, since uint64) 
 		}
 		return nil
 	})
-	if err := failedWith(c.Ctl("notify", "test", "tester"), "answers HTTP 503 Service Unavailable"); err != nil {
+	if err := failedWith(c.Ctl("notify", "test", "tester"), "returned HTTP 503 Service Unavailable"); err != nil {
 		t.Error(err)
 	}
 	leader := c.Leader()

@@ -112,7 +112,7 @@ func TestPrimaryIsLeftOfAMajorityThatIsLost(t *testing.T) {
 	})
 	c.Part("nor while another member answers", func(t *testing.T) {
 		c.Stop(left)
-		refused(t, c, left, "is not lost: its ramd answers", "--yes")
+		refused(t, c, left, "is not lost: its ramd responds", "--yes")
 	})
 	kept := filepath.Join(c.Dir(lost[0]), "kept")
 	c.Part("nor without the operator's word", func(t *testing.T) {
@@ -137,7 +137,7 @@ func TestPrimaryIsLeftOfAMajorityThatIsLost(t *testing.T) {
 			}
 			refused(t, c, left, why, "--yes", "--spec", path)
 		}
-		refused(t, c, left, "is that of node "+left, "--yes", "--node", lost[0])
+		refused(t, c, left, "belongs to node "+left, "--yes", "--node", lost[0])
 	})
 	c.Part("nor from a directory without state", func(t *testing.T) {
 		refused(t, c, lost[1], "holds no state of a ramd", "--yes")
@@ -145,7 +145,7 @@ func TestPrimaryIsLeftOfAMajorityThatIsLost(t *testing.T) {
 	c.Part("what is known and what may be lost is said", func(t *testing.T) {
 		says(t, recovered(t, c, left),
 			"Node "+left+" of cluster test", "revision 1, nodes a, b, c", "this node, of term 1", left+" (this node)",
-			"commits       wait for 1 of "+strings.Join(lost, ", "), "ago", "Acknowledged writes, if the lost nodes made another one the primary",
+			"commits       wait for 1 of "+strings.Join(lost, ", "), "ago", "Acknowledged writes, if the lost nodes promoted another node",
 			strings.Join(lost, " or ")+" started again", "is the only voter of cluster test now", "raft.lost-1", "identity-")
 		again := recovered(t, c, left)
 		says(t, again, "there is nothing to recover")
@@ -169,7 +169,7 @@ func TestPrimaryIsLeftOfAMajorityThatIsLost(t *testing.T) {
 		c.Start(lost[0])
 		c.AwaitLog(lost[0], "ramd starts")
 		c.Until("the new group refuses the old member", cluster.Patience, func() bool {
-			return strings.Contains(c.Log(lost[0]), "its certificate is not of this cluster")
+			return strings.Contains(c.Log(lost[0]), "its certificate does not belong to this cluster")
 		})
 		s, err := c.StatusOf(left)
 		if err != nil || len(s.Raft.Voters) != 1 {
@@ -217,7 +217,7 @@ func TestStandbyIsLeftOfAMajorityThatIsLost(t *testing.T) {
 
 	c.Part("what may be lost is said", func(t *testing.T) {
 		says(t, recovered(t, c, left, "--spec", c.SpecFile(left)), s.Primary+", of term 1",
-			"Acknowledged writes that were on "+s.Primary, "when they never will: ramctrl failover --accept-data-loss")
+			"Acknowledged writes that were on "+s.Primary, "If they never will, run ramctrl failover --accept-data-loss")
 	})
 	c.Part("it does not become the primary by itself, since acknowledged writes may be missing", func(t *testing.T) {
 		c.Start(left)

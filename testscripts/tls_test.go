@@ -123,7 +123,7 @@ func ownCertificates(c *cluster.Cluster, base cluster.Spec) func(t *testing.T) {
 		}
 
 		signCertificates(t, c, "theirs", edKey)
-		if r := c.TryApply(own.String()); r.Code == 0 || !strings.Contains(r.Stdout, "cannot log in with SCRAM") {
+		if r := c.TryApply(own.String()); r.Code == 0 || !strings.Contains(r.Stdout, "prevents PostgreSQL clients from using SCRAM") {
 			t.Errorf("certificates that SCRAM cannot use: %s", r)
 		}
 		signCertificates(t, c, "theirs", ecdsaKey)

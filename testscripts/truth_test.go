@@ -25,7 +25,7 @@ func TestWhatRamSaysIsSo(t *testing.T) {
 			if strings.Contains(log, "not a member of the cluster yet") && !strings.Contains(log, "is a member of the cluster now") {
 				t.Errorf("node %s never says that it has become a member:\n%s", node, log)
 			}
-			if strings.Contains(log, "does not confirm that it asks to join") {
+			if strings.Contains(log, "does not confirm the join request") {
 				t.Errorf("node %s complains of an address that is right:\n%s", node, log)
 			}
 		}

@@ -93,15 +93,15 @@ func Command() *cobra.Command { return newRoot() }
 func newRoot() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "ramd",
-		Short: "The daemon that runs PostgreSQL on this host as the cluster's spec describes it",
+		Short: "The daemon that runs PostgreSQL on this host according to the cluster's spec",
 		Long: `ramd runs on every host of a PostgreSQL cluster. The daemons of a cluster form
 one Raft group, which stores the cluster's spec, and set up and run the PostgreSQL
 servers that the spec describes. Use ramctrl to plan and apply changes.
 
 Every flag of ramd start can also be set by an environment variable, for example --data-dir
-by RAMD_DATA_DIR. The flag has precedence.
+by RAMD_DATA_DIR. The flag takes precedence.
 
-Exit codes: 0 done, 1 error, 2 wrong usage, 3 no ramd runs on this host.`,
+Exit codes: 0 success, 1 error, 2 usage error, 3 ramd is not running on this host.`,
 		SilenceUsage: true, SilenceErrors: true,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },

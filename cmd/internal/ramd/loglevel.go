@@ -15,15 +15,15 @@ func logLevelCommand() *cobra.Command {
 	var l localRamd
 	cmd := &cobra.Command{
 		Use:   "log-level [COMPONENT] LEVEL",
-		Short: "Set the log level of the ramd on this host until it is started again",
+		Short: "Set the log level of the ramd on this host until it restarts",
 		Long: `Sets the log level of the ramd on this host: trace, debug, info, warn, error, or default for
-that of its --log-level. COMPONENT is a part of ramd, as the log names it. This works while
-the cluster does not answer, too; ramctrl log-level sets the level on all nodes.`,
+the value of --log-level. COMPONENT is a component name as shown in the log. This also works
+while the cluster is unavailable; ramctrl log-level sets the level on all nodes.`,
 		Example: `  ramd log-level debug
   ramd log-level raft default`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 1 && len(args) != 2 {
-				return errUsage{errors.New("ramd log-level takes a level, and before it a component if only that is meant")}
+				return errUsage{errors.New("ramd log-level takes a level, optionally preceded by a component")}
 			}
 			return nil
 		},

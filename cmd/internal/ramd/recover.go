@@ -42,20 +42,20 @@ func recoverCommand() *cobra.Command {
 	var f recoverFlags
 	cmd := &cobra.Command{
 		Use:   "recover --force-new-cluster --data-dir DIR",
-		Short: "Make a new cluster from one node after the majority of the voters is lost for good",
+		Short: "Create a new cluster from one node after a majority of the voters is permanently lost",
 		Long: `Use this only if the disks of a majority of the voters are lost. If a majority can
 be started again, start it instead: then nothing is lost.
 
-Stop ramd on one remaining node and run this command there. It shows what this node
-knows and what may be lost, and asks for confirmation. Then it makes this node the only
-voter of a new Raft group, with the state of the cluster that this node has. It keeps
+Stop ramd on one remaining node and run this command there. It shows the state of this
+node and what may be lost, and prompts for confirmation. It then makes this node the only
+voter of a new Raft group, starting from this node's copy of the cluster state. It keeps
 the old Raft directory under another name. Afterwards run ramd start as usual. The other
-nodes join again after ramd's data directory on them was emptied.
+nodes rejoin once their ramd data directories have been emptied.
 
 If several nodes remain, use the one with the newest Raft log. This command shows how
-new the log is, so you can run it on each node and decline.
+recent the log is, so you can run it on each node and decline.
 
-The data of PostgreSQL are not touched. If this node may lack acknowledged writes, it
+The PostgreSQL data directory is not modified. If this node may lack acknowledged writes, it
 becomes the primary only with your consent: give --accept-data-loss here, or run
 ramctrl failover --accept-data-loss later.`,
 		Example: `  ramd recover --force-new-cluster --data-dir /var/lib/ram/demo/a
@@ -66,7 +66,7 @@ ramctrl failover --accept-data-loss later.`,
 	f.addFlags(cmd)
 	fs := cmd.Flags()
 	fs.Lookup("spec").Usage = "the cluster's spec, which must contain this node and has its addresses; with --node it replaces --data-dir"
-	fs.BoolVar(&f.force, "force-new-cluster", false, "make a new Raft group with this node alone (required)")
+	fs.BoolVar(&f.force, "force-new-cluster", false, "create a new Raft group with only this node (required)")
 	fs.BoolVar(&f.yes, "yes", false, "do not ask for confirmation")
 	fs.BoolVar(&f.acceptLoss, "accept-data-loss", false, "let this node become the primary although it may lack acknowledged writes")
 	fs.StringArrayVar(&f.Vars, "var", nil, "value of a variable in the spec: name=value")
@@ -77,7 +77,7 @@ ramctrl failover --accept-data-loss later.`,
 
 func runRecover(cmd *cobra.Command, f recoverFlags) error {
 	if !f.force {
-		return errUsage{errors.New("ramd recover makes a new cluster from this node alone: confirm that with --force-new-cluster")}
+		return errUsage{errors.New("ramd recover creates a new cluster from this node alone: confirm that with --force-new-cluster")}
 	}
 	dir, err := f.findDataDir()
 	if err != nil {
@@ -176,7 +176,7 @@ func checkRecoverable(dir string) error {
 func (r *recovery) identify(o daemon.Options) error {
 	name, cluster := r.oldGroup.Self.Name, r.oldGroup.Cluster
 	if o.Node != "" && o.Node != name {
-		return fmt.Errorf("the data directory %s is that of node %s, not %s: check --node and --data-dir", r.dataDir, name, o.Node)
+		return fmt.Errorf("the data directory %s belongs to node %s, not %s: check --node and --data-dir", r.dataDir, name, o.Node)
 	}
 	if !r.record.Formed() {
 		return fmt.Errorf("nothing can be recovered from %s: the Raft log of node %s does not contain a cluster; run ramd recover on another node", r.dataDir, name)
@@ -213,7 +213,7 @@ func (r *recovery) checkOthersAreDown(ctx context.Context) error {
 		addr := transport.Address(m.Host, m.APIPort)
 		h, err := p.NodeInfo(ctx, addr)
 		if err == nil && h.HasState && h.Cluster == r.oldGroup.Cluster {
-			return fmt.Errorf("node %s at %s is not lost: its ramd answers as a member of the cluster. "+
+			return fmt.Errorf("node %s at %s is not lost: its ramd responds as a member of the cluster. "+
 				"If a majority of the voters can run, do not recover anything: run ramd start here. "+
 				"Otherwise run ramd stop --postgres on that host, and move raft and identity.json out of ramd's data directory there before you start ramd again, so that it joins as a new member",
 				m.Name, addr)

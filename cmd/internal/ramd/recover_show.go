@@ -16,7 +16,7 @@ import (
 
 // show prints what this node knows, what may be lost, and what will be changed.
 func (r *recovery) show(out io.Writer) {
-	fmt.Fprintf(out, "Node %s of cluster %s, in %s.\n\nWhat it knows:\n", r.oldGroup.Self.Name, r.oldGroup.Cluster, r.dataDir)
+	fmt.Fprintf(out, "Node %s of cluster %s, in %s.\n\nLast known state:\n", r.oldGroup.Self.Name, r.oldGroup.Cluster, r.dataDir)
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	for _, line := range [][2]string{
 		{"raft members", r.describeMembers()},
@@ -29,7 +29,7 @@ func (r *recovery) show(out io.Writer) {
 		fmt.Fprintf(w, "  %s\t%s\n", line[0], line[1])
 	}
 	_ = w.Flush()
-	fmt.Fprintln(out, "Nothing on this node can tell what happened after that.")
+	fmt.Fprintln(out, "This node has no information about later changes.")
 	section(out, "What may be lost:", r.losses())
 	section(out, "What must never happen:", r.dangers())
 	section(out, "What will be done:", r.effects())
@@ -117,11 +117,11 @@ func (r *recovery) losses() []string {
 	rec, self := r.record, r.oldGroup.Self.Name
 	switch {
 	case rec.SystemID == 0:
-		return append(list, "No data of PostgreSQL: as far as this node knows, it was not set up yet.")
+		return append(list, "No PostgreSQL data: according to this node's state, it was not set up yet.")
 	case r.witness():
-		list = append(list, "All data of PostgreSQL, unless another node that has them returns: this node is a witness and has none.")
+		list = append(list, "All PostgreSQL data, unless another node that holds it returns: this node is a witness and has none.")
 	case rec.Primary == self:
-		list = append(list, "Acknowledged writes, if the lost nodes made another one the primary in a later term: this node\ncannot know that, and it stays the primary with the data that it has.")
+		list = append(list, "Acknowledged writes, if the lost nodes promoted another node in a later term: this node\ncannot detect that, and remains the primary with its current data.")
 	default:
 		last := rec.Primary
 		if rec.Failover != nil {
@@ -144,7 +144,7 @@ func (r *recovery) dangers() []string {
 	lost := namesOf(r.oldGroup.Others())
 	return []string{
 		fmt.Sprintf("%s started again with the old raft directory. A majority of the old members would continue the old cluster with\na primary of its own, and then two clusters accept writes. Nothing on this node can prevent that.", lost),
-		"Before ramd is started again on such a node, move raft and identity.json out of its data directory. It then joins as a\nnew member, and its PostgreSQL is rewound or copied again.",
+		"Before ramd is started again on such a node, move raft and identity.json out of its data directory. It then joins as a\nnew member, and its PostgreSQL is rewound or re-cloned.",
 	}
 }
 
@@ -161,7 +161,7 @@ func namesOf(members []raftstore.Member) string {
 
 func (r *recovery) effects() []string {
 	list := []string{
-		"This node becomes a new member and the only voter, with a new cluster ID and a new peer token: members of the\nold group can neither vote here nor confirm a lease, and their messages are refused.",
+		"This node becomes a new member and the only voter, with a new cluster ID and a new peer token: members of the\nold group can neither vote here nor confirm a lease, and their messages are rejected.",
 		fmt.Sprintf("The old Raft directory is kept as %s.lost-N. The spec stays as it is.", r.dataDir+"/raft"),
 	}
 	return append(list, r.effectOnPrimary())
@@ -178,9 +178,9 @@ func (r *recovery) effectOnPrimary() string {
 	case !beginsFailover(rec, r.oldGroup.Self.Name):
 		return "This node stays the primary."
 	case r.acceptLoss:
-		return "A failover begins. This node may become the primary, whatever it lacks (--accept-data-loss), after the\nlease of the old primary has expired. If only ramd was stopped there, PostgreSQL runs on without a lease, and there would\nbe two primaries: stop it, or switch that host off, before you go on."
+		return "A failover begins. This node may become the primary, whatever it lacks (--accept-data-loss), after the\nlease of the old primary has expired. If only ramd was stopped there, PostgreSQL runs on without a lease, and there would\nbe two primaries: stop it, or switch that host off, before you continue."
 	case rec.Spec != nil && rec.Spec.Replication.Mode == spec.ModeQuorum:
-		return "A failover begins. This node becomes the primary when enough other nodes have confirmed that they stopped replicating\nfrom the old one, so that no acknowledged write is lost; when they never will: ramctrl failover --accept-data-loss."
+		return "A failover begins. This node becomes the primary when enough other nodes have confirmed that they stopped replicating\nfrom the old primary, so that no acknowledged write is lost. If they never will, run ramctrl failover --accept-data-loss."
 	}
 	return "A failover begins. This node becomes the primary if it lacks at most max_lag of WAL; otherwise run\nramctrl failover --accept-data-loss."
 }

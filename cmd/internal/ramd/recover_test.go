@@ -276,7 +276,7 @@ func TestRecoveryShowsWhatMayBeLost(t *testing.T) {
 		{"of a paused cluster", func(rec *state.Record) { rec.Primary, rec.Pause = "b", &state.Pause{} }, []string{"The cluster stays paused"}},
 		{"of a witness", func(rec *state.Record) {
 			rec.Spec = &spec.Cluster{Nodes: []spec.Node{{Name: "a", Witness: true}}}
-		}, []string{"All data of PostgreSQL"}},
+		}, []string{"All PostgreSQL data"}},
 		{"before there are data", func(rec *state.Record) { rec.SystemID, rec.Primary = 0, "" }, []string{"it was not set up yet", "There is no primary"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

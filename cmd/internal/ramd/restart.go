@@ -47,7 +47,7 @@ func untilRestart(ctx context.Context) (until context.Context, restarts func() b
 // watches over it, such as a container. systemd starts a new process instead, and gives it the sockets that it keeps.
 func startAgain(program string, environ []string, ofSystemd bool) error {
 	if ofSystemd {
-		return errors.New("ends to be started again by systemd")
+		return errors.New("exiting to be restarted by systemd")
 	}
 	return fmt.Errorf("start %s again: %w", program, syscall.Exec(program, os.Args, environ))
 }
@@ -70,9 +70,9 @@ func restartCommand() *cobra.Command {
 	var l localRamd
 	cmd := &cobra.Command{
 		Use:   "restart",
-		Short: "Start the ramd on this host again; PostgreSQL keeps running",
-		Long: `Ends the ramd on this host and starts it again with the same flags, for example after an
-upgrade. It returns when ramd runs again. A ramd that systemd has started is restarted by
+		Short: "Restart the ramd on this host; PostgreSQL keeps running",
+		Long: `Stops the ramd on this host and starts it again with the same flags, for example after an
+upgrade. It returns when ramd is running again. A ramd started by systemd is restarted with
 systemctl. To restart PostgreSQL, use ramctrl restart.`,
 		Example: `  ramd restart
   ramd restart --data-dir /srv/ram`,

@@ -83,7 +83,7 @@ func (l *localRamd) findDataDir() (string, error) {
 		return filepath.Abs(l.DataDir)
 	}
 	if l.SpecPath == "" {
-		return "", errUsage{errors.New("cannot tell which ramd is meant: give the --data-dir that it was started with, or its --spec and --node")}
+		return "", errUsage{errors.New("could not determine which ramd to use: give the --data-dir that it was started with, or its --spec and --node")}
 	}
 	s, err := l.Read(context.Background())
 	if err != nil {
@@ -102,7 +102,7 @@ func (l *localRamd) find() (dir string, r statedir.Running, err error) {
 		}
 		switch running := runningIn(usual); len(running) {
 		case 0:
-			return "", r, errNotRunning{fmt.Errorf("no ramd runs in %s: if it has another place, give its --data-dir", usual)}
+			return "", r, errNotRunning{fmt.Errorf("no ramd runs in %s: if it uses another directory, give its --data-dir", usual)}
 		case 1:
 			l.DataDir = running[0]
 		}

@@ -48,11 +48,11 @@ PostgreSQL keeps running while ramd is stopped or upgraded, with one exception: 
 primary stops when its lease (failover.lease) expires if its ramd was killed, or was
 stopped in async mode, and is not started again before that.
 
-With --config, ramd takes a ramd.conf of the older ramd too, for a first trial. ramctrl config
-import makes a spec from it, and says what became of each key. Without any file, --address
-makes this host a cluster of its own for a trial, as node 1.
+With --config, ramd also accepts a legacy ramd.conf, for evaluation. ramctrl config import
+converts it to a spec and reports how each key was translated. Without any file, --address
+starts a single-node cluster for evaluation, with this host as node 1.
 
-At SIGHUP, ramd opens the file of --log-file again, as logrotate needs it.`,
+On SIGHUP, ramd reopens the file given by --log-file, as logrotate requires.`,
 		Example: `  ramd start --spec cluster.hcl --node a
   ramd start --git-url https://git.example.org/ops/databases.git --git-path clusters/orders
   ramd start --spec /etc/ram/cluster.hcl --node a --data-dir /var/lib/ram --watch
@@ -66,15 +66,15 @@ At SIGHUP, ramd opens the file of --log-file again, as logrotate needs it.`,
 	addSpecFlags(cmd, &f.Options)
 	fs.StringVar(&f.DataDir, "data-dir", "", "ramd's own directory (default /var/lib/ram/CLUSTER/NODE as root)")
 	fs.BoolVar(&f.Watch, "watch", false, "apply the spec file automatically whenever it changes")
-	fs.StringVar(&f.HostFile, "host-file", "", "file of root's with what a spec may ask of this host beyond the usual (default /etc/ram/host.hcl)")
-	fs.StringVar(&f.KeyFile, "key-file", "", "file with the cluster's key, from ramctrl keygen (default /etc/ram/CLUSTER.key, if it exists)")
+	fs.StringVar(&f.HostFile, "host-file", "", "root-owned file that grants specs additional permissions on this host (default /etc/ram/host.hcl)")
+	fs.StringVar(&f.KeyFile, "key-file", "", "cluster key file, created by ramctrl keygen (default /etc/ram/CLUSTER.key, if it exists)")
 	fs.StringVar(&f.Watchdog, "watchdog", "", "watchdog device, such as /dev/watchdog, with which the kernel resets this host if the guard of a primary hangs")
 	fs.StringVar(&f.log.Level, "log-level", "info", "trace, debug, info, warn or error; change it at run time with ramctrl log-level")
 	fs.StringVar(&f.log.Format, "log-format", "auto", "json, text, or auto, which is text on a terminal and json otherwise")
-	fs.StringVar(&f.log.File, "log-file", "", "file that gets the log too, as JSON")
+	fs.StringVar(&f.log.File, "log-file", "", "also write the log to this file, as JSON")
 	fs.BoolVar(&f.foreground, "foreground", false, "stay in the foreground (the default)")
 	fs.BoolVar(&f.daemonize, "daemonize", false, "continue in the background after the daemon has started")
-	fs.StringVarP(&f.output, "output", "o", outputText, "text or json, for what --daemonize prints")
+	fs.StringVarP(&f.output, "output", "o", outputText, "output format of --daemonize: text or json")
 	cmd.MarkFlagsMutuallyExclusive("git-url", "watch")
 	cmd.MarkFlagsMutuallyExclusive("foreground", "daemonize")
 	return cmd
@@ -84,7 +84,7 @@ At SIGHUP, ramd opens the file of --log-file again, as logrotate needs it.`,
 func addSpecFlags(cmd *cobra.Command, o *daemon.Options) {
 	fs := cmd.Flags()
 	fs.StringVar(&o.SpecPath, "spec", "", "the cluster's spec: a file, or a directory with *.hcl files")
-	fs.StringVar(&o.SpecPath, "config", "", "the same as --spec; also a ramd.conf of the older ramd (default /etc/ramd.conf, if there is neither flag)")
+	fs.StringVar(&o.SpecPath, "config", "", "the same as --spec; also accepts a legacy ramd.conf (default /etc/ramd.conf, if neither flag is given)")
 	cmd.MarkFlagsMutuallyExclusive("spec", "config")
 	fs.StringVar(&o.Git.URL, "git-url", "", "URL of a Git repository with the spec, instead of --spec; --var-file is then a path in it")
 	fs.StringVar(&o.Git.Path, "git-path", "", "the spec in the repository: a file, or a directory with *.hcl files (default: its root)")
@@ -97,10 +97,10 @@ func addSpecFlags(cmd *cobra.Command, o *daemon.Options) {
 	cmd.MarkFlagsMutuallyExclusive("git-url", "spec")
 	cmd.MarkFlagsMutuallyExclusive("git-url", "config")
 	fs.StringVar(&o.Node, "node", "", "the name of this host's node in the spec (default: the node whose host is an address of this machine)")
-	fs.IntVar(&o.NodeID, "node-id", 0, "the number of this host's node in the spec, instead of its name")
-	fs.StringVar(&o.Address, "address", "", "the host of this host's node in the spec, instead of its name")
-	fs.IntVar(&o.Port, "port", 0, "the API's port of this host's node in the spec (RAMD_API_PORT)")
-	fs.StringVar(&o.ClusterName, "cluster-name", "", "refuse the spec of a cluster with another name")
+	fs.IntVar(&o.NodeID, "node-id", 0, "select this host's node in the spec by its number instead of its name")
+	fs.StringVar(&o.Address, "address", "", "select this host's node in the spec by its host attribute instead of its name")
+	fs.IntVar(&o.Port, "port", 0, "select this host's node in the spec by its API port (RAMD_API_PORT)")
+	fs.StringVar(&o.ClusterName, "cluster-name", "", "reject the spec unless the cluster has this name")
 	fs.StringArrayVar(&o.Vars, "var", nil, "value of a variable in the spec: name=value")
 	fs.StringVar(&o.SpecRoot, "spec-root", "", "directory inside which the spec may read modules and files (default the spec's directory)")
 	fs.StringArrayVar(&o.VarFiles, "var-file", nil, "file with values of variables in the spec")
@@ -121,7 +121,7 @@ func runStart(cmd *cobra.Command, f startFlags) error {
 	}
 	if refused != "" {
 		logger := log.Component(logs.Daemon)
-		logger.Warn().Str("reason", refused).Msg("log_file in the file of the older ramd is not used; name the file with --log-file")
+		logger.Warn().Str("reason", refused).Msg("log_file in the legacy ramd.conf is not used; name the file with --log-file")
 	}
 	environ := os.Environ()
 	if f.Service, err = systemd.FromEnvironment(); err != nil {
@@ -205,14 +205,14 @@ func reloadLog(ctx context.Context, hup <-chan os.Signal, log *logs.Log, opts da
 		case <-hup:
 		}
 		if err := log.Reopen(); err != nil {
-			logger.Warn().Err(err).Msg("the old log file goes on")
+			logger.Warn().Err(err).Msg("could not reopen the log file; still writing to the old one")
 		}
 		dir, err := opts.FindDataDir(ctx)
 		if err != nil {
 			continue
 		}
 		if err := takeLogLevel(logLevelFile(dir), log, logger); err != nil {
-			logger.Warn().Err(err).Msg("did not change the log level; set it again with ramd log-level")
+			logger.Warn().Err(err).Msg("could not change the log level; set it again with ramd log-level")
 		}
 	}
 }
@@ -233,7 +233,7 @@ func takeLogLevel(path string, log *logs.Log, logger zerolog.Logger) error {
 	if !ok {
 		component, level = "", component
 	}
-	logger.Info().Str("of", component).Str("to", level).Msg("the log level changes")
+	logger.Info().Str("of", component).Str("to", level).Msg("changing the log level")
 	return log.Set(component, level)
 }
 

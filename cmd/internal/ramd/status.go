@@ -66,8 +66,8 @@ func healthCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "health",
 		Short: "Exit with 0 if the cluster is healthy, otherwise with 1",
-		Long: `Asks the ramd on this host whether the cluster is healthy, and lists the reasons if it is not.
-Exit code 0 means healthy, 1 not healthy or no answer, and 3 that no ramd runs on this host.`,
+		Long: `Queries the ramd on this host for the health of the cluster, and lists any problems.
+Exit code 0 means healthy, 1 not healthy or no response, and 3 that ramd is not running on this host.`,
 		Example: `  ramd health
   ramd health -o json`,
 		Args: noArgs,
@@ -158,7 +158,7 @@ func describeData(found pg.DirState) string {
 	case pg.DirAbsent:
 		return ", it has no data here"
 	case pg.DirForeign:
-		return ", and other files are in the place of its data"
+		return ", and its data directory contains unrelated files"
 	}
 	return ""
 }

@@ -30,8 +30,8 @@ func stopCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "stop",
 		Short: "Stop the ramd on this host; PostgreSQL keeps running unless --postgres is given",
-		Long: `Stops the ramd on this host and waits until it has ended. Without flags, this is the
-only ramd that runs in the default place (/var/lib/ram/CLUSTER/NODE as root).`,
+		Long: `Stops the ramd on this host and waits until it has exited. Without flags, it stops the
+only ramd that runs in the default directory (/var/lib/ram/CLUSTER/NODE as root).`,
 		Example: `  ramd stop
   ramd stop --data-dir /srv/ram --postgres`,
 		Args: noArgs,
@@ -53,7 +53,7 @@ only ramd that runs in the default place (/var/lib/ram/CLUSTER/NODE as root).`,
 	l.addFlags(cmd)
 	l.addOutput(cmd, outputText)
 	cmd.Flags().BoolVar(&f.postgres, "postgres", false, "also stop PostgreSQL on this host")
-	cmd.Flags().BoolVar(&f.force, "force", false, "kill ramd if it has not stopped after 10 seconds; PostgreSQL keeps running then, a primary for as long as its lease lasts")
+	cmd.Flags().BoolVar(&f.force, "force", false, "kill ramd if it has not stopped after 10 seconds; PostgreSQL keeps running, a primary only until its lease expires")
 	cmd.MarkFlagsMutuallyExclusive("postgres", "force")
 	return cmd
 }
@@ -84,7 +84,7 @@ func (l *localRamd) stop(ctx context.Context, pid int, f stopFlags) (postgres st
 	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
 		return "", fmt.Errorf("kill ramd (pid %d): %w", pid, err)
 	}
-	return "it was killed. PostgreSQL keeps running, but a primary stops when its lease ends unless ramd is started again before that", awaitExit(ctx, pid, stopTimeout)
+	return "it was killed. PostgreSQL keeps running, but a primary stops when its lease expires unless ramd is started again before that", awaitExit(ctx, pid, stopTimeout)
 }
 
 // postgresAfterStop asks ramd what will happen to PostgreSQL after ramd has stopped, and describes

@@ -10,7 +10,7 @@ import (
 
 func configCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "config", Short: "Check what ramd start would use", Args: noArgs,
+		Use: "config", Short: "Check the configuration of ramd start", Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(validateCommand())
@@ -31,10 +31,10 @@ func validateCommand() *cobra.Command {
 	var l localRamd
 	cmd := &cobra.Command{
 		Use:   "validate --spec cluster.hcl [--node NAME]",
-		Short: "Check the spec, this host's node in it, and the cluster's key, and start nothing",
-		Long: `Checks what ramd start would use with the same flags and variables: the spec, this host's node
-in it, and the cluster's key. Exit code 1 means that something is wrong. ramctrl validate
-shows the mistakes in a spec one by one, with file and line.`,
+		Short: "Check the spec, this host's node in it, and the cluster key, without starting anything",
+		Long: `Checks the configuration that ramd start would use with the same flags and variables: the spec,
+this host's node in it, and the cluster key. Exit code 1 means that it is invalid.
+ramctrl validate lists each error in a spec, with file and line.`,
 		Example: `  ramd config validate --spec cluster.hcl --node a
   RAMD_SPEC=cluster.hcl ramd config validate -o json`,
 		Args: noArgs,

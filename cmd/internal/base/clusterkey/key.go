@@ -79,13 +79,13 @@ func encode(keys ...string) string {
 func read(path string) ([]string, error) {
 	text, err := secretfile.Read(path)
 	if err != nil {
-		return nil, fmt.Errorf("the cluster's key %s: %w", path, err)
+		return nil, fmt.Errorf("cluster key %s: %w", path, err)
 	}
 	return decode(path, string(text))
 }
 
 func errNoKey(path string) error {
-	return fmt.Errorf("%s is not the key of a cluster: copy the one that ramctrl keygen has made", path)
+	return fmt.Errorf("%s is not a cluster key: copy the file that ramctrl keygen created", path)
 }
 
 func decode(path, text string) ([]string, error) {

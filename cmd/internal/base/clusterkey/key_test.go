@@ -59,7 +59,7 @@ func TestAKeyIsReplacedWhileRamdRuns(t *testing.T) {
 	if got := f.Keys(); len(got) != 2 || got[0] != latest[0] {
 		t.Error("a file that is of no use takes the keys away")
 	}
-	if err := f.Problem(); err == nil || !strings.Contains(err.Error(), "is not the key of a cluster") {
+	if err := f.Problem(); err == nil || !strings.Contains(err.Error(), "is not a cluster key") {
 		t.Errorf("%v", err)
 	}
 }
@@ -74,10 +74,10 @@ func TestFilesThatAreNoKey(t *testing.T) {
 		{"ram-cluster-key-1:" + key, 0o600, ""},
 		{"# comment\n\n  ram-cluster-key-1:" + strings.ToUpper(key) + "\r\n", 0o400, ""},
 		{"ram-cluster-key-1:" + key, 0o640, "chmod 0600"},
-		{"ram-cluster-key-1:" + key[2:], 0o600, "is not the key of a cluster"},
-		{"ram-cluster-key-2:" + key, 0o600, "is not the key of a cluster"},
-		{key, 0o600, "is not the key of a cluster"},
-		{"", 0o600, "is not the key of a cluster"},
+		{"ram-cluster-key-1:" + key[2:], 0o600, "is not a cluster key"},
+		{"ram-cluster-key-2:" + key, 0o600, "is not a cluster key"},
+		{key, 0o600, "is not a cluster key"},
+		{"", 0o600, "is not a cluster key"},
 	} {
 		path := filepath.Join(t.TempDir(), "key")
 		if err := os.WriteFile(path, []byte(c.text), c.mode); err != nil {

@@ -34,7 +34,7 @@ func Default() (string, error) {
 	if state == "" {
 		home, err := os.UserHomeDir()
 		if err != nil {
-			return "", fmt.Errorf("where to keep state? Use --data-dir: %w", err)
+			return "", fmt.Errorf("could not choose a state directory: %w: use --data-dir", err)
 		}
 		state = filepath.Join(home, ".local", "state")
 	}

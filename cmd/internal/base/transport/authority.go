@@ -125,7 +125,7 @@ func verify(cert, authority *x509.Certificate, now time.Time) (Member, error) {
 		return Member{}, fmt.Errorf("its certificate is valid from %s to %s: check the clocks of both hosts", cert.NotBefore.Format(time.DateOnly), cert.NotAfter.Format(time.DateOnly))
 	}
 	if err != nil {
-		return Member{}, errors.New("its certificate is not of this cluster")
+		return Member{}, errors.New("its certificate does not belong to this cluster")
 	}
 	if len(cert.Subject.Organization) != 1 || cert.IsCA {
 		return Member{}, errors.New("its certificate names no node")

@@ -204,7 +204,7 @@ type UnprovenError struct {
 
 // Error implements error.
 func (e *UnprovenError) Error() string {
-	return fmt.Sprintf("what listens on %s does not prove to be %s: %s", e.Addr, e.Wanted, e.Err)
+	return fmt.Sprintf("could not authenticate the server at %s as %s: %s", e.Addr, e.Wanted, e.Err)
 }
 
 // Unwrap returns why the proof has failed.

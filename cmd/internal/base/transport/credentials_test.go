@@ -77,12 +77,12 @@ func TestMembersProveWhoTheyAre(t *testing.T) {
 	}{
 		{"members of a cluster know each other", credentials("demo", "b", secretA), credentials("demo", "a", secretA), "a"},
 		{"another node of the cluster is not node b", credentials("demo", "c", secretA), credentials("demo", "a", secretA), "it is node c"},
-		{"nobody knows the secret by its name", credentials("demo", "b", secretB), credentials("demo", "a", secretA), "not of this cluster"},
+		{"nobody knows the secret by its name", credentials("demo", "b", secretB), credentials("demo", "a", secretA), "does not belong to this cluster"},
 		{"two clusters with one secret are two clusters", credentials("other", "b", secretA), credentials("demo", "a", secretA), `it belongs to cluster "other"`},
 		{"the client has the new secret first", credentials("demo", "b", secretA), credentials("demo", "a", secretB, secretA), "a"},
 		{"the server has the new secret first", credentials("demo", "b", secretB, secretA), credentials("demo", "a", secretA), "a"},
-		{"a ramd that was not there when the secret changed", credentials("demo", "b", secretB), credentials("demo", "a", secretA), "not of this cluster"},
-		{"a ramd without a cluster knows nobody", credentials("demo", "b"), credentials("demo", "a", secretA), "does not prove to be the ramd of node b"},
+		{"a ramd that was not there when the secret changed", credentials("demo", "b", secretB), credentials("demo", "a", secretA), "does not belong to this cluster"},
+		{"a ramd without a cluster knows nobody", credentials("demo", "b"), credentials("demo", "a", secretA), "as the ramd of node b"},
 		{"and calls nobody", credentials("demo", "b", secretA), credentials("demo", "a"), errNoCluster.Error()},
 	}
 	for _, c := range cases {
@@ -108,10 +108,10 @@ func TestHostsWithTheClusterKeyKnowEachOther(t *testing.T) {
 		{"the same key", joining("b", secretA), joining("a", secretA), "nobody"},
 		{"the client has the new key first", joining("b", secretA), joining("a", secretB, secretA), "nobody"},
 		{"the server has the new key first", joining("b", secretB, secretA), joining("a", secretA), "nobody"},
-		{"another key", joining("b", secretB), joining("a", secretA), "not of this cluster"},
-		{"no key", nil, joining("a", secretA), "does not prove to be the ramd of node b"},
+		{"another key", joining("b", secretB), joining("a", secretA), "does not belong to this cluster"},
+		{"no key", nil, joining("a", secretA), "as the ramd of node b"},
 		{"another node", joining("c", secretA), joining("a", secretA), "it is node c"},
-		{"what members know is no key", joining("b", secretB), credentials("demo", "a", secretB), "does not prove to be the ramd of node b"},
+		{"what members know is no key", joining("b", secretB), credentials("demo", "a", secretB), "as the ramd of node b"},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			addr := serve(t, credentials("demo", "b"), c.server)

@@ -228,11 +228,11 @@ func AuthoritiesPEM(secrets []string) ([]byte, error) {
 // VerifyPostgres returns these errors for a server that does not offer TLS, or that has yet to load its certificate.
 var (
 	ErrNoTLS            = errors.New("it offers no TLS")
-	ErrOtherCertificate = errors.New("it shows another certificate than the one that it was given")
+	ErrOtherCertificate = errors.New("it presents a certificate other than the configured one")
 )
 
 // errEd25519 is because of libpq 15 to 19, which finds no digest for the binding of SCRAM to the connection.
-var errEd25519 = errors.New("an Ed25519 key has signed the certificate, and PostgreSQL's clients cannot log in with SCRAM then: have it signed with ECDSA or RSA")
+var errEd25519 = errors.New("the certificate is signed with an Ed25519 key, which prevents PostgreSQL clients from using SCRAM: have it signed with ECDSA or RSA")
 
 // VerifyPostgres makes sure that the PostgreSQL server at an address shows the certificate, and that clients accept it which
 // trust the authorities and connect to the host. It does not log in.

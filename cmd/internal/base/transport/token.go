@@ -64,7 +64,7 @@ func verifyByID(certs []*x509.Certificate, authority string) error {
 			return err
 		}
 	}
-	return errors.New("its certificate is not of this cluster. If the cluster's secret was replaced, copy admin.token from the data directory of a ramd again")
+	return errors.New("its certificate does not belong to this cluster. If the cluster's secret was rotated, copy admin.token from the data directory of a ramd again")
 }
 
 // ProveToTokens lets this ramd prove itself to clients whose tokens name an authority of their own. hashOf returns the

@@ -97,7 +97,7 @@ func call(ctx context.Context, client *http.Client, url, method string, in, out 
 // readEnvelope decodes the answer of a ramd. A refusal is returned as a StatusError.
 func readEnvelope(addr string, answer *http.Response) (e api.Envelope, err error) {
 	if err := json.NewDecoder(io.LimitReader(answer.Body, maxRequest)).Decode(&e); err != nil {
-		return e, fmt.Errorf("%s answered %s without JSON: check that ramd listens on this address", addr, answer.Status)
+		return e, fmt.Errorf("%s returned %s without JSON: check that ramd listens on this address", addr, answer.Status)
 	}
 	if !e.Success {
 		return e, &StatusError{answer.StatusCode, e.Message}

@@ -127,7 +127,7 @@ func TestEachCallNeedsTheTokenOfTheCurrentMembership(t *testing.T) {
 	another := id
 	another.PeerToken = strings.Repeat("another", 6)
 	refused := func(err error) bool { // the server refuses a wrong token, and the client a wrong certificate
-		return HasStatus(err, http.StatusUnauthorized) || err != nil && strings.Contains(err.Error(), "does not prove")
+		return HasStatus(err, http.StatusUnauthorized) || err != nil && strings.Contains(err.Error(), "could not authenticate")
 	}
 	if err := newTestClient(t, another).CallMember(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{Term: 9}, nil); !refused(err) {
 		t.Errorf("a call with a wrong token gets %v", err)

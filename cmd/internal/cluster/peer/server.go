@@ -204,7 +204,7 @@ func answerCall(r *http.Request, s *Server, path string, body []byte) (any, erro
 	}
 	call, ok := s.calls[path]
 	if !ok || call.atLeader && !s.leader.Leads() {
-		return nil, api.Errorf(http.StatusMisdirectedRequest, "this ramd does not answer %s over a persistent connection: use HTTP", path)
+		return nil, api.Errorf(http.StatusMisdirectedRequest, "this ramd does not serve %s over a persistent connection: use HTTP", path)
 	}
 	return call.answer(r.Context(), body)
 }

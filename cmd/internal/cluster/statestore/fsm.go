@@ -70,7 +70,7 @@ func (m *FSM) Snapshot() ([]byte, error) { return json.Marshal(m.Record()) }
 func (m *FSM) Restore(snapshot []byte) error {
 	var rec state.Record
 	if err := json.Unmarshal(snapshot, &rec); err != nil {
-		return fmt.Errorf("decode the cluster's record in a Raft snapshot: %w", err)
+		return fmt.Errorf("decode the cluster state in a Raft snapshot: %w", err)
 	}
 	if err := state.CheckFormat(rec.Format); err != nil && rec.Formed() {
 		return fmt.Errorf("%w: %w", raftstore.ErrIncompatible, err)

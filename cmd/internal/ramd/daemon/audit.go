@@ -99,7 +99,7 @@ func (a *auditLog) Audit(entry api.AuditEntry) {
 func (r *refusals) allow(entry *api.AuditEntry) bool {
 	if entry.At.Sub(r.minute) >= time.Minute {
 		if omitted := r.refused - maxRefusedPerMinute; omitted > 0 {
-			before := fmt.Sprintf("%d more were refused since %s", omitted, r.minute.Format(time.RFC3339))
+			before := fmt.Sprintf("%d more were rejected since %s", omitted, r.minute.Format(time.RFC3339))
 			entry.Result = strings.TrimPrefix(entry.Result+"; "+before, "; ")
 		}
 		r.minute, r.refused = entry.At, 0

@@ -36,7 +36,7 @@ func TestRequestsWithoutATokenDoNotFillTheAuditLog(t *testing.T) {
 	if n := strings.Count(string(text), "admin"); n != 20 {
 		t.Errorf("%d of 20 requests with the token were logged", n)
 	}
-	if !strings.Contains(string(text), "990 more were refused since") {
+	if !strings.Contains(string(text), "990 more were rejected since") {
 		t.Errorf("the log does not say how many were left out:\n%s", text)
 	}
 }

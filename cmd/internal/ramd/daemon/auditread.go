@@ -97,7 +97,7 @@ func (m *membership) askOther(ctx context.Context, member state.Member, path str
 	var request *url.Error
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
-		return errors.New("no answer in time")
+		return errors.New("request timed out")
 	case errors.As(err, &request):
 		return request.Err
 	}

@@ -99,7 +99,7 @@ func firstLine(err error) string {
 	return err.Error()
 }
 
-var errNoSpecInForce = errors.New("this node knows of no spec in force")
+var errNoSpecInForce = errors.New("this node has no applied spec")
 
 // readRecord returns the spec in force as the Raft log of this node has it.
 func (o Options) readRecord() (s Start, revision uint64, err error) {

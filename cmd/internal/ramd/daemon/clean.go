@@ -22,7 +22,7 @@ func (m *membership) removeKept(ctx context.Context, paths []string) (done bool,
 	go func() {
 		err := m.host.RemoveKept(context.WithoutCancel(ctx), paths)
 		if err != nil {
-			m.log.Warn().Err(err).Msg("could not delete what was kept")
+			m.log.Warn().Err(err).Msg("could not delete retained files")
 		}
 		ended <- err
 	}()

@@ -32,7 +32,7 @@ func (d *Daemon) serveConsole(ctx context.Context) error {
 	}
 	listener, err := console.Listen(d.dataDir, postgres)
 	if err != nil {
-		log.Warn().Err(err).Msg("there is no SQL console, and the functions of the extension pgraft fail on this node")
+		log.Warn().Err(err).Msg("could not start the SQL console; the functions of the pgraft extension will fail on this node")
 		return nil
 	}
 	cluster, err := d.clusterFor(ownRequests{handler: d.requestHandler(), token: d.adminToken, from: "console"})
@@ -70,12 +70,12 @@ func (d *Daemon) serveSQLPort(ctx context.Context) error {
 		listener, err := transport.Listen(transport.Address(d.start.Node.Host, port))
 		if err != nil {
 			if failedOn != port {
-				log.Warn().Err(err).Int("port", port).Msg("SQL clients cannot connect to the port that the spec names; ramd keeps trying")
+				log.Warn().Err(err).Int("port", port).Msg("could not listen on the SQL port; retrying")
 			}
 			failedOn = port
 			continue
 		}
-		log.Info().Int("port", port).Msg("SQL clients with a token can connect")
+		log.Info().Int("port", port).Msg("listening for SQL clients")
 		serving, stop := context.WithCancel(ctx)
 		go func() {
 			defer stop()
@@ -87,7 +87,7 @@ func (d *Daemon) serveSQLPort(ctx context.Context) error {
 		})
 		stop()
 		if err != nil {
-			log.Warn().Err(err).Msg("no more SQL clients were accepted; ramd listens again")
+			log.Warn().Err(err).Msg("could not accept SQL clients; reopening the listener")
 		}
 	}
 	return nil

@@ -88,13 +88,13 @@ func Run(ctx context.Context, opts Options, written *logs.Log) (err error) {
 	}
 	defer release()
 	if names := s.loaded.Older.LeftOut(); len(names) > 0 {
-		log.Warn().Strs("settings", names).Msg("these settings in the file of the older ramd have no effect; ramctrl config import says why")
+		log.Warn().Strs("settings", names).Msg("these settings in the legacy ramd.conf have no effect; run ramctrl config import for the reasons")
 	}
 	if opts.SpecPath == "" && opts.Git.URL == "" {
-		log.Info().Str("cluster", s.Spec.Name).Msg("there is no spec file, so this node is a cluster of its own for a trial; ramctrl apply sets PostgreSQL up")
+		log.Info().Str("cluster", s.Spec.Name).Msg("no spec file given, starting a single-node cluster for evaluation; run ramctrl apply to set up PostgreSQL")
 	}
 	if err := opts.noteSpecPath(dataDir); err != nil {
-		log.Warn().Err(err).Msg("could not note which spec file this ramd uses; it is looked for only when that file is of no use")
+		log.Warn().Err(err).Msg("could not save the path of the spec file; it is needed only if that file becomes unusable")
 	}
 	audit, err := openAudit(filepath.Join(dataDir, auditFile))
 	if err != nil {
@@ -128,7 +128,7 @@ func Run(ctx context.Context, opts Options, written *logs.Log) (err error) {
 	if s.key != nil {
 		d.joining = transport.NewJoining(self, d.keys)
 		if err := s.key.Problem(); err != nil {
-			log.Warn().Err(err).Msg("this node goes on without the cluster's key, and lets no other join until the file is back")
+			log.Warn().Err(err).Msg("continuing without the cluster key; this node admits no other node until the file is restored")
 		}
 	}
 	d.limits = clients.NewLimits(d.requestRules)
@@ -256,7 +256,7 @@ func (d *Daemon) runMembership(ctx context.Context) error {
 		}
 		note := removal{Cluster: d.start.Spec.Name, At: time.Now().UTC(), Remains: remains}
 		if noteErr := note.save(d.dataDir); noteErr != nil {
-			d.log.Warn().Err(noteErr).Msg("could not note that this node was removed; ramd status will not say what it has left")
+			d.log.Warn().Err(noteErr).Msg("could not record the removal of this node; ramd status will not list the files left behind")
 		}
 	case m.host == nil:
 	case d.stopPostgres.Load():
@@ -284,7 +284,7 @@ func (d *Daemon) forgetCluster(ctx context.Context) error {
 			return err
 		}
 	}
-	d.log.Info().Str("kept", kept).Msg("this node waits to be added to the cluster again: apply a spec that has it")
+	d.log.Info().Str("kept", kept).Msg("this node waits to be added to the cluster again: apply a spec that contains it")
 	clock.Sleep(ctx, time.Second)
 	return nil
 }

@@ -109,7 +109,7 @@ func (j *joiner) run(ctx context.Context) error {
 	}
 	j.setWaitsFor("")
 	if err := forgetRemoval(j.dataDir); err != nil {
-		j.log.Warn().Err(err).Msg("could not delete the note that this node was removed")
+		j.log.Warn().Err(err).Msg("could not delete the removal marker of this node")
 	}
 	return nil
 }
@@ -134,7 +134,7 @@ func (j *joiner) joinOrBootstrap(ctx context.Context) (reason string, err error)
 		n := members[j.asked/askEachMember%len(members)]
 		j.asked++
 		if cluster := answers[n.Name].Cluster; cluster != j.start.Spec.Name {
-			return fmt.Sprintf("%s at %s belongs to cluster %q: correct the spec", n.Name, n.Host, cluster), nil
+			return fmt.Sprintf("node %s at %s belongs to cluster %q: correct the spec", n.Name, n.Host, cluster), nil
 		}
 		return j.join(ctx, n, answers), nil
 	}
@@ -205,7 +205,7 @@ func (j *joiner) bootstrap(ctx context.Context, answers map[string]peer.NodeInfo
 		} else {
 			given, err := peer.SealIdentity(id, answers[name].JoinKey)
 			if err != nil {
-				return fmt.Sprintf("node %s shows a key that is not valid: %s", name, err), nil
+				return fmt.Sprintf("node %s presented an invalid key: %s", name, err), nil
 			}
 			request := peer.BootstrapRequest{Cluster: j.start.Spec.Name, Founder: j.start.Node.Name, Voters: voters, Sealed: given.Sealed}
 			if err := j.client.Call(ctx, transport.Address(n.Host, n.Ports.API), http.MethodPost, peer.PathBootstrap, request, nil); err != nil {
@@ -235,7 +235,7 @@ func (j *joiner) acceptBootstrap(ctx context.Context, r peer.BootstrapRequest) (
 	case hasState:
 		return none, api.Errorf(http.StatusConflict, "node %s already belongs to a cluster", j.start.Node.Name)
 	case r.Cluster != j.start.Spec.Name || r.Founder != voters[0] || !slices.Equal(r.Voters, voters):
-		return none, api.Errorf(http.StatusConflict, "node %s was started with another spec", j.start.Node.Name)
+		return none, api.Errorf(http.StatusConflict, "node %s was started with a different spec", j.start.Node.Name)
 	}
 	id, err := j.key.Open(peer.JoinAnswer{Sealed: r.Sealed})
 	if err != nil {
@@ -272,7 +272,7 @@ func (j *joiner) join(ctx context.Context, member spec.Node, answers map[string]
 	}
 	authority, err := transport.AuthorityOf(id.PeerToken)
 	if err != nil || j.joining != nil && authority != answers[member.Name].Authority {
-		return fmt.Sprintf("%s at %s returned another identity of the cluster than it shows: check that ramd listens on ports.api of each node", member.Name, member.Host)
+		return fmt.Sprintf("node %s at %s returned a cluster identity that does not match its CA: check that ramd listens on ports.api of each node", member.Name, member.Host)
 	}
 	if err := j.identity.Set(id); err != nil {
 		return err.Error()
@@ -290,7 +290,7 @@ func (j *joiner) addMember(ctx context.Context, r peer.JoinRequest) (answer peer
 	}
 	n, ok := j.specInForce().Node(r.Node)
 	if !ok || r.Cluster != rec.Cluster {
-		return answer, api.Errorf(http.StatusForbidden, "node %s is not in revision %d of the spec of cluster %q: apply a spec that has it", r.Node, rec.Revision, rec.Cluster)
+		return answer, api.Errorf(http.StatusForbidden, "node %s is not in revision %d of the spec of cluster %q: apply a spec that contains it", r.Node, rec.Revision, rec.Cluster)
 	}
 	if err := j.checkKeyless(n); err != nil {
 		return answer, err
@@ -301,10 +301,10 @@ func (j *joiner) addMember(ctx context.Context, r peer.JoinRequest) (answer peer
 		return answer, api.Errorf(http.StatusForbidden, "%s", refusedKey(j.start.Node.Name, r.Node, rec.Cluster))
 	}
 	if err != nil {
-		return answer, api.Errorf(http.StatusForbidden, "the leader gets no answer from %s, the address of node %s in the spec (%s): if this does not pass, check host and ports.api of the node, and the firewall", addr, r.Node, err)
+		return answer, api.Errorf(http.StatusForbidden, "the leader gets no response from %s, the address of node %s in the spec (%s): if this persists, check host and ports.api of the node, and the firewall", addr, r.Node, err)
 	}
 	if info.Node != r.Node || info.Incarnation != r.Incarnation || info.HasState || info.JoinFingerprint != peer.Fingerprint(r.Nonce) {
-		return answer, api.Errorf(http.StatusForbidden, "the ramd at %s, the address of node %s in the spec, does not confirm that it asks to join: if this does not pass, check host and ports.api of the node", addr, r.Node)
+		return answer, api.Errorf(http.StatusForbidden, "the ramd at %s, the address of node %s in the spec, does not confirm the join request: if this persists, check host and ports.api of the node", addr, r.Node)
 	}
 	if info.RecordFormat < rec.Format {
 		return answer, api.Errorf(http.StatusConflict, "the ramd of node %s is too old for this cluster: install version %s on it", r.Node, buildinfo.Short())

@@ -61,7 +61,7 @@ func (m *membership) checkHostOf(ctx context.Context, node string, c *spec.Clust
 	case peer.HasStatus(err, http.StatusNotFound):
 		return check, false
 	case ctx.Err() != nil:
-		check.Unchecked = fmt.Sprintf("no answer within %s", hostChecksTimeout)
+		check.Unchecked = fmt.Sprintf("no response within %s", hostChecksTimeout)
 	case err != nil:
 		check.Unchecked = err.Error()
 	}
@@ -144,7 +144,7 @@ func (m *membership) askToCheckRestore(ctx context.Context, a state.Assignment) 
 	}
 	err := m.client.CallNode(ctx, ramdOf(m.store.Record().Members[a.Node]), peer.PathCheckRestore, a, &whyNot)
 	if err != nil {
-		m.log.Debug().Err(err).Str("of", a.Node).Msg("could not find out whether a node can restore a backup; its restore shows it")
+		m.log.Debug().Err(err).Str("of", a.Node).Msg("could not check whether a node can restore a backup; any problem will be reported by the restore")
 	}
 	return whyNot
 }
@@ -172,9 +172,9 @@ func (m *membership) askPrimary(ctx context.Context, primary string) (found pg.P
 	err := m.client.CallNode(ctx, ramdOf(member), peer.PathPrimaryOnly, struct{}{}, &found)
 	switch {
 	case peer.HasStatus(err, http.StatusNotFound):
-		found.Problem = fmt.Sprintf("ramd on %s is too old to tell", primary)
+		found.Problem = fmt.Sprintf("ramd on node %s is too old for this check", primary)
 	case ctx.Err() != nil:
-		found.Problem = fmt.Sprintf("ramd on %s did not answer within %s", primary, askPrimaryTimeout)
+		found.Problem = fmt.Sprintf("ramd on node %s did not respond within %s", primary, askPrimaryTimeout)
 	case err != nil:
 		found.Problem = err.Error()
 	}

@@ -125,7 +125,7 @@ func (j *joiner) checkKeyless(n spec.Node) error {
 func (j *joiner) missingKey(answers map[string]peer.NodeInfo) string {
 	for _, n := range j.start.Spec.Nodes {
 		if j.joining == nil && answers[n.Name].HasKey {
-			return fmt.Sprintf("this host has no cluster key, and that of node %s has one: copy the file from there, usually %s, and start ramd again", n.Name, clusterkey.DefaultPath(j.start.Spec.Name))
+			return fmt.Sprintf("this host has no cluster key, but the host of node %s has one: copy the file from there, usually %s, and start ramd again", n.Name, clusterkey.DefaultPath(j.start.Spec.Name))
 		}
 	}
 	return ""
@@ -156,13 +156,13 @@ func isUnproven(err error) bool {
 
 // unprovenKey is what a host that is no member yet says about another one, which may be.
 func unprovenKey(node, cluster string) string {
-	return fmt.Sprintf("the ramd of node %s does not prove that it has the same cluster key: copy the file, usually %s, from a host that belongs to the cluster to the other one, in either direction if the cluster is new, and start ramd there again",
+	return fmt.Sprintf("the ramd of node %s could not be authenticated with this cluster key: copy the key file, usually %s, from the host that is a member to the other host (in either direction if the cluster is new), and restart ramd there",
 		node, clusterkey.DefaultPath(cluster))
 }
 
 // refusedKey is what a member tells a node that asks to join with another key, or none.
 func refusedKey(member, node, cluster string) string {
-	return fmt.Sprintf("the ramd of node %[1]s does not prove that it has the same cluster key as the members: copy the file of node %[2]s, usually %[3]s, to the host of %[1]s, and start ramd there again",
+	return fmt.Sprintf("the ramd of node %[1]s could not be authenticated with the cluster key of the members: copy the key file of node %[2]s, usually %[3]s, to the host of node %[1]s, and restart ramd there",
 		node, member, clusterkey.DefaultPath(cluster))
 }
 

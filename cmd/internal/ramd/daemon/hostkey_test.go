@@ -34,9 +34,9 @@ func TestOnlyHostsWithTheClusterKeyTakePart(t *testing.T) {
 	}{
 		{"both have the key", key, key, "", ""},
 		{"neither has a key", "", "", "", ""},
-		{"two keys", key, other, "does not prove that it has the same cluster key", "from a host that belongs to the cluster to the other one"},
-		{"only a has a key", key, "", "does not prove that it has the same cluster key", "this host has no cluster key, and that of node a has one"},
-		{"only b has a key", "", key, "this host has no cluster key, and that of node b has one", "does not prove that it has the same cluster key"},
+		{"two keys", key, other, "could not be authenticated with this cluster key", "from the host that is a member to the other host"},
+		{"only a has a key", key, "", "could not be authenticated with this cluster key", "this host has no cluster key, but the host of node a has one"},
+		{"only b has a key", "", key, "this host has no cluster key, but the host of node b has one", "could not be authenticated with this cluster key"},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			a, _ := openTwo(t, c.a, c.b)
@@ -80,7 +80,7 @@ func TestAMemberTellsWhoseKeyIsWrong(t *testing.T) {
 	a, b := openTwo(t, newKeyFile(t), newKeyFile(t))
 	form(t, a)
 	_, err := a.joiner.addMember(t.Context(), peer.JoinRequest{Cluster: "demo", Node: "b", Incarnation: b.raft.Incarnation(), Nonce: b.joiner.nonce})
-	if err == nil || !strings.Contains(err.Error(), "copy the file of node a, usually /etc/ram/demo.key, to the host of b") {
+	if err == nil || !strings.Contains(err.Error(), "copy the key file of node a, usually /etc/ram/demo.key, to the host of node b") {
 		t.Errorf("it says: %v", err)
 	}
 }
@@ -160,7 +160,7 @@ func TestAJoiningNodeRejectsAnIdentityOfAnotherCluster(t *testing.T) {
 	form(t, a)
 	answers := map[string]peer.NodeInfo{"a": {HasState: true, Authority: "of another cluster"}}
 	reason := b.joiner.join(t.Context(), a.start.Node, answers)
-	if b.identity.Token() != "" || !strings.Contains(reason, "another identity") {
+	if b.identity.Token() != "" || !strings.Contains(reason, "identity that does not match") {
 		t.Errorf("b joins: %s", reason)
 	}
 	answers["a"] = a.joiner.nodeInfo()

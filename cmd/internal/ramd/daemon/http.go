@@ -83,12 +83,12 @@ func (d *Daemon) serveHealthPort(ctx context.Context) error {
 		listener, err := transport.Listen(transport.Address(d.start.Node.Host, port))
 		if err != nil {
 			if failedOn != port {
-				d.log.Info().Err(err).Int("port", port).Msg("ramd answers on ports.health as soon as the port is free")
+				d.log.Info().Err(err).Int("port", port).Msg("could not listen on ports.health; retrying until the port is free")
 			}
 			failedOn = port
 			continue
 		}
-		d.log.Info().Int("port", port).Msg("ramd answers on ports.health")
+		d.log.Info().Int("port", port).Msg("listening on ports.health")
 		serving, stop := context.WithCancel(ctx)
 		go func() {
 			defer stop()
@@ -99,7 +99,7 @@ func (d *Daemon) serveHealthPort(ctx context.Context) error {
 		err = serve(serving, d.credentials.WithTLS(listener, nil), d.limits.Handler(d.requestHandler()), clients.NewConnections(d.clientRules).Changed)
 		stop()
 		if err != nil {
-			d.log.Warn().Err(err).Msg("ramd has stopped to answer on ports.health, and listens again")
+			d.log.Warn().Err(err).Msg("could not serve ports.health; reopening the listener")
 		}
 	}
 	return nil

@@ -33,7 +33,7 @@ func (m *membership) saveSecrets(ctx context.Context) error {
 		rec := m.store.Record()
 		if now := (content{rec.Secrets, rec.Rotation.Version, rec.SystemID}); rec.Formed() && now != saved {
 			if err := m.saveIdentity(rec); err != nil {
-				m.log.Warn().Err(err).Msg("could not save the tokens of the cluster; trying again")
+				m.log.Warn().Err(err).Msg("could not save the tokens of the cluster; retrying")
 			}
 			saved = now
 		}
@@ -77,7 +77,7 @@ func (m *membership) restoreIdentity(rec *state.Record) error {
 	if m.identity.Token() != "" || !rec.Formed() {
 		return nil
 	}
-	m.log.Warn().Str("file", peer.IdentityPath(m.dataDir)).Msg("the file with the identity of the cluster was lost or damaged, and is written again from the log of Raft")
+	m.log.Warn().Str("file", peer.IdentityPath(m.dataDir)).Msg("the cluster identity file is missing or damaged; restoring it from the Raft log")
 	return m.identity.Update(func(id *peer.Identity) { *id = identityIn(rec, peer.Identity{}) })
 }
 
@@ -87,7 +87,7 @@ func (m *membership) checkIdentity() error {
 	if err != nil || !hasState || m.identity.Token() != "" {
 		return err
 	}
-	return fmt.Errorf("%s was lost or is damaged, and %s does not have what was in it: rename that directory and start ramd again, and the node joins its cluster as a new member",
+	return fmt.Errorf("%s is missing or damaged, and cannot be restored from %s: rename that directory and restart ramd, so that the node joins its cluster as a new member",
 		peer.IdentityPath(m.dataDir), filepath.Join(m.dataDir, "raft"))
 }
 

@@ -81,7 +81,7 @@ func (b localBackend) Events(ctx context.Context, after uint64, limit int, wait 
 	case b.daemon.interrupted.Load() != nil:
 		return answer, peer.ErrStarting
 	}
-	return answer, api.Errorf(http.StatusServiceUnavailable, "this node has been removed from the cluster: ask another one")
+	return answer, api.Errorf(http.StatusServiceUnavailable, "this node has been removed from the cluster: use another node")
 }
 
 // Info implements api.Backend.
@@ -101,7 +101,7 @@ func (b localBackend) Info(ctx context.Context) (api.Info, error) {
 	info.Report = &report
 	var err error
 	if info.Host, err = hostinfo.Read("/proc", report.FileSystems); err != nil {
-		b.daemon.log.Debug().Err(err).Msg("the host does not say how busy it is")
+		b.daemon.log.Debug().Err(err).Msg("could not read the load of the host")
 	}
 	isPrimary := report.Server.State == pg.ServerRunning && !report.Server.Recovery
 	if isPrimary && !failover.MayRunWithoutLease(m.store.Record(), m.start.Node.Name) {
@@ -272,6 +272,6 @@ func (m *membership) setLogLevelOf(ctx context.Context, member state.Member, r a
 
 // setOwnLogLevel sets the log level of this ramd.
 func (m *membership) setOwnLogLevel(_ context.Context, r api.LogLevelRequest) (struct{}, error) {
-	m.log.Info().Str("of", cmp.Or(r.Component, "all")).Str("to", r.Level).Msg("the log level changes")
+	m.log.Info().Str("of", cmp.Or(r.Component, "all")).Str("to", r.Level).Msg("changing the log level")
 	return struct{}{}, m.logs.Set(r.Component, r.Level)
 }

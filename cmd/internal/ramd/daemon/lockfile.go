@@ -87,7 +87,7 @@ func FindRunning(dataDir string) (statedir.Running, error) {
 		return r, json.Unmarshal(b, &r)
 	}
 	if flock.Held(LockPath(dataDir)) {
-		return r, fmt.Errorf("a ramd runs on %s and could not write its address there, because the disk was full, or the file was deleted: use ramctrl with --addr; "+
+		return r, fmt.Errorf("a ramd runs on %s, but its address is not recorded there because the disk was full or the file was deleted: use ramctrl with --addr; "+
 			"to stop ramd, send it SIGTERM", dataDir)
 	}
 	return r, fmt.Errorf("%w on %s", ErrNotRunning, dataDir)

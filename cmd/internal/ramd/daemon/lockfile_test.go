@@ -53,7 +53,7 @@ func TestARunningRamdIsFoundOrItIsSaidWhyNot(t *testing.T) {
 		if err := os.Truncate(statedir.RunningPath(dir), 0); err != nil { // as if there had been no space for it
 			t.Fatal(err)
 		}
-		says("could not write its address")
+		says("its address is not recorded")
 		release()
 		says("no ramd runs on")
 	}

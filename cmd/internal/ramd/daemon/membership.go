@@ -101,7 +101,7 @@ var (
 	// errRemoved ends the membership of a node that was removed from the cluster.
 	errRemoved = errors.New("removed from the cluster")
 	// errOldTimeouts ends a membership so that the next one opens Raft with other timeouts.
-	errOldTimeouts = errors.New("the Raft timeouts do not fit failover.detect any more")
+	errOldTimeouts = errors.New("the Raft timeouts no longer match failover.detect")
 )
 
 // run returns nil when ctx ends, errRemoved when the node was removed, and another error when
@@ -172,7 +172,7 @@ func (m *membership) awaitNotifying() {
 // lead runs the leader's loop while this node is the Raft leader.
 func (m *membership) lead(ctx context.Context) error {
 	if err := m.joiner.createRecord(ctx); err != nil {
-		m.log.Warn().Err(err).Msg("could not create the cluster's record; trying again")
+		m.log.Warn().Err(err).Msg("could not create the cluster state; retrying")
 		clock.Sleep(ctx, time.Second)
 		return &raftstore.NotLeaderError{}
 	}
@@ -245,7 +245,7 @@ func (m *membership) awaitNewTimeouts(ctx context.Context) error {
 		}
 		report := m.agent.CurrentReport()
 		if raftTimeouts(m.start.Spec, m.store.Record()) != m.raftTimeouts && report.Activity == nil && report.Job == nil && m.raft.HasQuorum() {
-			m.log.Info().Msg("failover.detect has changed: opening Raft again with other timeouts")
+			m.log.Info().Msg("failover.detect has changed: reopening Raft with new timeouts")
 			return errOldTimeouts
 		}
 	}

@@ -54,7 +54,7 @@ func (d *Daemon) metricsPage(ctx context.Context) *metrics.Page {
 	d.instruments.AddTo(own)
 	for reason, count := range d.limits.Refused() {
 		own.With("reason", clients.Reason(reason).String()).
-			Counter("ramd_requests_refused_total", "Requests that were refused before anybody looked at them, by reason.", float64(count))
+			Counter("ramd_requests_refused_total", "Requests that were rejected before being processed, by reason.", float64(count))
 	}
 	return page
 }

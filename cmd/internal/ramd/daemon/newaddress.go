@@ -47,7 +47,7 @@ func (d *Daemon) awaitNewAddress(ctx context.Context, listening net.Addr) error 
 		}
 		if looks++; looks == addressLooks {
 			d.stopPostgres.Store(true)
-			return fmt.Errorf("host %s of node %s has the address %s now and no longer %s: ramd and PostgreSQL have to be started again, which systemd and Docker do by themselves", host, d.start.Node.Name, now, at.IP)
+			return fmt.Errorf("host %s of node %s now has the address %s instead of %s: ramd and PostgreSQL must be restarted, which systemd and Docker do automatically", host, d.start.Node.Name, now, at.IP)
 		}
 	}
 	return nil

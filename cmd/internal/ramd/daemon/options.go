@@ -99,9 +99,9 @@ func (o Options) Read(ctx context.Context) (Start, error) {
 func (o Options) startAlone() (Start, error) {
 	switch {
 	case o.Address == "" || o.Node != "" || o.Watch:
-		return Start{}, errors.New("which spec? Use --spec cluster.hcl, or RAMD_SPEC. For a first trial on one host, --address is enough: ramd start --node-id 1 --address 127.0.0.1")
+		return Start{}, errors.New("no spec given: use --spec cluster.hcl or RAMD_SPEC. To try ram on one host, --address is enough: ramd start --node-id 1 --address 127.0.0.1")
 	case o.NodeID > 1:
-		return Start{}, fmt.Errorf("which spec? Without one, ramd can only begin a new cluster, as node 1. Node %d needs the spec of its cluster: ramctrl history REV prints it there; copy it to this host, and use --spec", o.NodeID)
+		return Start{}, fmt.Errorf("no spec given: without one, ramd can only start a new cluster, as node 1. Node %d needs the spec of its cluster: ramctrl history REV prints it there; copy it to this host, and use --spec", o.NodeID)
 	}
 	c, err := ramdconf.Alone(o.ClusterName, o.Address, o.Port)
 	if err != nil {
@@ -110,7 +110,7 @@ func (o Options) startAlone() (Start, error) {
 	sources := []hclspec.Source{{Name: "the flags", Text: hclspec.Encode(c)}}
 	c, diagnostics := hclspec.Parse(sources, hclspec.Options{})
 	if diagnostics.HasErrors() {
-		return Start{}, fmt.Errorf("no spec can be made of the flags: %w", diagnostics)
+		return Start{}, fmt.Errorf("could not build a spec from the flags: %w", diagnostics)
 	}
 	return o.find(Start{Spec: c, loaded: specfile.Loaded{Spec: c, Sources: sources}})
 }
@@ -129,7 +129,7 @@ func (o Options) find(s Start) (Start, error) {
 // this machine.
 func (o Options) chooseNode(c *spec.Cluster) (spec.Node, error) {
 	if o.ClusterName != "" && o.ClusterName != c.Name {
-		return spec.Node{}, fmt.Errorf("the spec is that of cluster %q, and --cluster-name or RAMD_CLUSTER_NAME says %q: name another spec, or leave the name out", c.Name, o.ClusterName)
+		return spec.Node{}, fmt.Errorf("the spec is for cluster %q, but --cluster-name or RAMD_CLUSTER_NAME is %q: use another spec, or omit the name", c.Name, o.ClusterName)
 	}
 	if o.Node != "" {
 		n, ok := c.Node(o.Node)
@@ -143,7 +143,7 @@ func (o Options) chooseNode(c *spec.Cluster) (spec.Node, error) {
 	}
 	addresses, err := net.InterfaceAddrs()
 	if err != nil {
-		return spec.Node{}, fmt.Errorf("which node is this host? Use --node with one of %s, or RAMD_NODE: %w", NodeNames(c), err)
+		return spec.Node{}, fmt.Errorf("could not determine the local node: use --node with one of %s, or RAMD_NODE: %w", NodeNames(c), err)
 	}
 	return nodeWithAddress(c, func(host string) bool { return isOwnAddress(host, addresses) })
 }
@@ -180,7 +180,7 @@ func (o Options) nodeDescribed(c *spec.Cluster) (spec.Node, error) {
 	case 0:
 		return spec.Node{}, fmt.Errorf("the spec has no such node: %w", problem)
 	}
-	return spec.Node{}, fmt.Errorf("which node is this host? %s are all as the flags say: use --node or RAMD_NODE", NodeNames(&spec.Cluster{Nodes: found}))
+	return spec.Node{}, fmt.Errorf("could not determine the local node: nodes %s all match the flags: use --node or RAMD_NODE", NodeNames(&spec.Cluster{Nodes: found}))
 }
 
 // nodeWithAddress returns the only node whose host is an address of this machine.
@@ -195,9 +195,9 @@ func nodeWithAddress(c *spec.Cluster, isOwn func(host string) bool) (spec.Node, 
 	case 1:
 		return here[0], nil
 	case 0:
-		return spec.Node{}, fmt.Errorf("which node is this host? None of %s has a host that is an address of this machine: use --node or RAMD_NODE, or correct the spec", NodeNames(c))
+		return spec.Node{}, fmt.Errorf("could not determine the local node: none of the nodes %s has a host that is an address of this machine: use --node or RAMD_NODE, or correct the spec", NodeNames(c))
 	}
-	return spec.Node{}, fmt.Errorf("which node is this host? The hosts of %s are all addresses of this machine: use --node or RAMD_NODE", NodeNames(&spec.Cluster{Nodes: here}))
+	return spec.Node{}, fmt.Errorf("could not determine the local node: the hosts of nodes %s are all addresses of this machine: use --node or RAMD_NODE", NodeNames(&spec.Cluster{Nodes: here}))
 }
 
 // isOwnAddress reports whether a host name or IP address leads to one of this machine's addresses.

@@ -20,8 +20,8 @@ func TestTheNodeOfThisHostIsFoundByItsAddress(t *testing.T) {
 	}{
 		{[]string{"10.0.0.11", "10.0.0.12", "10.0.0.13"}, "b"},
 		{[]string{"127.0.0.5"}, "a"},
-		{[]string{"10.0.0.11", "10.0.0.13"}, "None of a, b has a host that is an address of this machine"},
-		{[]string{"127.0.0.5", "10.0.0.11", "127.0.0.6"}, "The hosts of a, c are all addresses of this machine"},
+		{[]string{"10.0.0.11", "10.0.0.13"}, "none of the nodes a, b has a host that is an address of this machine"},
+		{[]string{"127.0.0.5", "10.0.0.11", "127.0.0.6"}, "the hosts of nodes a, c are all addresses of this machine"},
 	} {
 		c := spec.NewCluster("demo")
 		for i, host := range test.hosts {
@@ -43,11 +43,11 @@ func TestWithoutASpecTheFirstNodeIsAClusterOfItsOwn(t *testing.T) {
 	}{
 		{Options{Address: "10.0.0.11"}, "ram node1 10.0.0.11:8080"},
 		{Options{Address: "10.0.0.11", NodeID: 1, Port: 8008, ClusterName: "demo"}, "demo node1 10.0.0.11:8008"},
-		{Options{}, "which spec? Use --spec"},
-		{Options{NodeID: 1}, "which spec? Use --spec"},
-		{Options{Address: "10.0.0.11", Watch: true}, "which spec? Use --spec"},
+		{Options{}, "no spec given: use --spec"},
+		{Options{NodeID: 1}, "no spec given: use --spec"},
+		{Options{Address: "10.0.0.11", Watch: true}, "no spec given: use --spec"},
 		{Options{Address: "10.0.0.12", NodeID: 2}, "Node 2 needs the spec of its cluster"},
-		{Options{Address: "ten zero"}, "no spec can be made of the flags"},
+		{Options{Address: "ten zero"}, "could not build a spec from the flags"},
 	} {
 		s, err := test.flags.Read(t.Context())
 		if err != nil {

@@ -55,7 +55,7 @@ func (m *membership) sendReport(ctx context.Context, r state.Report) (agent.Inst
 		m.remove(errRemoved)
 	}
 	if err != nil && !known && m.joiner.wasMember.Load() && m.missedRotation(ctx, to.Addr) {
-		m.log.Warn().Msg("this node was removed from the cluster, which has replaced its tokens since")
+		m.log.Warn().Msg("this node was removed from the cluster, which has since rotated its tokens")
 		m.remove(errRemoved)
 	}
 	return answer, err
@@ -64,7 +64,7 @@ func (m *membership) sendReport(ctx context.Context, r state.Report) (agent.Inst
 // checkSender returns an error if a member has made a call in the name of another node.
 func checkSender(ctx context.Context, node string) error {
 	if sender := peer.CallerOf(ctx).Node; sender != "" && sender != node {
-		return api.Errorf(http.StatusForbidden, "node %s speaks in the name of node %s", sender, node)
+		return api.Errorf(http.StatusForbidden, "node %s sent a request on behalf of node %s", sender, node)
 	}
 	return nil
 }
@@ -92,7 +92,7 @@ func (m *membership) takeReport(ctx context.Context, r state.Report) (agent.Inst
 		return agent.Instructions{}, api.Errorf(http.StatusGone, "node %s (incarnation %s) is not a member of cluster %q", r.Node, r.Incarnation, rec.Cluster)
 	}
 	if caller := peer.CallerOf(ctx); caller.Addr != "" && caller.Node == "" {
-		return agent.Instructions{}, api.Errorf(http.StatusUnauthorized, "node %s has not proved that this report is its own", r.Node)
+		return agent.Instructions{}, api.Errorf(http.StatusUnauthorized, "the report of node %s is not authenticated", r.Node)
 	}
 	if !m.leader.Report(r) {
 		return agent.Instructions{}, errNoLeader
@@ -163,7 +163,7 @@ func (p poolers) CheckpointPrimary(ctx context.Context) {
 		err = p.client.CallNode(limited, ramdOf(rec.Members[rec.Primary]), peer.PathCheckpoint, struct{}{}, nil)
 	}
 	if err != nil && ctx.Err() == nil {
-		p.log.Warn().Err(err).Str("primary", rec.Primary).Msg("the primary has done no checkpoint before its planned change, which may take so long that clients of the poolers notice it")
+		p.log.Warn().Err(err).Str("primary", rec.Primary).Msg("could not checkpoint the primary before a planned change; the change may take long enough for pooler clients to notice")
 		// If the server has ended, the leader is about to hear of it, and then has no clients wait for it.
 		clock.Sleep(limited, reportInterval)
 	}
@@ -213,7 +213,7 @@ func (p poolers) addStarts(ctx context.Context, rec *state.Record, open []poolin
 		err = p.client.CallNode(ctx, ramdOf(rec.Members[rec.Primary]), peer.PathTransactions, pids, &starts)
 	}
 	if err != nil {
-		p.log.Debug().Err(err).Msg("the primary does not say when transactions began")
+		p.log.Debug().Err(err).Msg("could not read transaction start times from the primary")
 	}
 	for i := range open {
 		open[i].Since = starts[open[i].PID]

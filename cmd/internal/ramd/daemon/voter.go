@@ -282,7 +282,7 @@ func (v *voter) noteImpostor(node string, err error) {
 	if !errors.As(err, &unproven) {
 		v.impostors.Delete(node)
 	} else if _, known := v.impostors.Swap(node, true); !known {
-		v.log.Warn().Err(err).Str("of", node).Msg("what has the port of a ramd does not prove to be it: another program, a ramd of another cluster or of an earlier version, or a wrong clock")
+		v.log.Warn().Err(err).Str("of", node).Msg("could not authenticate the server on a member's port: it may be another process, a ramd of another cluster or of an earlier version, or a clock may be wrong")
 	}
 }
 

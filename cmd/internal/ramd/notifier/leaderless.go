@@ -70,7 +70,7 @@ func (n *Notifier) tellLeaderless(ctx context.Context, before *state.Record, blo
 	m, ok := notify.Leaderless(before, block, n.cfg.Node, since)
 	for ok && n.tellUntilItWorks(ctx, block, func() (notify.Message, bool) { return m, true }) {
 		if !told {
-			n.cfg.Logger.Info().Str("notify", block.Name).Msg("told a receiver that there is no Raft leader")
+			n.cfg.Logger.Info().Str("notify", block.Name).Msg("notified a receiver that there is no Raft leader")
 		}
 		told = true
 		ok = block.Format == spec.NotifyAlertmanager && clock.Sleep(ctx, notify.AlertInterval)
@@ -88,7 +88,7 @@ func (n *Notifier) tellEnd(ctx context.Context, before *state.Record, block spec
 		return notify.LeaderKnown(before, n.cfg.Store.Record(), block, n.cfg.Node, since)
 	})
 	if told {
-		n.cfg.Logger.Info().Str("notify", block.Name).Msg("told a receiver that this node knows a Raft leader again")
+		n.cfg.Logger.Info().Str("notify", block.Name).Msg("notified a receiver that this node has a Raft leader again")
 	}
 	return told
 }
@@ -105,7 +105,7 @@ func (n *Notifier) tellUntilItWorks(ctx context.Context, block spec.Notify, mess
 			return true
 		}
 		if failures == 1 && ctx.Err() == nil {
-			n.cfg.Logger.Warn().Err(err).Str("notify", block.Name).Msg("could not tell a receiver whether there is a Raft leader; trying again")
+			n.cfg.Logger.Warn().Err(err).Str("notify", block.Name).Msg("could not notify a receiver of the Raft leader's availability; retrying")
 		}
 		if !clock.Sleep(ctx, notify.RetryDelay(failures)) {
 			return false

@@ -175,12 +175,12 @@ func (n *Notifier) send(ctx context.Context, r *receiver, block spec.Notify, m n
 	if err != nil {
 		if r.failures++; r.failures == 1 {
 			r.failingSince = now
-			log.Warn().Err(err).Msg("could not tell a receiver what has happened; trying again until it works")
+			log.Warn().Err(err).Msg("could not deliver a notification; retrying")
 		}
 		r.failure, r.retryAt = err.Error(), now.Add(notify.RetryDelay(r.failures))
 	} else {
 		if r.failures > 0 {
-			log.Info().Int("events", len(m.Events)).Int("left_out", m.LeftOut).Msg("a receiver could be told again what has happened")
+			log.Info().Int("events", len(m.Events)).Int("left_out", m.LeftOut).Msg("notification delivery has recovered")
 		}
 		if recorded := n.cfg.Store.Record().Notified[block.Name]; r.unsaved.Event > recorded.Event {
 			after.LeftOut += r.unsaved.LeftOut
@@ -221,7 +221,7 @@ func (n *Notifier) save(ctx context.Context, rec *state.Record) time.Duration {
 	defer cancel()
 	cmd := state.Command{At: now.UTC(), By: n.cfg.Node, Notified: &state.SetNotified{Receivers: told}}
 	if err := n.cfg.Store.Propose(ctx, cmd); err != nil && ctx.Err() == nil {
-		n.cfg.Logger.Warn().Err(err).Msg("could not record what the receivers were told; after the loss of this leader they are told again")
+		n.cfg.Logger.Warn().Err(err).Msg("could not record delivered notifications; they will be repeated if the leader changes")
 	}
 	return saveInterval
 }

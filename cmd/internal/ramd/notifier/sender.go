@@ -108,7 +108,7 @@ func (s Sender) request(ctx context.Context, n spec.Notify, method, subpath stri
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, method, to.String(), bytes.NewReader(body))
 	if err != nil {
-		return "", errors.New("this is not the address of a web service")
+		return "", errors.New("invalid URL")
 	}
 	request.Header.Set("Content-Type", "application/json")
 	request.Header.Set("User-Agent", "ramd/"+buildinfo.Version)
@@ -125,7 +125,7 @@ func (s Sender) request(ctx context.Context, n spec.Notify, method, subpath stri
 			err = failed.Err
 		}
 		if ctx.Err() != nil {
-			return "", fmt.Errorf("%s does not answer within %s", to.Host, requestTimeout)
+			return "", fmt.Errorf("%s did not respond within %s", to.Host, requestTimeout)
 		}
 		return "", fmt.Errorf("%s cannot be reached: %s", to.Host, firstLine(hide(err.Error()))) // it may quote an answer that is not HTTP
 	}
@@ -135,10 +135,10 @@ func (s Sender) request(ctx context.Context, n spec.Notify, method, subpath stri
 	case response.StatusCode < 300:
 		return status, nil
 	case response.StatusCode < 400:
-		return "", fmt.Errorf("%s answers %s: it is somewhere else now, and ramd does not follow; write the new address", to.Host, status)
+		return "", fmt.Errorf("%s returned %s: ramd does not follow redirects; configure the new URL", to.Host, status)
 	}
 	text, _ := io.ReadAll(io.LimitReader(response.Body, maxAnswer))
-	return firstLine(hide(string(text))), statusError{fmt.Errorf("%s answers %s", to.Host, status), response.StatusCode}
+	return firstLine(hide(string(text))), statusError{fmt.Errorf("%s returned %s", to.Host, status), response.StatusCode}
 }
 
 // firstLine returns the first line of a text, and at most maxLine bytes of it.
@@ -156,7 +156,7 @@ func (s Sender) address(n spec.Notify) (*url.URL, error) {
 		}
 		content, err := secretfile.Read(n.URLFile)
 		if errors.Is(err, fs.ErrNotExist) {
-			return nil, fmt.Errorf("there is no file %s: write the address into it, and run chmod 0600", n.URLFile)
+			return nil, fmt.Errorf("there is no file %s: write the URL into it, and run chmod 0600", n.URLFile)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("url_file %s cannot be used: %w", n.URLFile, err)
@@ -165,7 +165,7 @@ func (s Sender) address(n spec.Notify) (*url.URL, error) {
 	}
 	to, err := spec.ParseWebAddress(text)
 	if err != nil {
-		return nil, fmt.Errorf("%s has no address of a web service: write one line that begins with https://", n.URLFile)
+		return nil, fmt.Errorf("%s does not contain a valid URL: write one line that begins with https://", n.URLFile)
 	}
 	return to, nil
 }

@@ -65,11 +65,11 @@ func TestASecretAddressIsShownToNobody(t *testing.T) {
 	n.URLFile = filepath.Join(dir, "chat.url")
 	for _, c := range []struct{ address, answer, err string }{
 		{server.URL + secretPath + "?ok", "HTTP 200 OK", ""},
-		{server.URL + secretPath, "Cannot POST ...", "answers HTTP 404 Not Found"},
+		{server.URL + secretPath, "Cannot POST ...", "returned HTTP 404 Not Found"},
 		{server.URL + secretPath + "?moved=1", "", "ramd does not follow"},
 		{closed.URL + secretPath, "", "connection refused"},
-		{"x1x2x3x4x5x6x7x8x9x0x1x2", "", "has no address of a web service"},
-		{"https://x1x2x3x4x5x6x7x8x9x0x1x2%zz/", "", "has no address of a web service"},
+		{"x1x2x3x4x5x6x7x8x9x0x1x2", "", "does not contain a valid URL"},
+		{"https://x1x2x3x4x5x6x7x8x9x0x1x2%zz/", "", "does not contain a valid URL"},
 	} {
 		if err := os.WriteFile(n.URLFile, []byte(c.address+"\n"), 0o600); err != nil {
 			t.Fatal(err)

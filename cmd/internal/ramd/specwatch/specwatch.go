@@ -80,7 +80,7 @@ func Run(ctx context.Context, cfg Config) error {
 	if err != nil {
 		// The host may have no inotify instance left (fs.inotify.max_user_instances). ramd runs
 		// all the same.
-		cfg.Logger.Warn().Err(err).Str("file", cfg.Path).Dur("interval", pollInterval).Msg("changes of the spec file are not signalled; ramd reads it at intervals instead")
+		cfg.Logger.Warn().Err(err).Str("file", cfg.Path).Dur("interval", pollInterval).Msg("file system notifications are unavailable; polling the spec file instead")
 		return run(ctx, cfg, &fsnotify.Watcher{})
 	}
 	defer signals.Close()
@@ -101,7 +101,7 @@ func run(ctx context.Context, cfg Config, signals *fsnotify.Watcher) error {
 			return nil
 		case _, ok := <-signals.Events:
 			if !ok {
-				return errors.New("the watch of the spec file has ended unexpectedly")
+				return errors.New("the spec file watcher closed unexpectedly")
 			}
 			next.Reset(w.delay(time.Now()))
 			continue
@@ -112,7 +112,7 @@ func run(ctx context.Context, cfg Config, signals *fsnotify.Watcher) error {
 			}
 			continue
 		case err := <-signals.Errors:
-			w.Logger.Warn().Err(err).Str("file", w.Path).Msg("could not watch the spec file; ramd reads it at intervals")
+			w.Logger.Warn().Err(err).Str("file", w.Path).Msg("could not watch the spec file; polling it instead")
 			continue
 		case <-ticker.C:
 		case <-next.C:
@@ -273,7 +273,7 @@ func (w *watcher) propose(ctx context.Context, loaded specfile.Loaded, digest st
 		w.problem("spec file %s on node %s was not applied: %s", w.Path, w.Node, err)
 		return 0
 	case err != nil:
-		w.problem("spec file %s on node %s could not be sent to the leader, trying again: %s", w.Path, w.Node, err)
+		w.problem("spec file %s on node %s could not be sent to the leader, retrying: %s", w.Path, w.Node, err)
 		return retryDelay
 	case waitsFor != "":
 		w.held = digest
