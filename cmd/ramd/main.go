@@ -1,5 +1,4 @@
-// Command ramd runs on every host of a PostgreSQL cluster and makes it what the
-// cluster's spec says.
+// Command ramd runs on every host of a PostgreSQL cluster and reconciles the host with the cluster's spec.
 package main
 
 import (

@@ -16,7 +16,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ramd/daemon"
 )
 
-// daemonize starts the same command in the background and waits until it runs or has failed.
+// daemonize starts the same command in the background and waits until it is running or has failed.
 func daemonize(cmd *cobra.Command, program string, f startFlags) error {
 	s, err := f.Begin(cmd.Context())
 	if err != nil {

@@ -1,7 +1,7 @@
-// Package ramd is the command line of ramd: it reads flags and environment variables and prints
-// results for people. "ramd start" runs package daemon; stop, status, info and log-level talk to a
-// running ramd; recover makes a new cluster from one remaining node. It also holds the two commands
-// that ramd itself and PostgreSQL start: "ramd guard" and "ramd wal".
+// Package ramd implements ramd's command line: flags, environment variables and output. "ramd start" runs package
+// daemon; stop, status, info and log-level act on a running ramd; recover creates a new cluster from one remaining
+// node. The package also provides the internal commands that ramd and PostgreSQL run, such as "ramd guard" and "ramd
+// wal".
 package ramd
 
 import (
@@ -27,17 +27,16 @@ const (
 	exitDone       = 0
 	exitError      = 1
 	exitUsage      = 2
-	exitNotRunning = 3 // as in scripts of services
+	exitNotRunning = 3 // as in LSB init scripts
 )
 
-// errUsage is an error in the command line or the environment. Main then points to the help and
-// returns exitUsage.
+// errUsage is an error in the command line or the environment. Main refers to the help and returns exitUsage.
 type errUsage struct{ error }
 
 // Unwrap returns the wrapped error.
 func (e errUsage) Unwrap() error { return e.error }
 
-// Main runs ramd with the arguments after its name, and returns the exit code.
+// Main runs ramd and returns the exit code. The arguments exclude the program name.
 func Main(args []string, stdin io.Reader, stdout, stderr *os.File) int {
 	if len(args) == 1 && args[0] == guardCommand {
 		return guard.Main(stdin, stdout, stderr)
@@ -78,13 +77,13 @@ func Main(args []string, stdin io.Reader, stdout, stderr *os.File) int {
 // stopAllSignal stops ramd and its PostgreSQL. "ramd stop --postgres" sends it.
 const stopAllSignal = syscall.SIGUSR1
 
-// evaluateCommand computes a spec for another ramd. Only ramd itself starts it.
+// evaluateCommand evaluates a spec in a subprocess. Only ramd itself starts it.
 const evaluateCommand = "evaluate"
 
 // guardCommand runs the guard of a PostgreSQL server. Only ramd itself starts it.
 const guardCommand = "guard"
 
-// poolerCommand runs PgBouncer. Only ramd itself starts it. What follows it tells people which one it is.
+// poolerCommand runs PgBouncer. Only ramd itself starts it. Its arguments only identify it in process listings.
 const poolerCommand = "pooler"
 
 // Command returns ramd with all its commands, for manual pages and completions.
@@ -119,8 +118,8 @@ func noArgs(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// runtimeEnvironment returns the variables for Go's runtime that ramd was started with. The ramd
-// commands that PostgreSQL starts get them too.
+// runtimeEnvironment returns the Go runtime variables that ramd was started with, to be passed on to the ramd commands
+// that PostgreSQL runs.
 func runtimeEnvironment() []string {
 	var env []string
 	for _, name := range []string{"GODEBUG", "GORACE", "GOTRACEBACK"} {
@@ -131,7 +130,7 @@ func runtimeEnvironment() []string {
 	return env
 }
 
-// variables are the environment variables that set flags, by the name of the flag. Several commands have some of them.
+// variables maps flag names to the environment variables that set them, for all commands.
 var variables = map[string]string{
 	"spec": "RAMD_SPEC", "node": "RAMD_NODE", "node-id": "RAMD_NODE_ID", "address": "RAMD_ADDRESS", "port": "RAMD_API_PORT",
 	"cluster-name": "RAMD_CLUSTER_NAME", "var": "RAMD_VAR", "var-file": "RAMD_VAR_FILE", "data-dir": "RAMD_DATA_DIR", "watch": "RAMD_WATCH",
@@ -155,7 +154,7 @@ func setFromEnvironment(cmd *cobra.Command) error {
 			continue
 		}
 		if spec := cmd.Flags().Lookup("config"); name == "spec" && spec != nil && spec.Changed {
-			continue // two names of one setting
+			continue // --config is an alias of --spec
 		}
 		if err := flag.Value.Set(v); err != nil {
 			return errUsage{fmt.Errorf("%s=%q: %w", variables[name], v, err)}

@@ -108,20 +108,20 @@ func runRecover(cmd *cobra.Command, f recoverFlags) error {
 	return nil
 }
 
-// recovery makes a new Raft group from the state of one node.
+// recovery creates a new Raft group from the state of one node.
 type recovery struct {
 	dataDir  string
 	oldGroup *raftstore.Recovery
 	record   *state.Record
-	// self is this node in the new record. createGroup sets its incarnation.
+	// self is this node in the new cluster state. createGroup sets its incarnation.
 	self       state.Member
 	acceptLoss bool
 	started    time.Time
 	release    func()
 }
 
-// openRecovery reads the state of this node. It refuses a directory that another ramd uses or that
-// never belonged to a member, and the spec of another cluster. The caller closes the recovery.
+// openRecovery reads the state of this node. It rejects a directory that is in use or never belonged to a member, and
+// the spec of another cluster. The caller must close the recovery.
 func openRecovery(dir string, f recoverFlags) (_ *recovery, err error) {
 	if err := checkRecoverable(dir); err != nil {
 		return nil, err
@@ -153,8 +153,8 @@ func (r *recovery) close() {
 	r.release()
 }
 
-// checkRecoverable refuses a directory that is not ramd's, before anything is written to it. It
-// also refuses to run as another user than ramd, which could not read the new files.
+// checkRecoverable rejects a directory that is not ramd's, before anything is written to it. It also rejects any user
+// but the directory's owner, because ramd could not read the new files.
 func checkRecoverable(dir string) error {
 	info, err := os.Stat(filepath.Join(dir, "raft"))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -172,7 +172,7 @@ func checkRecoverable(dir string) error {
 	return nil
 }
 
-// identify sets self, with the addresses from the spec if one was given, and otherwise from the record.
+// identify sets self, taking the addresses from the spec if one was given, and otherwise from the cluster state.
 func (r *recovery) identify(o daemon.Options) error {
 	name, cluster := r.oldGroup.Self.Name, r.oldGroup.Cluster
 	if o.Node != "" && o.Node != name {
@@ -203,8 +203,8 @@ func (r *recovery) identify(o daemon.Options) error {
 	return nil
 }
 
-// checkOthersAreDown refuses if another member of the cluster answers. That member would stay in
-// the old group, and a majority of such members would have a primary of its own.
+// checkOthersAreDown returns an error if another member responds. That member would stay in the old group, and a
+// majority of such members would have their own primary.
 func (r *recovery) checkOthersAreDown(ctx context.Context) error {
 	connections := transport.New()
 	defer connections.CloseIdleConnections()
@@ -256,8 +256,8 @@ func askForName(in io.Reader, out io.Writer, cluster string) error {
 	return nil
 }
 
-// createGroup makes the new group. It writes the new identity before it activates the group: if it
-// is killed in between, this node cannot talk to any other, and ramd recover can be run again.
+// createGroup creates the new group. It writes the new identity before activating the group: if the process is killed
+// in between, this node cannot communicate with any other, and ramd recover can be run again.
 func (r *recovery) createGroup() (recoveryResult, error) {
 	next, id, err := r.prepare()
 	if err != nil {
@@ -274,8 +274,7 @@ func (r *recovery) createGroup() (recoveryResult, error) {
 	return recoveryResult{recovery: r, id: next.Self.ID(), oldRaftDir: aside, oldIdentityFile: kept}, nil
 }
 
-// prepare writes the new group beside the old one, and returns it with its new identity. Nothing
-// uses them yet.
+// prepare writes the new group next to the old one without activating it, and returns it with its new identity.
 func (r *recovery) prepare() (*raftstore.NewGroup, peer.Identity, error) {
 	id, err := peer.LoadIdentity(r.dataDir)
 	if err != nil {
@@ -296,8 +295,8 @@ func (r *recovery) prepare() (*raftstore.NewGroup, peer.Identity, error) {
 	return next, id, err
 }
 
-// replaceIdentity saves the new identity, and keeps the old one in the returned file. If the old
-// identity does not match the record, it is left from a recovery that was killed, and is not kept.
+// replaceIdentity saves the new identity and keeps the old one in the returned file. An old identity that does not
+// match the cluster state is left over from an interrupted recovery, and is not kept.
 func (r *recovery) replaceIdentity(id peer.Identity) (kept string, err error) {
 	kept = filepath.Join(r.dataDir, "identity-"+r.record.ClusterID+".json")
 	old, err := peer.LoadIdentity(r.dataDir)

@@ -13,24 +13,23 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// The lost nodes may have used numbers that this node does not know of. The new group skips these
-// many, so that no number is used twice. Each skipped timeline costs a small file on every server.
+// The lost nodes may have used serials, terms and timelines that this node never saw. The new group skips this many of
+// each, so that none is reused. Each skipped timeline costs a small file on every server.
 const (
 	serialGap   = 1_000_000
 	termGap     = 1000
 	timelineGap = 32
 )
 
-// recoveredRecord returns the record of the new group: the old one, with a new identity and a new
-// incarnation of this node. The other nodes stay in it. Each is replaced when it joins again, and
-// removed when a spec without it is applied.
+// recoveredRecord returns the cluster state of the new group: the old state with a new identity and a new incarnation
+// of this node. The other nodes remain members until they rejoin as new incarnations or are removed from the spec.
 func recoveredRecord(rec *state.Record, self state.Member, id peer.Identity, at time.Time, acceptLoss bool) (*state.Record, error) {
 	next := *rec
 	if s := switchover.Scheduled(rec); s != nil { // it was meant for the old cluster
 		next.Operations = slices.DeleteFunc(slices.Clone(rec.Operations), func(op state.Operation) bool { return op.ID == s.ID })
 	}
 	next.ClusterID, next.Secrets.PeerToken = id.ClusterID, id.PeerToken
-	next.Rotation = state.Rotation{Version: rec.Rotation.Version, Replaced: rec.Rotation.Replaced, Retired: rec.Rotation.Retired} // the lost nodes cannot take part in one
+	next.Rotation = state.Rotation{Version: rec.Rotation.Version, Replaced: rec.Rotation.Replaced, Retired: rec.Rotation.Retired} // the lost nodes cannot take part in a rotation
 	next.Members = maps.Clone(rec.Members)
 	next.Members[self.Name] = self
 	next.Assignments = maps.Clone(rec.Assignments)
@@ -58,8 +57,8 @@ func recoveredRecord(rec *state.Record, self state.Member, id peer.Identity, at 
 	return state.Transition(&from, state.Command{At: at, By: by, BeginFailover: begin})
 }
 
-// beginsFailover reports whether the new group begins with a failover. That is not necessary if
-// this node is the primary, as far as it knows, and not allowed while the cluster is paused.
+// beginsFailover reports whether the new group begins with a failover. None is needed if this node is the last known
+// primary, and none is allowed while the cluster is paused.
 func beginsFailover(rec *state.Record, self string) bool {
 	return rec.SystemID != 0 && rec.Pause == nil && rec.Primary != self && (rec.Primary != "" || rec.Failover != nil)
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// show prints what this node knows, what may be lost, and what will be changed.
+// show prints the state of this node, the possible losses and the planned changes.
 func (r *recovery) show(out io.Writer) {
 	fmt.Fprintf(out, "Node %s of cluster %s, in %s.\n\nLast known state:\n", r.oldGroup.Self.Name, r.oldGroup.Cluster, r.dataDir)
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
@@ -57,8 +57,8 @@ func (r *recovery) describeMembers() string {
 	return strings.Join(names, ", ")
 }
 
-// describeLog describes how new the Raft log is. The age depends on the clocks of this host and of
-// the leader that wrote the log.
+// describeLog describes how recent the Raft log is. The age depends on the clocks of this host and of the leader that
+// wrote the log.
 func (r *recovery) describeLog() string {
 	text := fmt.Sprintf("to entry %d of Raft term %d", r.oldGroup.Last, r.oldGroup.LastTerm)
 	if !r.oldGroup.Written.IsZero() {
@@ -89,7 +89,7 @@ func describePrimary(rec *state.Record, self string) string {
 	return fmt.Sprintf("%s, of term %d", rec.Primary, rec.Term)
 }
 
-// describeSync describes on which standbys an acknowledged write must be.
+// describeSync describes the standbys that a commit waits for.
 func describeSync(rec *state.Record) string {
 	var sets []string
 	for _, s := range rec.Sync.All() {
@@ -185,7 +185,7 @@ func (r *recovery) effectOnPrimary() string {
 	return "A failover begins. This node becomes the primary if it lacks at most max_lag of WAL; otherwise run\nramctrl failover --accept-data-loss."
 }
 
-// recoveryResult is a recovery whose new group is in place.
+// recoveryResult is a recovery whose new group has been activated.
 type recoveryResult struct {
 	*recovery
 	id                          string

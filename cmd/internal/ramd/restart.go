@@ -23,10 +23,11 @@ import (
 	"github.com/ramhq/ram/pg/clock"
 )
 
-// restartSignal has ramd start again in the same process. "ramd restart" sends it.
+// restartSignal makes ramd re-execute itself. "ramd restart" sends it.
 const restartSignal = syscall.SIGUSR2
 
-// untilRestart returns a context that also ends at restartSignal. restarts reports whether that was the reason.
+// untilRestart returns a context that is also canceled by restartSignal. The restarts function reports whether that
+// signal was the cause.
 func untilRestart(ctx context.Context) (until context.Context, restarts func() bool) {
 	until, cancel := context.WithCancel(ctx)
 	asked := make(chan os.Signal, 1)
@@ -43,8 +44,9 @@ func untilRestart(ctx context.Context) (until context.Context, restarts func() b
 	return until, func() bool { return restart.Load() && ctx.Err() == nil }
 }
 
-// startAgain replaces this process by a new ramd with the same arguments and environment. So it stays the child of whoever
-// watches over it, such as a container. systemd starts a new process instead, and gives it the sockets that it keeps.
+// startAgain executes a new ramd in this process, with the same arguments and environment, so that it remains the child
+// of its supervisor, such as a container runtime. Under systemd it returns an error instead; systemd then starts a new
+// process and passes it the stored sockets.
 func startAgain(program string, environ []string, ofSystemd bool) error {
 	if ofSystemd {
 		return errors.New("exiting to be restarted by systemd")
@@ -52,8 +54,8 @@ func startAgain(program string, environ []string, ofSystemd bool) error {
 	return fmt.Errorf("start %s again: %w", program, syscall.Exec(program, os.Args, environ))
 }
 
-// reapInherited waits for the children that a ramd had before startAgain, the guard of PostgreSQL above all. Otherwise they
-// would stay zombies when they end.
+// reapInherited reaps the children that this process had before startAgain, in particular the guard. They would
+// otherwise remain zombies after they exit.
 func reapInherited() {
 	files, _ := filepath.Glob("/proc/self/task/*/children")
 	for _, file := range files {
@@ -96,7 +98,7 @@ systemctl. To restart PostgreSQL, use ramctrl restart.`,
 	return cmd
 }
 
-// restart starts a ramd again and returns the new one.
+// restart restarts a running ramd and returns the new instance.
 func restart(ctx context.Context, dir string, old statedir.Running) (statedir.Running, error) {
 	if unit := serviceOf(ctx, old.PID); unit != "" {
 		if out, err := exec.CommandContext(ctx, "systemctl", "restart", unit).CombinedOutput(); err != nil {
@@ -120,7 +122,7 @@ func restart(ctx context.Context, dir string, old statedir.Running) (statedir.Ru
 	return old, fmt.Errorf("ramd (pid %d) did not start again within %s: see its log", old.PID, stopTimeout)
 }
 
-// serviceOf returns the unit of systemd whose main process this is; empty if there is none.
+// serviceOf returns the systemd unit whose main process is pid, or "" if there is none.
 func serviceOf(ctx context.Context, pid int) string {
 	proc, err := procfs.NewProc(pid)
 	if err != nil {

@@ -33,7 +33,7 @@ func (l *localRamd) addFlags(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&l.Node, "node", "", "the node that ramd was started with, if --data-dir is not given")
 }
 
-// Formats of what a command prints.
+// Output formats.
 const (
 	outputText = "text"
 	outputJSON = "json"
@@ -50,15 +50,15 @@ func checkOutput(format string) error {
 	return nil
 }
 
-// processOutput is what start, stop and restart print with -o json.
+// processOutput is the JSON output of start, stop and restart.
 type processOutput struct {
 	Node    string `json:"node"`
 	Cluster string `json:"cluster"`
-	// PID is the process that runs now; zero after ramd stop.
+	// PID is the ID of the running process; zero after ramd stop.
 	PID int `json:"pid,omitempty"`
-	// Log is the file with the log of a ramd in the background.
+	// Log is the log file of a daemonized ramd.
 	Log string `json:"log,omitempty"`
-	// Postgres says what has become of PostgreSQL on this host.
+	// Postgres describes the resulting state of PostgreSQL on this host.
 	Postgres string `json:"postgres,omitempty"`
 }
 
@@ -71,7 +71,7 @@ func (l *localRamd) print(out io.Writer, value any, format string, args ...any) 
 	return err
 }
 
-// errNotRunning says that there is no running ramd. Main then returns exitNotRunning.
+// errNotRunning indicates that no ramd is running. Main returns exitNotRunning for it.
 type errNotRunning struct{ error }
 
 // Unwrap returns the wrapped error.
@@ -92,8 +92,8 @@ func (l *localRamd) findDataDir() (string, error) {
 	return l.ChooseDataDir(s)
 }
 
-// find returns the ramd that runs on the data directory. Without flags it is the only one that runs
-// in the default place.
+// find returns the ramd running on the data directory. Without flags, it looks for a single ramd below the default
+// directory.
 func (l *localRamd) find() (dir string, r statedir.Running, err error) {
 	if l.DataDir == "" && l.SpecPath == "" {
 		usual, err := statedir.Default()

@@ -80,7 +80,7 @@ On SIGHUP, ramd reopens the file given by --log-file, as logrotate requires.`,
 	return cmd
 }
 
-// addSpecFlags adds the flags that say which spec is meant, and which node of it this host is.
+// addSpecFlags adds the flags that select the spec and this host's node in it.
 func addSpecFlags(cmd *cobra.Command, o *daemon.Options) {
 	fs := cmd.Flags()
 	fs.StringVar(&o.SpecPath, "spec", "", "the cluster's spec: a file, or a directory with *.hcl files")
@@ -132,9 +132,9 @@ func runStart(cmd *cobra.Command, f startFlags) error {
 		return err
 	}
 	f.GuardCommand, f.PoolerCommand, f.Env = []string{program, guardCommand}, []string{program, poolerCommand}, runtimeEnvironment()
-	// This very program: another version may have been installed since, and write specs differently.
+	// Use the running binary: a version installed since may encode specs differently.
 	f.Evaluator = &specfile.Evaluator{Command: []string{"/proc/self/exe", evaluateCommand}}
-	if f.daemonize && !f.foreground { // --foreground has precedence over RAMD_DAEMONIZE
+	if f.daemonize && !f.foreground { // --foreground takes precedence over RAMD_DAEMONIZE
 		return daemonize(cmd, program, f)
 	}
 	ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGTERM, syscall.SIGINT)
@@ -156,7 +156,7 @@ func runStart(cmd *cobra.Command, f startFlags) error {
 	return err
 }
 
-// defaultFile is where the older ramd looks for its file.
+// defaultFile is the configuration file of the legacy ramd.
 const defaultFile = "/etc/ramd.conf"
 
 // useDefaultFile chooses defaultFile if no spec is named, and it exists.
@@ -166,9 +166,9 @@ func useDefaultFile(o *daemon.Options) {
 	}
 }
 
-// useOlderFile takes from an INI file of the older ramd what is no part of a spec: how it logs. Whatever is wrong with the
-// file is said when the spec is read. Who may change a spec may not have root write to any file: refused says who else can
-// change this one, if it names a log file, which is not used then.
+// useOlderFile applies the logging settings of a legacy ramd.conf, which are not part of a spec. Errors in the file are
+// reported later, when the spec is read. Permission to edit a spec must not allow making root write to arbitrary files,
+// so log_file is ignored if another user can modify the file; refused then describes that user.
 func (f *startFlags) useOlderFile(cmd *cobra.Command) (refused string) {
 	text, err := os.ReadFile(f.SpecPath)
 	if err != nil || !ramdconf.Is(f.SpecPath, text) {
@@ -191,7 +191,7 @@ func (f *startFlags) useOlderFile(cmd *cobra.Command) (refused string) {
 	return refused
 }
 
-// reloadLog opens the log file anew at each SIGHUP, and changes the log level if ramd log-level has left one.
+// reloadLog reopens the log file on each SIGHUP, and applies the level that ramd log-level has requested, if any.
 func reloadLog(ctx context.Context, hup <-chan os.Signal, log *logs.Log, opts daemon.Options) {
 	logger := log.Component(logs.Daemon)
 	// An earlier version left the file in place, and its level would come back at the next SIGHUP.
@@ -217,7 +217,7 @@ func reloadLog(ctx context.Context, hup <-chan os.Signal, log *logs.Log, opts da
 	}
 }
 
-// takeLogLevel sets the log level that a file names, and removes the file.
+// takeLogLevel applies the log level in a file, and removes the file.
 func takeLogLevel(path string, log *logs.Log, logger zerolog.Logger) error {
 	text, err := os.ReadFile(path)
 	if errors.Is(err, os.ErrNotExist) {
@@ -237,5 +237,5 @@ func takeLogLevel(path string, log *logs.Log, logger zerolog.Logger) error {
 	return log.Set(component, level)
 }
 
-// logLevelFile returns the path of the file in which ramd log-level leaves a level for SIGHUP.
+// logLevelFile returns the path of the file to which ramd log-level writes the level before it sends SIGHUP.
 func logLevelFile(dataDir string) string { return filepath.Join(dataDir, "log-level") }

@@ -25,7 +25,7 @@ func statusCommand() *cobra.Command {
 	return infoLike(outputText, "status", "Show the state of the ramd on this host and of its PostgreSQL")
 }
 
-// infoLike returns a command that shows api.Info, in one format unless told otherwise.
+// infoLike returns a command that shows api.Info, with the given default format.
 func infoLike(usual, name, short string) *cobra.Command {
 	var l localRamd
 	cmd := &cobra.Command{
@@ -42,7 +42,7 @@ func infoLike(usual, name, short string) *cobra.Command {
 				return printStatus(cmd.OutOrStdout(), info)
 			}
 			encoder := json.NewEncoder(cmd.OutOrStdout())
-			if usual == outputJSON { // for people
+			if usual == outputJSON { // meant to be read by humans
 				encoder.SetIndent("", "  ")
 			}
 			return encoder.Encode(info)
@@ -91,14 +91,14 @@ Exit code 0 means healthy, 1 not healthy or no response, and 3 that ramd is not 
 	return cmd
 }
 
-// healthOutput is health -o json.
+// healthOutput is the JSON output of ramd health.
 type healthOutput struct {
 	Cluster string   `json:"cluster"`
 	Healthy bool     `json:"healthy"`
 	Reasons []string `json:"reasons"`
 }
 
-// errUnhealthy has Main return exitError. What is wrong has been printed.
+// errUnhealthy makes Main return exitError without a message, since the problems have already been printed.
 var errUnhealthy = errors.New("the cluster is not healthy")
 
 func (l *localRamd) printHealth(out io.Writer, now status.Status) error {
@@ -151,8 +151,7 @@ func describeLeader(leader string) string {
 	return "the leader is " + leader
 }
 
-// describeData says what is wrong with the place of PostgreSQL's data; it returns an empty string for
-// a complete data directory.
+// describeData returns a suffix that describes an absent or foreign PostgreSQL data directory, and otherwise "".
 func describeData(found pg.DirState) string {
 	switch found {
 	case pg.DirAbsent:

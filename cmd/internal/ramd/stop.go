@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	// stopTimeout is how long ramd may take to stop, with PostgreSQL's shutdown.
+	// stopTimeout limits the wait for ramd to stop, including PostgreSQL's shutdown.
 	stopTimeout = 3 * time.Minute
-	// forceAfter is how long it may take before ramd stop --force kills it.
+	// forceAfter is how long ramd stop --force waits before it kills ramd.
 	forceAfter = 10 * time.Second
 )
 
@@ -58,7 +58,7 @@ only ramd that runs in the default directory (/var/lib/ram/CLUSTER/NODE as root)
 	return cmd
 }
 
-// stop ends a ramd and says what becomes of PostgreSQL.
+// stop stops a ramd and describes the effect on PostgreSQL.
 func (l *localRamd) stop(ctx context.Context, pid int, f stopFlags) (postgres string, err error) {
 	postgres = l.postgresAfterStop(ctx, f)
 	signal, timeout := syscall.SIGTERM, stopTimeout
@@ -76,7 +76,7 @@ func (l *localRamd) stop(ctx context.Context, pid int, f stopFlags) (postgres st
 		return postgres, err
 	}
 	if unit := serviceOf(ctx, pid); unit != "" {
-		// Otherwise systemd would start it again, because it has not ended by itself.
+		// Otherwise systemd would restart it after the abnormal exit.
 		if out, err := exec.CommandContext(ctx, "systemctl", "stop", "--no-block", unit).CombinedOutput(); err != nil {
 			return "", fmt.Errorf("systemctl stop %s: %w: %s", unit, err, strings.TrimSpace(string(out)))
 		}
@@ -87,8 +87,8 @@ func (l *localRamd) stop(ctx context.Context, pid int, f stopFlags) (postgres st
 	return "it was killed. PostgreSQL keeps running, but a primary stops when its lease expires unless ramd is started again before that", awaitExit(ctx, pid, stopTimeout)
 }
 
-// postgresAfterStop asks ramd what will happen to PostgreSQL after ramd has stopped, and describes
-// it. It waits a second at most, because ramd may hang.
+// postgresAfterStop queries ramd and describes what will happen to PostgreSQL once ramd has stopped. It waits at most
+// one second, because ramd may be hung.
 func (l *localRamd) postgresAfterStop(ctx context.Context, f stopFlags) string {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -121,8 +121,8 @@ func awaitExit(ctx context.Context, pid int, timeout time.Duration) error {
 	return nil
 }
 
-// isRunning reports whether a process runs. A zombie does not run: it may remain in a container
-// whose first process does not wait for its children.
+// isRunning reports whether a process is running. Zombies do not count: they can persist in a container whose init
+// process does not reap its children.
 func isRunning(pid int) bool {
 	if syscall.Kill(pid, 0) != nil {
 		return false
@@ -135,6 +135,6 @@ func isRunning(pid int) bool {
 	return err != nil || !isZombie(stat)
 }
 
-// isZombie reports whether a process has exited. The state is that of its first thread, which is also a zombie while
-// another thread replaces the program, as in startAgain.
+// isZombie reports whether a process has exited. The state is that of the main thread, which is also a zombie while
+// another thread calls exec, as in startAgain.
 func isZombie(stat procfs.ProcStat) bool { return stat.State == "Z" && stat.NumThreads == 1 }

@@ -17,13 +17,13 @@ func configCommand() *cobra.Command {
 	return cmd
 }
 
-// validateOutput is config validate -o json.
+// validateOutput is the JSON output of ramd config validate.
 type validateOutput struct {
 	Valid   bool   `json:"valid"`
 	Cluster string `json:"cluster,omitempty"`
 	Node    string `json:"node,omitempty"`
 	DataDir string `json:"data_dir,omitempty"`
-	// Error says what is wrong.
+	// Error is set if Valid is false.
 	Error string `json:"error,omitempty"`
 }
 

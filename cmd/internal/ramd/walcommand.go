@@ -8,8 +8,8 @@ import (
 	"github.com/ramhq/ram/pg/backup/wal"
 )
 
-// walCommand archives or restores a file of WAL through the running ramd of this node. PostgreSQL
-// starts it for each file, as its archive_command and restore_command.
+// walCommand archives or restores a WAL file through this node's running ramd. PostgreSQL runs it for each file, as its
+// archive_command and restore_command.
 const walCommand = "wal"
 
 const walUsage = `usage: ramd wal push --socket PATH FILE

@@ -1,25 +1,23 @@
-// Package buildinfo says which build of ram is running.
+// Package buildinfo identifies the running build of ram.
 //
-// `make build` sets the variables through the linker; a binary that was built
-// any other way calls itself "dev". Nothing writes to them at run time.
+// `make build` sets the variables through the linker; a binary built in any other way has the version "dev". The
+// variables are never written at run time.
 package buildinfo
 
-// Stamps of the build. Commit and Date are empty when unknown.
+// Build metadata. Commit and Date are empty if unknown.
 var (
 	// Version is the release that this build is or follows, as git describe
 	// prints it, or "dev".
 	Version = "dev"
 
-	// Commit is the abbreviated git commit, with "-dirty" appended when the
-	// tree held changes that were not committed.
+	// Commit is the abbreviated Git commit, with "-dirty" appended if the tree had uncommitted changes.
 	Commit string
 
-	// Date is the moment of that commit in UTC, RFC 3339. It is not the moment
-	// of the build, so that the same commit gives the same bytes.
+	// Date is the commit time in UTC, in RFC 3339 format. The build time is not used, so that builds are reproducible.
 	Date string
 )
 
-// Short is the version, and the commit too if the build is no release: "dev-0123456789ab".
+// Short returns the version, followed by the commit if the version is "dev": "dev-0123456789ab".
 func Short() string { return short(Version, Commit) }
 
 func short(version, commit string) string {
@@ -29,8 +27,8 @@ func short(version, commit string) string {
 	return version + "-" + commit
 }
 
-// String is the build in one line, for version commands and start-up logs:
-// "v1.2.0 (commit 0123456789ab, 2026-11-22T00:47:00Z)". Unknown parts are left out.
+// String describes the build in one line, for version commands and startup logs: "v1.2.0 (commit 0123456789ab,
+// 2026-11-22T00:47:00Z)". Unknown parts are omitted.
 func String() string {
 	return describe(Version, Commit, Date)
 }

@@ -1,5 +1,5 @@
-// Package clusterkey reads and writes the key file of a cluster. Hosts that have the same file prove themselves to each
-// other while a cluster is formed, and when a node joins it.
+// Package clusterkey reads and writes the key file of a cluster. Hosts that share the file use it to authenticate each
+// other while the cluster is being formed and when a node joins.
 package clusterkey
 
 import (
@@ -18,26 +18,28 @@ import (
 	"github.com/ramhq/ram/pg/secretfile"
 )
 
-// prefix begins each line with a key. Its number is the version of the format.
+// prefix starts each line that holds a key. The number is the format version.
 const prefix = "ram-cluster-key-1:"
 
 const header = `# Key of a ram cluster. Every host of the cluster needs a copy of this file, owned by the
 # user of ramd, mode 0600. Whoever has it can pretend to be a host of the cluster.
 `
 
-// DefaultPath returns where ramd looks for the key of a cluster.
+// DefaultPath returns the default location of a cluster's key file.
 func DefaultPath(cluster string) string { return filepath.Join("/etc/ram", cluster+".key") }
 
-// Create writes a new key to a new file that only its owner can read. It never overwrites a file; the error wraps
-// fs.ErrExist then.
+// Create writes a new key to a new file that only its owner can read. If the file exists, it returns an error that
+// wraps fs.ErrExist.
 func Create(path string) error { return secretfile.Create(path, encode(newKey())) }
 
-// Rotate puts a new key before the latest one in a file, and drops those before it. The file keeps its owner.
+// Rotate adds a new key to the file, keeps the previous one and drops any older ones. It preserves the file's owner,
+// and fails if the file is not a valid key file.
 func Rotate(path string) error {
 	return change(path, func(keys []string) []string { return []string{newKey(), keys[0]} })
 }
 
-// DropOld leaves only the latest key in a file. The file keeps its owner.
+// DropOld removes all but the newest key from the file. It preserves the file's owner, and fails if the file is not a
+// valid key file.
 func DropOld(path string) error {
 	return change(path, func(keys []string) []string { return keys[:1] })
 }
@@ -63,7 +65,7 @@ func change(path string, next func(keys []string) []string) error {
 
 func newKey() string {
 	b := make([]byte, 32)
-	_, _ = rand.Read(b) // never fails, by its contract
+	_, _ = rand.Read(b) // documented never to fail
 	return hex.EncodeToString(b)
 }
 
@@ -75,7 +77,7 @@ func encode(keys ...string) string {
 	return text
 }
 
-// read returns the keys in a file, the latest first.
+// read returns the keys in a file, newest first.
 func read(path string) ([]string, error) {
 	text, err := secretfile.Read(path)
 	if err != nil {
@@ -107,25 +109,26 @@ func decode(path, text string) ([]string, error) {
 	return keys, nil
 }
 
-// File is the key file of a running ramd. Its methods may be called concurrently.
+// File is the key file of a running ramd. It is safe for concurrent use.
 type File struct {
 	path string
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	keys    []string
-	changed time.Time // of the file that keys are from
+	changed time.Time // modification time of the file when keys was read
 	problem error
 }
 
-// Open reads a key file.
+// Open reads a key file. If the file is unreadable or invalid, it returns an error together with a usable File, which
+// picks up the keys once the file is repaired.
 func Open(path string) (*File, error) {
 	f := &File{path: path}
 	f.Keys()
 	return f, f.problem
 }
 
-// Keys returns the keys in the file, the latest first. It sees when the file is replaced. If the new one cannot be used,
-// the keys stay as they were. Without a file there are none.
+// Keys returns the keys, newest first, rereading the file if it has changed. If the new content is unusable, the
+// previous keys remain. A nil File has no keys.
 func (f *File) Keys() []string {
 	if f == nil {
 		return nil
@@ -144,7 +147,7 @@ func (f *File) Keys() []string {
 	return f.keys
 }
 
-// Problem returns why the latest version of the file cannot be used; nil if it can.
+// Problem returns the reason why the current content of the file is unusable, or nil.
 func (f *File) Problem() error {
 	f.Keys()
 	f.mu.Lock()

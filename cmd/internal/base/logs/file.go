@@ -8,13 +8,13 @@ import (
 	"syscall"
 )
 
-// file is a log file that can be opened anew. It implements io.Writer.
+// file is a log file that can be reopened. It implements io.Writer.
 type file struct {
 	path string
 
 	mu     sync.Mutex // guards the fields below
 	open   *os.File
-	failed bool // the latest line could not be written
+	failed bool // the last write failed
 }
 
 func openFile(path string) (*file, error) {
@@ -40,8 +40,9 @@ func (f *file) reopen() error {
 	return nil
 }
 
-// isOwnLink reports whether a path is a symbolic link that root or ramd's own user has made. Others may write to the directory of
-// the log, such as PostgreSQL's user to /var/log/postgresql, and must not choose which file root writes to.
+// isOwnLink reports whether path is a symbolic link owned by root or by ramd's user. Other users may have write access
+// to the log directory, as PostgreSQL's user has to /var/log/postgresql, and must not be able to redirect root's
+// writes.
 func isOwnLink(path string) bool {
 	info, err := os.Lstat(path)
 	if err != nil || info.Mode()&fs.ModeSymlink == 0 {
@@ -51,8 +52,8 @@ func isOwnLink(path string) bool {
 	return ok && (link.Uid == 0 || int(link.Uid) == os.Geteuid())
 }
 
-// Write writes a line. Only the first of several errors is returned, because zerolog writes each to standard error, which
-// has the line too.
+// Write writes one line. Of consecutive errors it returns only the first, because zerolog prints each error to standard
+// error, which already received the line.
 func (f *file) Write(line []byte) (int, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -9,15 +9,15 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// Default is the name of the level with which ramd was started.
+// Default is the level name that selects the level ramd was started with.
 const Default = "default"
 
-// synonyms are names of levels that other programs use, syslog above all.
+// synonyms maps level names used elsewhere, mainly by syslog, to zerolog's.
 var synonyms = map[string]string{
 	"warning": "warn", "notice": "info", "critical": "error", "alert": "error", "emergency": "error", "fatal": "error",
 }
 
-// ParseLevel returns the level with a name. Upper and lower case are the same.
+// ParseLevel returns the level with the given name, ignoring case. It returns an error for an unknown name.
 func ParseLevel(name string) (zerolog.Level, error) {
 	lower := strings.ToLower(strings.TrimSpace(name))
 	if synonym, ok := synonyms[lower]; ok {
@@ -30,7 +30,7 @@ func ParseLevel(name string) (zerolog.Level, error) {
 	return zerolog.NoLevel, fmt.Errorf("unknown log level %q: use trace, debug, info, warn or error", strings.TrimSpace(name))
 }
 
-// Levels are the log levels of the components. They can change at any time.
+// Levels holds the log level of each component. It is safe for concurrent use.
 type Levels struct {
 	first zerolog.Level
 
@@ -44,7 +44,7 @@ func newLevels(name string) (*Levels, error) {
 	return &Levels{first: level, common: level}, err
 }
 
-// Check returns an error if there is no such component or no such level. An empty component stands for all.
+// Check returns an error if the component or the level is unknown. An empty component means all components.
 func Check(component, level string) error {
 	if component != "" && !slices.Contains(Components, Component(component)) {
 		return fmt.Errorf("ramd has no component %q: use one of %s", component, componentNames())
@@ -64,8 +64,8 @@ func componentNames() string {
 	return strings.Join(names, ", ")
 }
 
-// Set changes the level of a component, or of all if the component is empty. The level Default is that with which ramd
-// was started; for a single component it is that of all.
+// Set changes the level of a component, or of all components if component is empty. The name Default resets a single
+// component to the common level, and all components to the startup level. Set returns the errors of Check.
 func (l *Levels) Set(component, name string) error {
 	if err := Check(component, name); err != nil {
 		return err
@@ -91,7 +91,6 @@ func (l *Levels) Set(component, name string) error {
 	return nil
 }
 
-// of returns the level of a component.
 func (l *Levels) of(c Component) zerolog.Level {
 	l.mu.RLock()
 	defer l.mu.RUnlock()

@@ -1,5 +1,5 @@
-// Package logs writes the log of ramd. Every line has a timestamp, a level, a component and a message. It goes to
-// standard error, and to a file too if there is one.
+// Package logs writes ramd's log. Every line has a timestamp, a level, a component and a message. The log goes to
+// standard error and, optionally, to a file.
 package logs
 
 import (
@@ -15,51 +15,51 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Component is a part of ramd. Each has a log level of its own.
+// Component is a part of ramd with its own log level.
 type Component string
 
 // The components of ramd.
 const (
-	Daemon   Component = "daemon"   // starts, joins and calls other members
-	Raft     Component = "raft"     // replicates the record
-	Leader   Component = "leader"   // decides
-	Agent    Component = "agent"    // carries out what the leader has decided
-	Postgres Component = "postgres" // runs the local server
-	Archive  Component = "archive"  // archives and restores WAL
-	Console  Component = "console"  // answers SQL clients
-	Pooler   Component = "pooler"   // runs PgBouncer
+	Daemon   Component = "daemon"   // startup, joining and calls between members
+	Raft     Component = "raft"     // replication of the cluster state
+	Leader   Component = "leader"   // the leader's decisions
+	Agent    Component = "agent"    // execution of assignments
+	Postgres Component = "postgres" // the local server
+	Archive  Component = "archive"  // WAL archiving and restore
+	Console  Component = "console"  // the SQL console
+	Pooler   Component = "pooler"   // PgBouncer
 )
 
 // Components lists all components.
 var Components = []Component{Daemon, Raft, Leader, Agent, Postgres, Archive, Console, Pooler}
 
-// timestampField has the time of a line, in milliseconds because a failover takes less than a second.
+// Timestamps have millisecond precision because a failover can take less than a second.
 const (
 	timestampField  = "timestamp"
 	timestampFormat = "2006-01-02T15:04:05.000Z07:00"
 )
 
-// Log makes the loggers of the components. A nil Log discards everything.
+// Log creates the loggers of the components. The loggers of a nil Log discard everything.
 type Log struct {
 	*Levels
 	out  io.Writer
 	file *file // nil if there is none
 	node string
-	// redactor is shared with the copies that OfNode makes.
+	// redactor is shared with the copies returned by OfNode.
 	redactor *atomic.Pointer[func() *spec.Redactor]
 }
 
-// Options say where a log goes and what is in it.
+// Options configures a Log.
 type Options struct {
-	// Format is that of standard error: json, text, or auto, which is text on a terminal and json otherwise.
+	// Format is the format of standard error: json, text, or auto, which means text on a terminal and json otherwise.
 	Format string
-	// Level is the least important level that is written.
+	// Level is the minimum level that is written.
 	Level string
-	// File is the path of a file that gets all lines too, as JSON. Empty means none.
+	// File is the path of a file that also receives every line, as JSON. Empty means none.
 	File string
 }
 
-// Open returns a log that writes to w.
+// Open returns a log that writes to w. It fails if the level or format is unknown, or the file cannot be opened.
 func Open(w *os.File, o Options) (*Log, error) {
 	levels, err := newLevels(o.Level)
 	if err != nil {
@@ -85,7 +85,7 @@ func Open(w *os.File, o Options) (*Log, error) {
 	return l, nil
 }
 
-// forPeople returns a writer that turns lines of JSON into text.
+// forPeople returns a writer that converts JSON lines to human-readable text.
 func forPeople(w io.Writer, colour bool) io.Writer {
 	return zerolog.ConsoleWriter{
 		Out: w, TimeFormat: "2006-01-02 15:04:05.000", NoColor: !colour,
@@ -97,7 +97,7 @@ func forPeople(w io.Writer, colour bool) io.Writer {
 	}
 }
 
-// OfNode returns the same log with the name of the node in each line.
+// OfNode returns a copy of the log that adds the node name to each line.
 func (l *Log) OfNode(name string) *Log {
 	if l == nil {
 		return nil
@@ -119,7 +119,7 @@ func (l *Log) Component(c Component) zerolog.Logger {
 	return with.Str("component", string(c)).Logger().Hook(filter{l.Levels, c}).Hook(timestamp{})
 }
 
-// Reopen opens the log file again under its name. logrotate has given the old one another name by then.
+// Reopen reopens the log file by name, after logrotate has renamed it. On error the old file remains in use.
 func (l *Log) Reopen() error {
 	if l.file == nil {
 		return nil

@@ -26,7 +26,7 @@ type redactingWriter struct {
 	redactor *atomic.Pointer[func() *spec.Redactor]
 }
 
-// constantFields never contain a value of the spec, so a match in them would be a coincidence that reveals it.
+// constantFields never contain a spec value. A match in them is a coincidence, and redacting it would reveal the value.
 var constantFields = []string{zerolog.LevelFieldName, zerolog.MessageFieldName, timestampField, "component", "node"}
 
 // Write implements io.Writer.

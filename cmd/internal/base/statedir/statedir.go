@@ -1,4 +1,5 @@
-// Package statedir knows where the ramds of a host keep their state, and what a running one says there of itself.
+// Package statedir locates the state directories of the ramd processes on a host, and reads the file in which a running
+// ramd describes itself.
 package statedir
 
 import (
@@ -9,23 +10,24 @@ import (
 	"time"
 )
 
-// AdminToken is the file in ramd's directory that has the admin token.
+// AdminToken is the name of the file in ramd's directory that holds the admin token.
 const AdminToken = "admin.token"
 
-// Running describes a running ramd, for commands that look for it.
+// Running describes a running ramd, so that commands can find it.
 type Running struct {
 	PID     int    `json:"pid"`
 	Address string `json:"address"`
 	Node    string `json:"node"`
 	Cluster string `json:"cluster"`
-	// Started is when it was started. It changes with a restart, which may keep the PID.
+	// Started is the start time. It changes with a restart, which may keep the PID.
 	Started time.Time `json:"started,omitzero"`
 }
 
-// RunningPath returns the file that holds Running. It is blank while no ramd runs.
+// RunningPath returns the path of the file that holds Running. The file is blank after a clean shutdown.
 func RunningPath(dataDir string) string { return filepath.Join(dataDir, "ramd.json") }
 
-// Default returns the directory that holds ramd's data directories, as CLUSTER/NODE, if --data-dir is not given.
+// Default returns the parent of ramd's data directories, which are named CLUSTER/NODE unless --data-dir is given. For a
+// user other than root, it fails if neither XDG_STATE_HOME nor the home directory is set.
 func Default() (string, error) {
 	if os.Geteuid() == 0 {
 		return "/var/lib/ram", nil
@@ -41,7 +43,8 @@ func Default() (string, error) {
 	return filepath.Join(state, "ram"), nil
 }
 
-// AddressIn returns the address of the ramd that runs on a data directory; empty if there is none. It may have been killed.
+// AddressIn returns the address of the ramd running on dataDir, or "" if there is none. The address of a killed ramd is
+// still returned.
 func AddressIn(dataDir string) string {
 	var r Running
 	if b, err := os.ReadFile(RunningPath(dataDir)); err != nil || json.Unmarshal(b, &r) != nil {
@@ -50,7 +53,7 @@ func AddressIn(dataDir string) string {
 	return r.Address
 }
 
-// Only returns the data directory of the only ramd that runs below a directory; empty if none runs there, or several.
+// Only returns the data directory of the only ramd running below parent, or "" if there is not exactly one.
 func Only(parent string) string {
 	files, _ := filepath.Glob(RunningPath(filepath.Join(parent, "*", "*")))
 	found := ""

@@ -11,26 +11,26 @@ import (
 	"strings"
 )
 
-// Scheme is the URL scheme of the connections that this package makes.
+// Scheme is the URL scheme for unencrypted connections to a ramd.
 const Scheme = "http"
 
-// MemberScheme is the URL scheme of the connections of Credentials.MemberTransport.
+// MemberScheme is the URL scheme for the connections of Credentials.MemberTransport.
 const MemberScheme = "https"
 
-// Address joins a host name or IP address and a port to host:port, with brackets where IPv6 needs them.
+// Address combines a host name or IP address and a port into host:port, with brackets around an IPv6 address.
 func Address(host string, port int) string { return net.JoinHostPort(host, strconv.Itoa(port)) }
 
-// IsLoopback reports whether a host name or IP address is one of this machine that no other machine reaches.
+// IsLoopback reports whether host is "localhost" or a loopback IP address.
 func IsLoopback(host string) bool {
 	addr, err := netip.ParseAddr(host)
 	return host == "localhost" || err == nil && addr.IsLoopback()
 }
 
-// URL returns the URL of a path, which begins with a slash, at the ramd that listens on addr, a host:port.
+// URL returns the URL of path on the ramd at addr (host:port). The path must begin with a slash.
 func URL(addr, path string) string { return Scheme + "://" + addr + path }
 
-// OutsideURL returns the URL of a path, which begins with a slash, at a service outside of the cluster. encrypted says whether that
-// speaks TLS.
+// OutsideURL returns the URL of path on an external service, using https if encrypted is set. The path must begin with
+// a slash.
 func OutsideURL(addr, path string, encrypted bool) string {
 	if encrypted {
 		return "https://" + addr + path
@@ -38,8 +38,8 @@ func OutsideURL(addr, path string, encrypted bool) string {
 	return "http://" + addr + path
 }
 
-// ParseAddress returns the host:port of an address that a person wrote: a host with or
-// without a port, or an http URL without a path.
+// ParseAddress converts a user-supplied address to host:port. It accepts a host with or without a port, or an http URL
+// without a path, and returns an error for anything else.
 func ParseAddress(addr, defaultPort string) (string, error) {
 	rest, isURL := strings.CutPrefix(addr, Scheme+"://")
 	if !isURL && strings.Contains(addr, "://") {
@@ -51,7 +51,7 @@ func ParseAddress(addr, defaultPort string) (string, error) {
 		host, port = strings.Trim(rest, "[]"), defaultPort
 	}
 	joined := net.JoinHostPort(host, port)
-	// What a URL cannot have, no host name has.
+	// A host name that is invalid in a URL is invalid altogether.
 	parsed, err := url.Parse(URL(joined, "/"))
 	if _, portErr := strconv.ParseUint(port, 10, 16); host == "" || err != nil || portErr != nil || parsed.Host != joined || parsed.Path != "/" || strings.ContainsAny(host, "[]%") {
 		return "", fmt.Errorf("address %q is not of the form host:port", addr)
@@ -59,7 +59,7 @@ func ParseAddress(addr, defaultPort string) (string, error) {
 	return joined, nil
 }
 
-// IsHost reports whether an IP address is one of a host, which is a host name or an IP address.
+// IsHost reports whether host, a name or an IP address, resolves to ip.
 func IsHost(ctx context.Context, ip netip.Addr, host string) bool {
 	addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 	return err == nil && slices.ContainsFunc(addrs, func(a netip.Addr) bool { return a.Unmap() == ip.Unmap().WithZone("") })

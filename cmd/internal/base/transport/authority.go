@@ -16,21 +16,21 @@ import (
 	"time"
 )
 
-// Member is who a certificate was issued to: a node of a cluster.
+// Member identifies the subject of a certificate: a node of a cluster.
 type Member struct{ Cluster, Node string }
 
-// Authority is the certificate authority of a cluster. Every ramd derives the same one from a secret of the
-// cluster, so nothing has to be distributed, and no node has to be asked for a certificate.
+// Authority is the certificate authority (CA) of a cluster. Every ramd derives the same CA from a cluster secret and
+// issues its own certificate, so nothing has to be distributed.
 type Authority struct {
 	id   string
 	key  *ecdsa.PrivateKey
 	cert *x509.Certificate
 }
 
-// authorityInfo tells the key of the authority from others that may be derived from the same secret.
+// authorityInfo is the HKDF context that separates the CA key from other keys derived from the same secret.
 const authorityInfo = "ram certificate authority 1"
 
-// NewAuthority derives the authority from a secret of at least 32 random bytes.
+// NewAuthority derives the CA from a random secret. It returns an error if the secret is shorter than 32 bytes.
 func NewAuthority(secret []byte) (*Authority, error) {
 	if len(secret) < sha256.Size {
 		return nil, errors.New("the cluster's secret is too short for a certificate authority")
@@ -48,11 +48,11 @@ func NewAuthority(secret []byte) (*Authority, error) {
 		SerialNumber: big.NewInt(1), SubjectKeyId: []byte(a.id),
 		Subject:   pkix.Name{Organization: []string{"ram"}, CommonName: "ram " + a.id},
 		NotBefore: time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC),
-		NotAfter:  time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC), // RFC 5280's date for "no end"
+		NotAfter:  time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC), // no expiration; see RFC 5280, section 4.1.2.5
 		IsCA:      true, BasicConstraintsValid: true, MaxPathLen: 1, // see vouchFor
 		KeyUsage: x509.KeyUsageCertSign,
 	}
-	der, err := x509.CreateCertificate(nil, template, template, key.Public(), key) // without randomness, every host makes the same one
+	der, err := x509.CreateCertificate(nil, template, template, key.Public(), key) // deterministic, so identical on every host
 	if err != nil {
 		return nil, err
 	}
@@ -60,17 +60,17 @@ func NewAuthority(secret []byte) (*Authority, error) {
 	return a, err
 }
 
-// authorityDigits is the length of the ID of an authority.
+// authorityDigits is the length of a CA's ID.
 const authorityDigits = 32
 
-// authorityID returns the fingerprint of an authority's public key, in hexadecimal digits.
+// authorityID returns the hexadecimal fingerprint of a CA's public key.
 func authorityID(publicKey []byte) string {
 	sum := sha256.Sum256(publicKey)
 	return hex.EncodeToString(sum[:authorityDigits/2])
 }
 
-// deriveKey returns the private key that belongs to a secret. Nearly every 32 bytes are a valid key; the
-// counter is for the others.
+// deriveKey derives the private key from a secret. Almost every 32-byte value is a valid P-256 key; the counter handles
+// the rest.
 func deriveKey(secret []byte) (*ecdsa.PrivateKey, error) {
 	for n := range 100 {
 		raw, err := hkdf.Key(sha256.New, secret, nil, fmt.Sprintf("%s.%d", authorityInfo, n), 32)
@@ -85,8 +85,8 @@ func deriveKey(secret []byte) (*ecdsa.PrivateKey, error) {
 }
 
 const (
-	// clockTolerance is how wrong the clock of a host may be. A certificate is valid for as long before and
-	// after it was issued: failover must not depend on clocks that agree.
+	// clockTolerance is the permitted clock skew between hosts. A certificate is valid for this long before and after
+	// it is issued, because failover must not depend on synchronized clocks.
 	clockTolerance = 30 * 24 * time.Hour
 	// renewAfter is the age at which a ramd replaces its certificate.
 	renewAfter = 24 * time.Hour

@@ -13,16 +13,18 @@ import (
 	"github.com/ramhq/ram/pg/secretfile"
 )
 
-// CertificateFiles are the files with a certificate of an operator's and its key. Without names there is none.
+// CertificateFiles names an operator-supplied certificate and its key. The zero value means none.
 type CertificateFiles struct{ Certificate, Key string }
 
-// ServeClients lets clients such as curl and browsers, which know servers by their names, verify this ramd: with AuthoritiesPEM
-// for the names, or by the certificate of an operator's that files returns. It must be called before the first connection.
+// ServeClients lets clients that verify host names, such as curl and browsers, authenticate this ramd. They are shown
+// the operator-supplied certificate that files returns, or else a certificate for names that verifies against
+// AuthoritiesPEM. ServeClients must be called before the first connection.
 func (c *Credentials) ServeClients(names []string, files func() CertificateFiles) {
 	c.names, c.files = names, files
 }
 
-// ClientCertificateProblem returns why clients do not accept the certificate of an operator's, or soon will not; nil if they do.
+// ClientCertificateProblem returns an error if the operator-supplied certificate cannot be loaded, has expired or
+// expires soon.
 func (c *Credentials) ClientCertificateProblem() error {
 	if c.files == nil {
 		return nil
@@ -31,15 +33,15 @@ func (c *Credentials) ClientCertificateProblem() error {
 	return err
 }
 
-// Expiry says when the certificates end with which a ramd proves who it is.
+// Expiry holds the expiration times of a ramd's certificates.
 type Expiry struct {
-	// Members is for the one that members see, and Clients for the one that others see.
+	// Members is for the certificate presented to members, and Clients for the one presented to other clients.
 	Members, Clients time.Time
-	// File has the one for clients if it is an operator's; otherwise it is empty.
+	// File is the path of the certificate for clients if it is operator-supplied, and otherwise empty.
 	File string
 }
 
-// Expiry returns when the certificates of this ramd end. There are none before it belongs to a cluster.
+// Expiry returns when the certificates of this ramd expire. It returns an error until the ramd belongs to a cluster.
 func (c *Credentials) Expiry() (Expiry, error) {
 	issuers, err := c.issuers()
 	if err != nil {
@@ -57,7 +59,7 @@ func (c *Credentials) Expiry() (Expiry, error) {
 	return e, nil
 }
 
-// forClients returns the certificate for a client that knows servers by their names.
+// forClients returns the certificate for clients that verify host names.
 func (c *Credentials) forClients(i issuer) *tls.Certificate {
 	if c.files != nil {
 		if cert, _ := c.fromFiles.load(c.files(), time.Now()); cert != nil {
@@ -70,8 +72,8 @@ func (c *Credentials) forClients(i issuer) *tls.Certificate {
 	return i.own
 }
 
-// EncryptForClient begins TLS on a connection whose client has asked for it in a protocol of its own, such as PostgreSQL's. The
-// client proves nothing by it. The caller has set a deadline.
+// EncryptForClient performs the server's TLS handshake on a connection whose client has requested TLS within another
+// protocol, such as PostgreSQL's. It does not authenticate the client. The caller must set a deadline.
 func (c *Credentials) EncryptForClient(conn net.Conn) (net.Conn, error) {
 	config, err := c.serverConfig(func(Member, string) {})
 	if err != nil {
@@ -82,23 +84,23 @@ func (c *Credentials) EncryptForClient(conn net.Conn) (net.Conn, error) {
 	return encrypted, encrypted.Handshake()
 }
 
-// isAuthority reports whether a client asks for the certificate of an authority instead of that of a host.
+// isAuthority reports whether an SNI name is the ID of a CA rather than a host name.
 func isAuthority(serverName string) bool {
 	id := strings.TrimSuffix(serverName, joinSuffix)
 	return len(id) == authorityDigits && strings.Trim(id, "0123456789abcdef") == ""
 }
 
-// loadedCertificate is the certificate in CertificateFiles. Its methods may be called concurrently.
+// loadedCertificate caches the certificate in CertificateFiles. It is safe for concurrent use.
 type loadedCertificate struct {
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	files   CertificateFiles
-	changed [2]time.Time // of the files
+	changed [2]time.Time // modification times of the files
 	cert    *tls.Certificate
 	problem error
 }
 
-// readPair is tls.LoadX509KeyPair for names from a spec. Whatever the files are, such as /proc/kmsg, they neither keep ramd
-// waiting nor take its memory.
+// readPair is tls.LoadX509KeyPair for untrusted paths from a spec. A path such as /proc/kmsg can neither block ramd nor
+// exhaust its memory.
 func readPair(files CertificateFiles) (tls.Certificate, error) {
 	cert, err := secretfile.ReadShared(files.Certificate)
 	if err != nil {
@@ -111,8 +113,8 @@ func readPair(files CertificateFiles) (tls.Certificate, error) {
 	return tls.X509KeyPair(cert, key)
 }
 
-// load returns the certificate, also if it has a problem. If the files were replaced by some that are of no use, it is the
-// one before.
+// load returns the certificate, possibly together with an error. If the files were replaced by unusable ones, it
+// returns the previous certificate.
 func (l *loadedCertificate) load(files CertificateFiles, now time.Time) (*tls.Certificate, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -14,37 +14,37 @@ import (
 	"time"
 )
 
-// Credentials prove to the other ramds of a cluster who this one is, and check who they are. The methods may be
-// called concurrently.
+// Credentials authenticate this ramd to the other members of its cluster, and verify their identity. They are safe for
+// concurrent use.
 type Credentials struct {
 	self Member
-	// secrets returns the secrets of the cluster that are valid now, the current one first. There are none before this
-	// ramd belongs to a cluster, and two while the secret is replaced.
+	// secrets returns the valid cluster secrets, the current one first: none before this ramd belongs to a cluster, and
+	// two during a rotation.
 	secrets func() []string
-	// suffix follows the ID of an authority in the name that clients ask for; see joinSuffix.
+	// suffix follows the CA's ID in the SNI name; see joinSuffix.
 	suffix string
-	// tokenHash returns the hash from which an authority is derived; see ProveToTokens. It can be nil.
+	// tokenHash returns the token hash from which a CA is derived; see ProveToTokens. It may be nil.
 	tokenHash func(authority string) string
 
-	names     []string // see ServeClients, also for the next ones
+	names     []string // see ServeClients, also for the next two fields
 	files     func() CertificateFiles
 	fromFiles loadedCertificate
 
 	mu    sync.Mutex // guards known
-	known []issuer   // one for each of secrets; its elements never change
+	known []issuer   // one per secret; the elements are immutable
 }
 
-// issuer is an authority with the latest certificate that it issued to this ramd.
+// issuer is a CA with the latest certificates that it issued to this ramd.
 type issuer struct {
 	*Authority
 	secret string
 	own    *tls.Certificate
-	// forClients is for those who do not know what members are; nil without names for ServeClients.
+	// forClients is for clients that verify host names. It is nil unless ServeClients was given names.
 	forClients *tls.Certificate
 	issued     time.Time
 }
 
-// isFresh reports whether the certificate need not be renewed yet.
+// isFresh reports whether the certificate is not yet due for renewal.
 func (i issuer) isFresh(now time.Time) bool {
 	age := now.Round(0).Sub(i.issued)
 	return i.own != nil && age >= 0 && age <= renewAfter
@@ -52,21 +52,21 @@ func (i issuer) isFresh(now time.Time) bool {
 
 var errNoCluster = errors.New("this ramd does not belong to a cluster yet")
 
-// NewCredentials returns the credentials of a member. It asks secrets for each new connection.
+// NewCredentials returns the credentials of a member. The secrets function is called for each new connection.
 func NewCredentials(self Member, secrets func() []string) *Credentials {
 	return &Credentials{self: self, secrets: secrets}
 }
 
-// joinSuffix marks the names that ramds ask for with the credentials of NewJoining.
+// joinSuffix marks the SNI names that are requested with the credentials of NewJoining.
 const joinSuffix = ".join"
 
-// NewJoining returns the credentials with which hosts that have the cluster's key prove themselves before they are
-// members. keys returns the keys of this host, the latest first.
+// NewJoining returns the credentials with which hosts that hold the cluster key authenticate before they are members.
+// The keys function returns this host's keys, newest first.
 func NewJoining(self Member, keys func() []string) *Credentials {
 	return &Credentials{self: self, secrets: keys, suffix: joinSuffix}
 }
 
-// issuers returns the authorities of the secrets that are valid now, with certificates that are not old.
+// issuers returns the CAs of the valid secrets, renewing their certificates if necessary.
 func (c *Credentials) issuers() ([]issuer, error) {
 	secrets, now := c.secrets(), time.Now()
 	if len(secrets) == 0 {
@@ -94,7 +94,7 @@ func (c *Credentials) issuers() ([]issuer, error) {
 			if err != nil {
 				return nil, err
 			}
-			i.own, i.issued = cert, now.Round(0) // by the wall clock, which others compare
+			i.own, i.issued = cert, now.Round(0) // wall clock, as used by peers to verify it
 			i.forClients = c.issueForClients(i, now)
 		}
 		next = append(next, i)
@@ -103,8 +103,8 @@ func (c *Credentials) issuers() ([]issuer, error) {
 	return next, nil
 }
 
-// issueForClients returns a certificate with the names for ServeClients; nil if there is none. Members must not depend on it: a
-// machine can have a name that no certificate can have.
+// issueForClients returns a certificate for the names given to ServeClients, or nil. Failure is not an error, because a
+// host name may be invalid in a certificate and connections between members must still work.
 func (c *Credentials) issueForClients(i issuer, now time.Time) *tls.Certificate {
 	if len(c.names) == 0 {
 		return nil
@@ -120,7 +120,7 @@ func (c *Credentials) issueForClients(i issuer, now time.Time) *tls.Certificate 
 	return &pair
 }
 
-// AuthorityOf returns the ID of the authority that belongs to a secret.
+// AuthorityOf returns the ID of the CA derived from secret. It returns the errors of NewAuthority.
 func AuthorityOf(secret string) (string, error) {
 	a, err := NewAuthority([]byte(secret))
 	if err != nil {
@@ -129,7 +129,8 @@ func AuthorityOf(secret string) (string, error) {
 	return a.id, nil
 }
 
-// Authority returns the ID of the cluster's authority: the fingerprint of its public key.
+// Authority returns the ID of the cluster's CA, which is the fingerprint of its public key. It returns an error until
+// the ramd belongs to a cluster.
 func (c *Credentials) Authority() (string, error) {
 	issuers, err := c.issuers()
 	if err != nil {
@@ -138,7 +139,7 @@ func (c *Credentials) Authority() (string, error) {
 	return issuers[0].id, nil
 }
 
-// verify returns the member of this cluster that a certificate was issued to, and the ID of the authority.
+// verify returns the member of this cluster that a certificate was issued to, and the ID of the issuing CA.
 func (c *Credentials) verify(issuers []issuer, certs []*x509.Certificate) (m Member, authority string, err error) {
 	if len(certs) == 0 {
 		return m, "", errors.New("it has no certificate")
@@ -154,8 +155,8 @@ func (c *Credentials) verify(issuers []issuer, certs []*x509.Certificate) (m Mem
 	return m, "", err
 }
 
-// DialMember connects to the ramd of a node. Before anything is sent, the other side has to prove that it is that
-// node: while a ramd is stopped, any user of its host can listen on its port.
+// DialMember connects to the ramd of a node and authenticates it before any data is sent: while a ramd is stopped, any
+// user of its host can listen on its port. A failed handshake returns an *UnprovenError.
 func (c *Credentials) DialMember(ctx context.Context, addr, node string) (net.Conn, error) {
 	issuers, err := c.issuers()
 	if err != nil {
@@ -169,9 +170,9 @@ func (c *Credentials) DialMember(ctx context.Context, addr, node string) (net.Co
 	}
 	conn := tls.Client(raw, &tls.Config{
 		MinVersion: tls.VersionTLS13,
-		// The name tells the server which authority this ramd trusts. Hosts take up a new secret one after the other.
+		// The name selects the CA that this ramd trusts, because hosts switch to a new secret one at a time.
 		ServerName: issuers[0].id + c.suffix,
-		// VerifyConnection does it: the certificate names a node, and not its address.
+		// VerifyConnection verifies instead: the certificate names a node, not an address.
 		InsecureSkipVerify: true,
 		VerifyConnection: func(s tls.ConnectionState) error {
 			m, _, err := c.verify(issuers, s.PeerCertificates)
@@ -196,7 +197,7 @@ func (c *Credentials) DialMember(ctx context.Context, addr, node string) (net.Co
 	return conn, nil
 }
 
-// UnprovenError says that who listens on an address has not proved who it is. Nothing was sent to it.
+// UnprovenError reports that the server at an address could not be authenticated. No application data was sent to it.
 type UnprovenError struct {
 	Addr, Wanted string
 	Err          error
@@ -207,27 +208,27 @@ func (e *UnprovenError) Error() string {
 	return fmt.Sprintf("could not authenticate the server at %s as %s: %s", e.Addr, e.Wanted, e.Err)
 }
 
-// Unwrap returns why the proof has failed.
+// Unwrap returns the handshake error.
 func (e *UnprovenError) Unwrap() error { return e.Err }
 
-// MemberTransport returns an HTTP transport for https URLs that connects to one node with DialMember. The caller
-// closes it as one of New.
+// MemberTransport returns an HTTP transport for https URLs that connects to one node with DialMember. The caller must
+// call CloseIdleConnections when done.
 func (c *Credentials) MemberTransport(node string) *http.Transport {
 	return NewToMember(node, c.DialMember)
 }
 
-// MemberDialer connects to the ramd of a node, which has to prove that it is that node, as DialMember does.
+// MemberDialer connects to the ramd of a node and authenticates it, as DialMember does.
 type MemberDialer func(ctx context.Context, addr, node string) (net.Conn, error)
 
-// NewToMember is MemberTransport with another dialer.
+// NewToMember is like MemberTransport but uses the given dialer.
 func NewToMember(node string, dial MemberDialer) *http.Transport {
 	t := New()
 	t.DialTLSContext = func(ctx context.Context, _, addr string) (net.Conn, error) { return dial(ctx, addr, node) }
 	return t
 }
 
-// serverConfig returns the TLS configuration for one incoming connection. Clients need no certificate; verified is
-// called for those that have one.
+// serverConfig returns the TLS configuration for one incoming connection. A client certificate is optional; verified is
+// called if the client presents a valid one.
 func (c *Credentials) serverConfig(verified func(m Member, authority string)) (*tls.Config, error) {
 	issuers, err := c.issuers()
 	if err != nil {
@@ -267,7 +268,7 @@ func (c *Credentials) serverConfig(verified func(m Member, authority string)) (*
 	}, nil
 }
 
-// trusts reports whether the secret of an authority is still valid.
+// trusts reports whether the secret of a CA is still valid.
 func (c *Credentials) trusts(authority string) bool {
 	issuers, err := c.issuers()
 	return err == nil && slices.ContainsFunc(issuers, func(i issuer) bool { return i.id == authority })

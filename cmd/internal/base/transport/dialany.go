@@ -8,11 +8,12 @@ import (
 	"time"
 )
 
-// nextAddressDelay is how long DialAny waits for one address before it tries the next one too.
+// nextAddressDelay is how long DialAny waits for one address before it also tries the next.
 const nextAddressDelay = 50 * time.Millisecond
 
-// DialAny connects to the first address that works, with dial. The others follow one after the other, when an earlier one has
-// failed or is slow, so that an address that works costs no further connection. addrs must not be empty.
+// DialAny returns the first connection that dial establishes to one of addrs, which must not be empty. An address is
+// tried only after an earlier attempt has failed or been slow, so a working first address costs no extra connection. If
+// all attempts fail, the error wraps each of their errors.
 func DialAny(ctx context.Context, addrs []string, dial func(ctx context.Context, addr string) (net.Conn, error)) (net.Conn, error) {
 	if len(addrs) == 1 {
 		return dial(ctx, addrs[0])

@@ -13,14 +13,14 @@ import (
 // tlsHandshake is the first byte of a TLS connection. No HTTP request begins with it.
 const tlsHandshake = 22
 
-// WithTLS returns a listener whose connections speak TLS if the client does, and are passed on as they are
-// otherwise. The first Read finds out which, so the deadlines of the HTTP server hold for the handshake too, and
-// Accept waits for nobody. joining are the credentials for ramds that are no members yet; nil if this host has no key.
+// WithTLS returns a listener that accepts both TLS and plain text. The first Read detects the protocol and performs the
+// handshake, so the HTTP server's deadlines cover it and Accept never waits for a client. The joining credentials serve
+// ramds that are not yet members; they are nil if this host has no cluster key.
 func (c *Credentials) WithTLS(l net.Listener, joining *Credentials) net.Listener {
 	return &listener{Listener: l, credentials: c, joining: joining, plain: true}
 }
 
-// OnlyTLS is WithTLS for a port that only members use. It closes connections without TLS.
+// OnlyTLS is like WithTLS but closes plain-text connections. It is for ports that only members use.
 func (c *Credentials) OnlyTLS(l net.Listener) net.Listener {
 	return &listener{Listener: l, credentials: c}
 }
@@ -29,7 +29,7 @@ type listener struct {
 	net.Listener
 	credentials *Credentials
 	joining     *Credentials // see WithTLS
-	plain       bool         // clear text is accepted too
+	plain       bool         // also accept plain text
 }
 
 // Accept implements net.Listener.
@@ -41,15 +41,15 @@ func (l *listener) Accept() (net.Conn, error) {
 	return &incoming{Conn: raw, credentials: l.credentials, joining: l.joining, plain: l.plain}, nil
 }
 
-// incoming is a connection to this ramd. Conn is the TCP connection.
+// incoming is an accepted connection. Conn is the underlying TCP connection.
 type incoming struct {
 	net.Conn
 	credentials *Credentials
 	joining     *Credentials // see WithTLS
-	plain       bool         // clear text is accepted too
-	// stream is what is read and written; nil until the first Read.
+	plain       bool         // also accept plain text
+	// stream is the TLS or plain-text stream; nil until the first Read.
 	stream atomic.Pointer[net.Conn]
-	// caller is who has proved to be a member; nil if nobody has.
+	// caller is the authenticated member; nil if the client is unauthenticated.
 	caller atomic.Pointer[caller]
 }
 
@@ -58,7 +58,7 @@ type caller struct {
 	authority string
 }
 
-// Read implements net.Conn. The first call must have returned before another begins.
+// Read implements net.Conn. The first call must return before another begins.
 func (i *incoming) Read(p []byte) (int, error) {
 	if s := i.stream.Load(); s != nil {
 		return (*s).Read(p)
@@ -71,7 +71,7 @@ func (i *incoming) Read(p []byte) (int, error) {
 	if first[0] == tlsHandshake {
 		encrypted := tls.Server(stream, &tls.Config{GetConfigForClient: i.config})
 		if encrypted.Handshake() != nil {
-			return 0, io.EOF // An HTTP server would answer other errors in clear text.
+			return 0, io.EOF // an HTTP server would respond to other errors in plain text
 		}
 		stream = encrypted
 	} else if !i.plain {
@@ -81,7 +81,7 @@ func (i *incoming) Read(p []byte) (int, error) {
 	return stream.Read(p)
 }
 
-// config returns the TLS configuration for a client. With the credentials for joining, only the server proves who it is.
+// config returns the TLS configuration for a client. With the joining credentials, only the server is authenticated.
 func (i *incoming) config(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	if i.joining != nil && strings.HasSuffix(hello.ServerName, joinSuffix) {
 		return i.joining.serverConfig(func(Member, string) {})
@@ -105,7 +105,7 @@ func (i *incoming) Close() error {
 	return i.Conn.Close()
 }
 
-// prefixed is a connection of which the first byte was read already.
+// prefixed is a connection that replays its first byte, which was already consumed.
 type prefixed struct {
 	net.Conn
 	in io.Reader
@@ -116,13 +116,13 @@ func (p *prefixed) Read(b []byte) (int, error) { return p.in.Read(b) }
 
 type connKey struct{}
 
-// WithConn is http.Server.ConnContext for the connections of WithTLS, so that CallerOf knows them.
+// WithConn is the http.Server.ConnContext function for listeners from WithTLS. CallerOf and InClearText depend on it.
 func WithConn(ctx context.Context, conn net.Conn) context.Context {
 	return context.WithValue(ctx, connKey{}, conn)
 }
 
-// InClearText reports whether the request with this context has come over a connection without TLS. ramd's own requests to
-// itself have come over none.
+// InClearText reports whether the request with this context arrived over a connection without TLS. It returns false for
+// ramd's in-process requests, which use no connection.
 func InClearText(ctx context.Context) bool {
 	conn := ctx.Value(connKey{})
 	if conn == nil {
@@ -137,14 +137,14 @@ func InClearText(ctx context.Context) bool {
 	return true
 }
 
-// CallerOf returns the member whose ramd has sent the request with this context. It is false for everybody who
-// has not proved to be a member, and for one whose proof has become invalid since.
+// CallerOf returns the member that sent the request with this context. The second result is false if the client is not
+// an authenticated member, or if its CA is no longer trusted.
 func CallerOf(ctx context.Context) (Member, bool) {
 	conn, _ := ctx.Value(connKey{}).(net.Conn)
 	return MemberOf(conn)
 }
 
-// MemberOf is CallerOf for a connection that a listener of WithTLS or OnlyTLS has returned.
+// MemberOf is like CallerOf for a connection accepted by a listener from WithTLS or OnlyTLS.
 func MemberOf(conn net.Conn) (Member, bool) {
 	in, ok := conn.(*incoming)
 	if !ok {

@@ -19,33 +19,33 @@ import (
 )
 
 const (
-	// serverLifetime is how long the certificate of a server is valid. While ramd is stopped nobody renews it.
+	// serverLifetime is the validity period of a server certificate. It is long because a stopped ramd cannot renew it.
 	serverLifetime = 2 * 365 * 24 * time.Hour
-	// renewServerAfter is the age at which it is replaced.
+	// renewServerAfter is the age at which a server certificate is renewed.
 	renewServerAfter = 30 * 24 * time.Hour
 )
 
-// ServerCertificate is the certificate with which a server that is no ramd, such as PostgreSQL, proves who it is, with its
-// private key. It does not let anybody speak as a member of the cluster.
+// ServerCertificate is the certificate and private key of a server other than ramd, such as PostgreSQL. It cannot be
+// used to authenticate as a cluster member.
 type ServerCertificate struct {
-	// PEM has the key and the certificate. One file with both is never half replaced.
+	// PEM holds the key and the certificate, so that both can be replaced atomically in one file.
 	PEM  []byte
 	leaf *x509.Certificate
-	// ends is when clients stop accepting it, because it or one that it depends on ends. Zero stands for the end of leaf.
+	// ends is the earliest expiration time in the chain. Zero means that of leaf.
 	ends time.Time
-	// vouchers are certificates by which earlier authorities vouch for that of leaf.
+	// vouchers are cross-certificates in which previous CAs sign the CA of leaf.
 	vouchers []*x509.Certificate
 }
 
-// Replaced is what a new certificate takes the place of.
+// Replaced describes the predecessors of a new certificate. The zero value means none.
 type Replaced struct {
 	Certificate ServerCertificate
-	// Authority is the former one while it is replaced, or nil.
+	// Authority is the previous CA during a rotation, and otherwise nil.
 	Authority *Authority
 }
 
-// IssueServer returns a new certificate for a server that clients reach under any of the names, which may be IP addresses.
-// Clients that still know only the replaced authority accept it too.
+// IssueServer returns a new server certificate for names, which are host names or IP addresses and must not be empty.
+// Clients that trust only the replaced CA accept it too.
 func (a *Authority) IssueServer(names []string, now time.Time, before Replaced) (ServerCertificate, error) {
 	// SCRAM in libpq 15 to 19 cannot use certificates with Ed25519.
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -53,7 +53,7 @@ func (a *Authority) IssueServer(names []string, now time.Time, before Replaced) 
 		return ServerCertificate{}, err
 	}
 	template := &x509.Certificate{
-		// Without an organisation it is no member's certificate: see verify.
+		// Without an organization, it is not valid as a member certificate; see verify.
 		Subject:   pkix.Name{CommonName: names[0]},
 		NotBefore: now.Add(-clockTolerance), NotAfter: now.Add(serverLifetime),
 		KeyUsage:    x509.KeyUsageDigitalSignature,
@@ -92,7 +92,7 @@ func (a *Authority) IssueServer(names []string, now time.Time, before Replaced) 
 	return ParseServerCertificate(text)
 }
 
-// vouchFor returns a certificate for the key of the authority that replaces this one.
+// vouchFor returns a cross-certificate for the key of the CA that replaces this one.
 func (a *Authority) vouchFor(next *Authority, now time.Time) (*x509.Certificate, error) {
 	template := &x509.Certificate{
 		Subject: next.cert.Subject, SubjectKeyId: next.cert.SubjectKeyId, NotBefore: now.Add(-clockTolerance), NotAfter: now.Add(serverLifetime),
@@ -105,7 +105,7 @@ func (a *Authority) vouchFor(next *Authority, now time.Time) (*x509.Certificate,
 	return x509.ParseCertificate(der)
 }
 
-// ParseServerCertificate reads the PEM of a ServerCertificate.
+// ParseServerCertificate parses ServerCertificate.PEM. It fails unless text holds a certificate and the matching key.
 func ParseServerCertificate(text []byte) (ServerCertificate, error) {
 	pair, err := tls.X509KeyPair(text, text)
 	if err != nil {
@@ -122,8 +122,8 @@ func ParseServerCertificate(text []byte) (ServerCertificate, error) {
 	return c, nil
 }
 
-// OwnCertificate reads the certificate that an operator has given to the server of a host, and returns an error if clients
-// who trust the authorities would not accept it.
+// OwnCertificate parses an operator-supplied server certificate. It returns an error if clients that trust authorities
+// (PEM) and connect to host would reject it.
 func OwnCertificate(text, authorities []byte, host string) (ServerCertificate, error) {
 	var chain []*x509.Certificate
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
@@ -157,7 +157,7 @@ func OwnCertificate(text, authorities []byte, host string) (ServerCertificate, e
 	return own, err
 }
 
-// endOf returns when the first certificate of a chain ends.
+// endOf returns the earliest expiration time in a chain.
 func endOf(chain []*x509.Certificate) time.Time {
 	ends := chain[0].NotAfter
 	for _, c := range chain[1:] {
@@ -168,7 +168,7 @@ func endOf(chain []*x509.Certificate) time.Time {
 	return ends
 }
 
-// Ends returns when clients stop accepting the certificate; zero if there is none.
+// Ends returns when the certificate or its chain expires, or the zero time if there is no certificate.
 func (c ServerCertificate) Ends() time.Time {
 	if c.ends.IsZero() && c.leaf != nil {
 		return c.leaf.NotAfter
@@ -176,10 +176,10 @@ func (c ServerCertificate) Ends() time.Time {
 	return c.ends
 }
 
-// EndsSoon returns an error if clients will not accept the certificate for much longer.
+// EndsSoon returns an error if the certificate has expired or expires within ten days.
 func (c ServerCertificate) EndsSoon(now time.Time) error { return endsSoon(c.Ends(), now) }
 
-// expiryNotice is how long before its end a certificate becomes a problem. Programs that renew certificates do so earlier.
+// expiryNotice is how long before expiration a certificate is reported as a problem. Renewal tools act earlier.
 const expiryNotice = 10 * 24 * time.Hour
 
 func endsSoon(ends, now time.Time) error {
@@ -189,7 +189,7 @@ func endsSoon(ends, now time.Time) error {
 	return fmt.Errorf("it is valid until %s only", ends.UTC().Format(time.DateTime))
 }
 
-// Serves reports whether the certificate is of the authority, has the names, and is not due to be replaced.
+// Serves reports whether the certificate is signed by a, covers all names, and is not due for renewal.
 func (c ServerCertificate) Serves(a *Authority, names []string, now time.Time) bool {
 	if c.leaf == nil || now.Sub(c.leaf.NotBefore) > clockTolerance+renewServerAfter || now.Before(c.leaf.NotBefore) {
 		return false
@@ -198,7 +198,8 @@ func (c ServerCertificate) Serves(a *Authority, names []string, now time.Time) b
 	return !missing && c.leaf.CheckSignatureFrom(a.cert) == nil
 }
 
-// NamesSignedBy returns the names in the certificate if one of the authorities has signed it, which may be nil.
+// NamesSignedBy returns the names in the certificate if one of the given CAs signed it, and otherwise nil. Nil CAs are
+// ignored.
 func (c ServerCertificate) NamesSignedBy(authorities ...*Authority) []string {
 	for _, a := range authorities {
 		if a != nil && c.leaf != nil && c.leaf.CheckSignatureFrom(a.cert) == nil {
@@ -208,11 +209,11 @@ func (c ServerCertificate) NamesSignedBy(authorities ...*Authority) []string {
 	return nil
 }
 
-// AuthoritiesFile is the file in ramd's directory that has AuthoritiesPEM. Everybody may read it who may enter the directory.
+// AuthoritiesFile is the name of the world-readable file in ramd's directory that holds AuthoritiesPEM.
 const AuthoritiesFile = "ca.crt"
 
-// AuthoritiesPEM returns the certificates of the authorities that belong to secrets, for clients that verify servers. The
-// same secrets always give the same text.
+// AuthoritiesPEM returns the certificates of the CAs derived from secrets, for clients that verify servers. The result
+// is deterministic. It returns the errors of NewAuthority.
 func AuthoritiesPEM(secrets []string) ([]byte, error) {
 	var text []byte
 	for _, secret := range secrets {
@@ -225,17 +226,18 @@ func AuthoritiesPEM(secrets []string) ([]byte, error) {
 	return text, nil
 }
 
-// VerifyPostgres returns these errors for a server that does not offer TLS, or that has yet to load its certificate.
+// Errors returned by VerifyPostgres if the server does not offer TLS, or has not yet loaded its certificate.
 var (
 	ErrNoTLS            = errors.New("it offers no TLS")
 	ErrOtherCertificate = errors.New("it presents a certificate other than the configured one")
 )
 
-// errEd25519 is because of libpq 15 to 19, which finds no digest for the binding of SCRAM to the connection.
+// errEd25519 exists because libpq 15 to 19 finds no digest for SCRAM channel binding in such a certificate.
 var errEd25519 = errors.New("the certificate is signed with an Ed25519 key, which prevents PostgreSQL clients from using SCRAM: have it signed with ECDSA or RSA")
 
-// VerifyPostgres makes sure that the PostgreSQL server at an address shows the certificate, and that clients accept it which
-// trust the authorities and connect to the host. It does not log in.
+// VerifyPostgres checks that the PostgreSQL server at host and port presents want, and that clients that trust
+// authorities (PEM) accept it. It does not log in. It returns ErrNoTLS, ErrOtherCertificate, or a connection or
+// verification error.
 func VerifyPostgres(ctx context.Context, host string, port int, want ServerCertificate, authorities []byte) error {
 	conn, err := DialPostgres(ctx, Address(host, port))
 	if err != nil {
@@ -247,7 +249,7 @@ func VerifyPostgres(ctx context.Context, host string, port int, want ServerCerti
 			return err
 		}
 	}
-	// SSLRequest, see "Message Formats" in PostgreSQL's manual.
+	// SSLRequest; see https://www.postgresql.org/docs/current/protocol-message-formats.html.
 	if _, err := conn.Write([]byte{0, 0, 0, 8, 4, 210, 22, 47}); err != nil {
 		return err
 	}
@@ -264,7 +266,7 @@ func VerifyPostgres(ctx context.Context, host string, port int, want ServerCerti
 	if err := encrypted.HandshakeContext(ctx); err != nil {
 		return err
 	}
-	defer encrypted.Close() // tells the server that this is the end, and not a broken connection that it logs
+	defer encrypted.Close() // close cleanly, so that the server does not log a broken connection
 	shown := encrypted.ConnectionState().PeerCertificates[0]
 	switch {
 	case want.leaf != nil && !bytes.Equal(shown.Raw, want.leaf.Raw):

@@ -11,21 +11,22 @@ import (
 	"time"
 )
 
-// A token for operators can have a second part after a dot, the ID of the cluster's authority. With it a client finds out
-// whether a ramd of the cluster answers before it shows the token.
+// An operator token may have a second part after a dot: the ID of the cluster's CA. A client uses it to authenticate
+// the ramd before sending the token.
 const tokenSeparator = "."
 
-// JoinToken returns a token that has both parts.
+// JoinToken returns the token made of a secret and a CA's ID.
 func JoinToken(secret, authority string) string { return secret + tokenSeparator + authority }
 
-// SplitToken returns the parts of a token. Tokens of earlier versions have no authority.
+// SplitToken returns the parts of a token. The authority is empty for tokens of earlier versions.
 func SplitToken(token string) (secret, authority string) {
 	secret, authority, _ = strings.Cut(token, tokenSeparator)
 	return secret, authority
 }
 
-// ForToken returns the URL scheme and an HTTP transport for requests with a token. If the token names the authority,
-// nothing is sent to anybody else than a ramd of the cluster. The caller closes the transport as one of New.
+// ForToken returns the URL scheme and an HTTP transport for requests with a token. If the token names a CA, the
+// transport sends data only to an authenticated ramd of the cluster, and otherwise fails with an *UnprovenError. The
+// caller must call CloseIdleConnections when done.
 func ForToken(token string) (scheme string, t *http.Transport) {
 	t = New()
 	_, authority := SplitToken(token)
@@ -45,7 +46,7 @@ func dialCluster(ctx context.Context, addr, authority string) (net.Conn, error) 
 	}
 	conn := tls.Client(raw, &tls.Config{
 		MinVersion: tls.VersionTLS13, ServerName: authority,
-		// VerifyConnection does it: only the fingerprint of the authority is known.
+		// VerifyConnection verifies instead: only the CA's fingerprint is available.
 		InsecureSkipVerify: true,
 		VerifyConnection:   func(s tls.ConnectionState) error { return verifyByID(s.PeerCertificates, authority) },
 	})
@@ -56,7 +57,7 @@ func dialCluster(ctx context.Context, addr, authority string) (net.Conn, error) 
 	return conn, nil
 }
 
-// verifyByID verifies certificates against the authority among them that has the ID.
+// verifyByID verifies a chain against the CA certificate in it that has the given ID.
 func verifyByID(certs []*x509.Certificate, authority string) error {
 	for _, c := range certs {
 		if c.IsCA && authorityID(c.RawSubjectPublicKeyInfo) == authority {
@@ -67,14 +68,15 @@ func verifyByID(certs []*x509.Certificate, authority string) error {
 	return errors.New("its certificate does not belong to this cluster. If the cluster's secret was rotated, copy admin.token from the data directory of a ramd again")
 }
 
-// ProveToTokens lets this ramd prove itself to clients whose tokens name an authority of their own. hashOf returns the
-// hash of the token that belongs to an authority; empty if there is none. Call it before the first connection.
+// ProveToTokens lets this ramd authenticate itself to clients whose tokens name their own CA. The hashOf function
+// returns the hash of the token that belongs to a CA, or "" if there is none. ProveToTokens must be called before the
+// first connection.
 //
-// Such an authority is good for nothing else: members do not trust it. Who has the token can derive it too, and could
-// only deceive others who have the same one.
+// Members do not trust such a CA. A holder of the token can derive it too, but could deceive only other holders of the
+// same token.
 func (c *Credentials) ProveToTokens(hashOf func(authority string) string) { c.tokenHash = hashOf }
 
-// provenToToken returns a certificate of the authority of a token; nil if there is none.
+// provenToToken returns a certificate issued by the CA of a token, or nil if there is no such token.
 func (c *Credentials) provenToToken(authority string) *tls.Certificate {
 	if c.tokenHash == nil || authority == "" {
 		return nil

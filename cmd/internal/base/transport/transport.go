@@ -1,8 +1,7 @@
-// Package transport makes the connections between the programs of ram: every listener, every
-// dialer, the HTTP client's connections and the URL scheme. Encryption is added here and nowhere
-// else. Packages outside of cmd/internal get a listener or a dialer as an argument. A test
-// (testscripts/layering_test.go) lists the few connections that are made elsewhere, such as those
-// to PostgreSQL and to object stores.
+// Package transport provides the connections between ram's processes: all listeners, dialers, HTTP transports and URL
+// schemes. It is the only place that adds encryption. Packages outside cmd/internal receive a listener or dialer as an
+// argument. A test (testscripts/layering_test.go) lists the few connections made elsewhere, such as those to PostgreSQL
+// and object stores.
 package transport
 
 import (
@@ -15,11 +14,11 @@ import (
 	"time"
 )
 
-// DialTimeout is the time limit for making a connection. It is short because callers know other
-// addresses to try.
+// DialTimeout limits the time to establish a connection. It is short because callers have other addresses to try.
 const DialTimeout = 2 * time.Second
 
-// Listen opens a TCP listener on a host:port. The caller closes it.
+// Listen opens a TCP listener on addr (host:port), which the caller must close. The error wraps syscall.EADDRINUSE if
+// the port is in use, and syscall.EADDRNOTAVAIL if the address is not local.
 func Listen(addr string) (net.Listener, error) {
 	l, err := net.Listen("tcp", addr)
 	switch {
@@ -39,32 +38,31 @@ func Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return d.DialContext(ctx, "tcp", addr)
 }
 
-// DialPostgres is Dial for a PostgreSQL server. PostgreSQL negotiates encryption in its own protocol, so these
-// connections stay plain when those between ramds are encrypted.
+// DialPostgres is Dial for a PostgreSQL server. It never adds TLS, because PostgreSQL negotiates encryption within its
+// own protocol.
 func DialPostgres(ctx context.Context, addr string) (net.Conn, error) { return Dial(ctx, addr) }
 
-// New returns an HTTP transport that connects with Dial. It keeps connections open between
-// requests; the caller closes them with CloseIdleConnections. It uses no proxy, because ramd is
-// reached directly.
+// New returns an HTTP transport that connects with Dial and uses no proxy. It keeps connections open between requests;
+// the caller must call CloseIdleConnections when done.
 func New() *http.Transport {
 	return &http.Transport{
 		DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
 			return Dial(ctx, addr)
 		},
-		MaxIdleConnsPerHost: 32, // of a ramd that forwards many requests to the leader
+		MaxIdleConnsPerHost: 32, // a ramd may forward many requests to the leader
 		IdleConnTimeout:     30 * time.Second,
 	}
 }
 
-// outsideTimeout is the time limit for making a connection to a service outside of the cluster.
+// outsideTimeout limits the time to connect to an external service.
 const outsideTimeout = 10 * time.Second
 
-// NewOutside returns an HTTP transport to services outside of the cluster. They prove by a certificate of an authority that the host
-// trusts who they are. It uses the proxy that the environment names.
+// NewOutside returns an HTTP transport for external services. It verifies them against the host's trusted CAs, and uses
+// the proxy named in the environment.
 func NewOutside() *http.Transport {
 	d := net.Dialer{Timeout: outsideTimeout}
 	return &http.Transport{
 		Proxy: http.ProxyFromEnvironment, DialContext: d.DialContext, TLSHandshakeTimeout: outsideTimeout,
-		ForceAttemptHTTP2: true, DisableKeepAlives: true, // there is rarely anything to say
+		ForceAttemptHTTP2: true, DisableKeepAlives: true, // requests are rare
 	}
 }

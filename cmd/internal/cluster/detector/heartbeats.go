@@ -1,7 +1,6 @@
-// Package detector is what a voter knows of whether the primary is alive: when it last heard a
-// heartbeat (Heartbeats) and whether the primary's PostgreSQL answers to this host (Prober). It
-// judges nothing. The daemon passes the answers to the Raft leader, which decides in
-// reconcile/failover whether to begin a failover.
+// Package detector collects a voter's evidence of whether the primary is alive: the time of its last heartbeat
+// (Heartbeats) and whether its PostgreSQL server responds to this host (Prober). It makes no decisions. The daemon
+// passes the results to the Raft leader, which decides in reconcile/failover whether to begin a failover.
 package detector
 
 import (
@@ -12,40 +11,38 @@ import (
 	"github.com/ramhq/ram/reconcile/failover"
 )
 
-// Heartbeats holds the last heartbeat of each node. A heartbeat is a failover.LeaseRequest: the
-// primary asks the voters to renew its lease. Heartbeats also notices when this process itself
-// was paused, because then silence says nothing about the others. All times are on the
-// monotonic clock of this process. The methods may be called at the same time.
+// Heartbeats holds the last heartbeat of each node. A heartbeat is a failover.LeaseRequest, with which the primary
+// renews its lease. Heartbeats also detects pauses of this process, during which missing heartbeats are no evidence of
+// a failure. All times use the monotonic clock. Heartbeats is safe for concurrent use.
 type Heartbeats struct {
 	// started is when this process started to listen.
 	started time.Time
 
-	mu   sync.Mutex // guards what follows
+	mu   sync.Mutex // guards the fields below
 	last map[string]heartbeat
 	// lowestTerm is the lowest term for which this voter still grants a lease.
 	lowestTerm uint64
-	// lastActive is when this process was last seen to run. activeSince is when its last pause
-	// ended; pauseLimit is the longest time between two calls that is no pause, or zero.
+	// lastActive is when this process was last observed running, and activeSince is when its last pause ended. A gap
+	// longer than pauseLimit counts as a pause; zero disables the detection.
 	lastActive, activeSince time.Time
 	pauseLimit              time.Duration
 	// alarm fires when the primary may have been silent for too long. Each heartbeat of the
 	// primary postpones it by silenceLimit.
 	alarm        *time.Timer
 	silenceLimit time.Duration
-	// primary and term are those of the record. primarySince is when this node learned of them.
+	// primary and term come from the cluster state. primarySince is when this node first observed them.
 	primary      string
 	term         uint64
 	primarySince time.Time
 }
 
-// heartbeat is the last one of a node.
 type heartbeat struct {
 	at   time.Time
 	term uint64
 	lsn  pg.LSN // the end of WAL
 }
 
-// NewHeartbeats returns Heartbeats whose alarm fires at once.
+// NewHeartbeats returns a Heartbeats whose alarm fires immediately.
 func NewHeartbeats() *Heartbeats {
 	now := time.Now()
 	return &Heartbeats{started: now, lastActive: now, activeSince: now, alarm: time.NewTimer(0), last: map[string]heartbeat{}}
@@ -57,10 +54,10 @@ func (h *Heartbeats) Age() time.Duration { return time.Since(h.started) }
 // Wake returns the channel of the alarm that WakeAfter sets.
 func (h *Heartbeats) Wake() <-chan time.Time { return h.alarm.C }
 
-// Stop ends the alarm.
+// Stop cancels the alarm.
 func (h *Heartbeats) Stop() { h.alarm.Stop() }
 
-// SetPrimary sets who is the primary, and in which term. The silence of a new primary counts from now.
+// SetPrimary sets the current primary and term. If either has changed, the primary's silence is measured from now.
 func (h *Heartbeats) SetPrimary(primary string, term uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -69,8 +66,7 @@ func (h *Heartbeats) SetPrimary(primary string, term uint64) {
 	}
 }
 
-// WakeAfter sets the alarm. Each heartbeat of the primary then postpones it until silenceLimit
-// after that heartbeat.
+// WakeAfter sets the alarm to fire after d. Each heartbeat of the primary then resets it to silenceLimit.
 func (h *Heartbeats) WakeAfter(d, silenceLimit time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -78,8 +74,8 @@ func (h *Heartbeats) WakeAfter(d, silenceLimit time.Duration) {
 	h.alarm.Reset(d)
 }
 
-// RecordRunning records that this process runs. If the next call or heartbeat comes later than
-// pauseLimit, the process was paused.
+// RecordRunning records that this process is running. If the next call or heartbeat comes more than pauseLimit later,
+// the process is considered to have been paused.
 func (h *Heartbeats) RecordRunning(now time.Time, pauseLimit time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -87,8 +83,7 @@ func (h *Heartbeats) RecordRunning(now time.Time, pauseLimit time.Duration) {
 	h.recordActivity(now)
 }
 
-// recordActivity records that this process runs, and when its last pause ended. The caller
-// holds mu.
+// recordActivity records that this process is running, and detects the end of a pause. The caller must hold mu.
 func (h *Heartbeats) recordActivity(now time.Time) {
 	if h.pauseLimit > 0 && now.Sub(h.lastActive) > h.pauseLimit {
 		h.activeSince = now
@@ -96,15 +91,15 @@ func (h *Heartbeats) recordActivity(now time.Time) {
 	h.lastActive = now
 }
 
-// RevokeBelow makes this voter grant no more leases for terms below the given one.
+// RevokeBelow stops this voter from granting leases for terms below term.
 func (h *Heartbeats) RevokeBelow(term uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.lowestTerm = max(h.lowestTerm, term)
 }
 
-// Record records a heartbeat and returns the highest term that this voter knows of, which is at
-// least recordTerm. A heartbeat of a lower term does not count.
+// Record records a heartbeat and returns the highest term that this voter had seen before it, which is at least
+// recordTerm. A heartbeat with a lower term is ignored.
 func (h *Heartbeats) Record(request failover.LeaseRequest, recordTerm uint64) uint64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -119,8 +114,8 @@ func (h *Heartbeats) Record(request failover.LeaseRequest, recordTerm uint64) ui
 		h.alarm.Reset(h.silenceLimit)
 	}
 	received := heartbeat{at: now, term: request.Term, lsn: request.LSN}
-	// Heartbeats may arrive in another order. In a new term, however, the WAL may really end
-	// earlier: after a restore to an earlier time.
+	// Heartbeats may arrive out of order. In a new term, however, the WAL can really end earlier, after a point-in-time
+	// restore.
 	if last := h.last[request.Node]; last.term == request.Term {
 		received.lsn = max(received.lsn, last.lsn)
 	}
@@ -128,8 +123,8 @@ func (h *Heartbeats) Record(request failover.LeaseRequest, recordTerm uint64) ui
 	return highest
 }
 
-// SinceLast returns how long this process has run without a heartbeat of a node, and the end of WAL
-// that the last heartbeat told.
+// SinceLast returns how long this process has been running without a heartbeat from node, and the end of WAL reported
+// in the last heartbeat.
 func (h *Heartbeats) SinceLast(node string) (time.Duration, pg.LSN) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -9,18 +9,17 @@ import (
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 )
 
-// Prober finds out whether the primary's PostgreSQL answers to this host. A probe that gets no
-// answer takes its whole time limit. So one is started as soon as heartbeats are missing, and
-// its result is kept: a leader that was just elected then gets an answer at once.
+// Prober checks whether the primary's PostgreSQL server responds to this host. A probe without a response takes the
+// full timeout, so one is started as soon as heartbeats are missing and its result is cached. A newly elected leader
+// then gets the result immediately. Prober is safe for concurrent use.
 type Prober struct {
-	// answers reports whether the server at an address answers before ctx ends.
+	// answers reports whether the server at address responds before ctx is done.
 	answers func(ctx context.Context, address string) bool
 	running sync.WaitGroup // goroutines of probes
 
-	mu     sync.Mutex // guards what follows
+	mu     sync.Mutex // guards the fields below
 	closed bool
-	// current is the probe that is running. timedOut is the last one without an answer. Both
-	// may be nil.
+	// current is the running probe, and timedOut the last one that timed out. Either may be nil.
 	current, timedOut *probe
 }
 
@@ -33,13 +32,13 @@ type probe struct {
 	ended    time.Time
 }
 
-// NewProber returns a Prober. Its argument, usually PostgresAnswers, reports whether the server
-// at an address answers before ctx ends.
+// NewProber returns a Prober. Its argument, usually PostgresAnswers, reports whether the server at address responds
+// before ctx is done.
 func NewProber(answers func(ctx context.Context, address string) bool) *Prober {
 	return &Prober{answers: answers}
 }
 
-// Close cancels the running probe and waits for its end. From then on the result is always false.
+// Close cancels the running probe and waits for it. Afterwards Probe always returns false.
 func (p *Prober) Close() {
 	p.mu.Lock()
 	p.closed = true
@@ -50,8 +49,8 @@ func (p *Prober) Close() {
 	p.running.Wait()
 }
 
-// Probe reports whether a server answers within the time limit. If a probe of it has timed out no
-// longer ago than that limit, the result is false at once.
+// Probe reports whether the server at address responds within timeout. It returns false immediately if a probe of the
+// same server timed out less than timeout ago.
 func (p *Prober) Probe(ctx context.Context, address string, timeout time.Duration) bool {
 	p.mu.Lock()
 	if p.closed || p.timedOutWithin(address, timeout) {
@@ -68,7 +67,7 @@ func (p *Prober) Probe(ctx context.Context, address string, timeout time.Duratio
 	}
 }
 
-// StartProbe starts a probe if there is no recent result, so that the result is known when it is asked for.
+// StartProbe starts a probe in the background unless one timed out recently, so that Probe finds the result ready.
 func (p *Prober) StartProbe(address string, timeout time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -77,8 +76,7 @@ func (p *Prober) StartProbe(address string, timeout time.Duration) {
 	}
 }
 
-// timedOutWithin reports whether a probe of the server has timed out, no longer ago than d. The
-// caller holds mu.
+// timedOutWithin reports whether a probe of the server timed out less than d ago. The caller must hold mu.
 func (p *Prober) timedOutWithin(address string, d time.Duration) bool {
 	return p.timedOut != nil && p.timedOut.address == address && time.Since(p.timedOut.ended) < d
 }
@@ -103,8 +101,7 @@ func (p *Prober) start(address string, timeout time.Duration) *probe {
 	return started
 }
 
-// finish records the result of a probe. A refused connection is not kept as a result, because
-// it takes no time to try that again.
+// finish records the result of a probe. A refused connection is not cached, because retrying it is fast.
 func (p *Prober) finish(ended *probe, answered, timedOut bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -121,13 +118,14 @@ func (p *Prober) finish(ended *probe, answered, timedOut bool) {
 	}
 }
 
-// encryptionRequest asks a PostgreSQL server whether it supports encryption with GSSAPI. The
-// postmaster forks, and its child answers with one byte. That shows that the postmaster is alive,
-// opens no session, and is not logged. A request for TLS is logged, if the server supports TLS and
-// the client leaves after the answer.
+// encryptionRequest is a GSSENCRequest. The postmaster forks, and its child responds with one byte. This shows that the
+// postmaster is alive, opens no session, and is not logged. An SSLRequest would be logged if the server supports TLS
+// and the client disconnects after the response.
+//
+// See https://www.postgresql.org/docs/current/protocol-message-formats.html.
 var encryptionRequest = [...]byte{0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x30}
 
-// PostgresAnswers reports whether the PostgreSQL server at an address answers before ctx ends.
+// PostgresAnswers reports whether the PostgreSQL server at addr responds before ctx is done.
 func PostgresAnswers(ctx context.Context, addr string) bool {
 	conn, err := transport.DialPostgres(ctx, addr)
 	if err != nil {

@@ -9,23 +9,23 @@ import (
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 )
 
-// Headers of a request that one ramd forwards to another, beside api.ClientHeader.
+// Headers of a request that one ramd forwards to another, in addition to api.ClientHeader.
 const (
-	// ForwardedHeader has the name of the node that has forwarded the request. It is not forwarded again.
+	// ForwardedHeader names the node that forwarded the request. Such a request is not forwarded again.
 	ForwardedHeader = "X-Ram-Forwarded"
-	// memberHeader has the name of the node that has proved to that node that the request is its own.
+	// memberHeader names the original sender, if the forwarding node authenticated it as a member.
 	memberHeader = "X-Ram-Member"
 )
 
-// Caller is who has made a call.
+// Caller identifies the sender of a call.
 type Caller struct {
-	// Node is the member that has proved to have made the call. It is empty for others.
+	// Node is the name of the authenticated member, or empty for any other client.
 	Node string
 	// Addr is the host:port that the call came from.
 	Addr string
 }
 
-// SetForwarded adds to a request that node forwards who has made it.
+// SetForwarded marks out as forwarded by node, and adds the sender of the original request in.
 func SetForwarded(out *http.Request, node string, in *http.Request) {
 	caller := callerOf(in)
 	out.Header.Set(ForwardedHeader, node)
@@ -60,7 +60,7 @@ func withCaller(r *http.Request) context.Context {
 	return context.WithValue(r.Context(), callerKey{}, callerOf(r))
 }
 
-// CallerOf returns who has made the call that an Answer gets with this context.
+// CallerOf returns the sender of a call, given the context passed to its Answer.
 func CallerOf(ctx context.Context) Caller {
 	c, _ := ctx.Value(callerKey{}).(Caller)
 	return c

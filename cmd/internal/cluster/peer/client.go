@@ -15,13 +15,13 @@ import (
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 )
 
-// StatusError is the answer of a ramd that refused a call.
+// StatusError is the response of a ramd that rejected a call.
 type StatusError struct {
 	Status  int // HTTP status
 	Message string
 }
 
-// Error returns the message of the ramd that refused.
+// Error returns the message of the remote ramd.
 func (e *StatusError) Error() string { return e.Message }
 
 // HasStatus reports whether err is a StatusError with this HTTP status.
@@ -30,18 +30,18 @@ func HasStatus(err error, status int) bool {
 	return errors.As(err, &e) && e.Status == status
 }
 
-// Node is the ramd of a node, and the host:port of its API.
+// Node identifies the ramd of a node by its name and the host:port of its API.
 type Node struct{ Name, Addr string }
 
 func (n Node) url(path string) string { return transport.MemberScheme + "://" + n.Addr + path }
 
-// Client calls other ramds. One that is not made by NewClient can only use Call and NodeInfo.
+// Client calls other ramds. A Client not created by NewClient supports only Call and NodeInfo.
 type Client struct {
 	HTTP    *http.Client
 	members *members
 }
 
-// NewClient returns a client for the calls between members. It connects to them with dial. Its owner closes it.
+// NewClient returns a client for calls between members, which connects with dial. The caller must close it.
 func NewClient(client *http.Client, identity *IdentityFile, dial transport.MemberDialer) Client {
 	m := &members{identity: identity, dial: dial, encrypted: map[string]encrypted{}}
 	m.conns.members = m
@@ -54,12 +54,11 @@ func (c Client) Close() {
 	c.members.close()
 }
 
-// callTimeout is how long another ramd may take to answer if the caller sets no limit. A call to a host that was lost in
-// the meantime gets no error otherwise.
+// callTimeout applies if the caller sets no deadline. Without it, a call to a host that fails midway would hang.
 const callTimeout = 30 * time.Second
 
-// Call makes an HTTP request with in as its body, and decodes the data of the answer into
-// out, which may be nil. Nobody knows who answers, so the request carries no token.
+// Call sends in as a JSON request and decodes the response data into out, which may be nil. The server is not
+// authenticated, so the request carries no token. A rejection is returned as a *StatusError.
 func (c Client) Call(ctx context.Context, addr, method, path string, in, out any) error {
 	return call(ctx, c.HTTP, transport.URL(addr, path), method, in, out)
 }
@@ -94,7 +93,7 @@ func call(ctx context.Context, client *http.Client, url, method string, in, out 
 	return json.Unmarshal(envelope.Data, out)
 }
 
-// readEnvelope decodes the answer of a ramd. A refusal is returned as a StatusError.
+// readEnvelope decodes the response of a ramd. A rejection is returned as a *StatusError.
 func readEnvelope(addr string, answer *http.Response) (e api.Envelope, err error) {
 	if err := json.NewDecoder(io.LimitReader(answer.Body, maxRequest)).Decode(&e); err != nil {
 		return e, fmt.Errorf("%s returned %s without JSON: check that ramd listens on this address", addr, answer.Status)
@@ -105,14 +104,14 @@ func readEnvelope(addr string, answer *http.Response) (e api.Envelope, err error
 	return e, nil
 }
 
-// CallNode sends a POST to a member, which has to prove first that it is that node.
+// CallNode is like Call, but sends a POST to a member after authenticating it. If that fails, the error wraps a
+// *transport.UnprovenError.
 func (c Client) CallNode(ctx context.Context, to Node, path string, in, out any) error {
 	return call(ctx, &http.Client{Transport: c.Transport(to)}, to.url(path), http.MethodPost, in, out)
 }
 
-// CallMember is CallNode over a persistent connection, for what members send each other all
-// the time. The call may be sent twice, so it must be idempotent. HTTP is used instead if
-// the other ramd has to forward the call to the leader.
+// CallMember is like CallNode but uses a persistent connection, for frequent calls. The call may be sent twice, so it
+// must be idempotent. CallMember falls back to HTTP if the receiver has to forward the call to the leader.
 func (c Client) CallMember(ctx context.Context, to Node, path string, in, out any) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -123,10 +122,10 @@ func (c Client) CallMember(ctx context.Context, to Node, path string, in, out an
 	return err
 }
 
-// nodeInfoTimeout is how long a ramd may take to say who it is. It is enough for a handshake with a host that is far away or busy.
+// nodeInfoTimeout limits a NodeInfo request. It allows for a handshake with a distant or busy host.
 const nodeInfoTimeout = 5 * time.Second
 
-// NodeInfo asks the ramd at an address who it is.
+// NodeInfo returns the NodeInfo of the ramd at addr, without authenticating it.
 func (c Client) NodeInfo(ctx context.Context, addr string) (NodeInfo, error) {
 	ctx, cancel := context.WithTimeout(ctx, nodeInfoTimeout)
 	defer cancel()
@@ -135,8 +134,8 @@ func (c Client) NodeInfo(ctx context.Context, addr string) (NodeInfo, error) {
 	return info, err
 }
 
-// ProvenNodeInfo is NodeInfo for a ramd that has to prove first that it is that node, with the credentials of
-// transport.NewJoining.
+// ProvenNodeInfo is like Client.NodeInfo, but first authenticates the ramd with credentials from transport.NewJoining.
+// If that fails, the error wraps a *transport.UnprovenError.
 func ProvenNodeInfo(ctx context.Context, to Node, joining *transport.Credentials) (NodeInfo, error) {
 	ctx, cancel := context.WithTimeout(ctx, nodeInfoTimeout)
 	defer cancel()
@@ -150,7 +149,7 @@ func ProvenNodeInfo(ctx context.Context, to Node, joining *transport.Credentials
 // Transport returns the transport for requests to a member, whose URLs have transport.MemberScheme.
 func (c Client) Transport(to Node) http.RoundTripper { return c.members.transport(to) }
 
-// members knows how to reach the other members. Its methods may be called concurrently.
+// members holds the connections to the other members. It is safe for concurrent use.
 type members struct {
 	identity *IdentityFile
 	dial     transport.MemberDialer
@@ -160,7 +159,7 @@ type members struct {
 	encrypted map[string]encrypted // by node
 }
 
-// encrypted has the connections to a node on which this ramd has proved who it is with a secret of the cluster.
+// encrypted holds the connections to one node, and the cluster secret with which they were authenticated.
 type encrypted struct {
 	*http.Transport
 	secret string
@@ -174,7 +173,7 @@ func (m *members) transport(to Node) *http.Transport {
 	e, ok := m.encrypted[to.Name]
 	if !ok || e.secret != id.PeerToken {
 		if ok {
-			e.CloseIdleConnections() // others will soon refuse the old secret, and so what comes over these
+			e.CloseIdleConnections() // peers will soon reject the old secret, and with it these connections
 		}
 		e = encrypted{transport.NewToMember(to.Name, m.dial), id.PeerToken}
 		m.encrypted[to.Name] = e

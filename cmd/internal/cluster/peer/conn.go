@@ -13,18 +13,17 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 )
 
-// A persistent connection carries the calls of one ramd to another, one after the other. It
-// begins as an HTTP request with an Upgrade header, so it needs no port and no handshake of
-// its own, and goes on without HTTP, but inside of TLS. A call is its path and its body, an answer is a result and
-// the data; each is a JSON value.
+// A persistent connection carries the calls of one ramd to another, one at a time. It begins as an HTTP request with an
+// Upgrade header, so it needs no port or handshake of its own, and continues inside TLS without HTTP. A call consists
+// of a path and a body, and a response of a result and data; each is a JSON value.
 
 const (
 	protocol = "ram-line"
-	// maxIdle is how many unused connections to one address are kept.
+	// maxIdle limits the idle connections to one address.
 	maxIdle = 4
 )
 
-// result is the first part of an answer.
+// result is the first part of a response.
 type result struct {
 	Status  int    `json:"status"` // HTTP status
 	Message string `json:"message,omitempty"`
@@ -54,7 +53,7 @@ func writeValues(w io.Writer, values ...any) error {
 type conn struct {
 	stream io.ReadWriteCloser
 	in     *json.Decoder
-	cancel context.CancelFunc // of the HTTP request that it began as
+	cancel context.CancelFunc // cancels the HTTP request that opened it
 }
 
 func (c *conn) close() {
@@ -62,8 +61,8 @@ func (c *conn) close() {
 	c.cancel()
 }
 
-// call sends one call and reads the answer. After an error that is not a StatusError the
-// connection must not be used again.
+// call sends one call and reads the response. After any error other than a StatusError, the connection must not be
+// reused.
 func (c *conn) call(ctx context.Context, path string, in, out any) error {
 	stop := context.AfterFunc(ctx, c.close)
 	err := c.exchange(path, in, out)
@@ -93,8 +92,7 @@ func (c *conn) exchange(path string, in, out any) error {
 	return nil
 }
 
-// pool holds the persistent connections of this ramd to all others. Its methods may be
-// called concurrently.
+// pool holds this ramd's persistent connections to other members. It is safe for concurrent use.
 type pool struct {
 	members *members
 
@@ -121,10 +119,9 @@ func (p *pool) call(ctx context.Context, to Node, path string, in, out any) erro
 	return err
 }
 
-// release takes a connection back after a call that ended with err. It reports whether the
-// call was answered; otherwise the connection is broken and is closed. So is one whose proof is no longer
-// accepted: the cluster's secret may have been replaced since. One that leads to another incarnation of the node is closed too, so that the
-// next one can find the right one; see CheckReceiver.
+// release returns a connection to the pool after a call that returned err, and reports whether the call got a valid
+// response. If not, it closes the connection, which is either broken, no longer authenticated because the cluster
+// secret was rotated, or connected to another incarnation of the node (see CheckReceiver).
 func (p *pool) release(to Node, c *conn, err error) (answered bool) {
 	var refusal *StatusError
 	if err != nil && !errors.As(err, &refusal) || HasStatus(err, http.StatusUnauthorized) || HasStatus(err, http.StatusPreconditionFailed) {
@@ -191,7 +188,7 @@ func (p *pool) connect(ctx context.Context, to Node) (*conn, error) {
 	return c, nil
 }
 
-// close closes the idle connections at once, and the others when their calls have ended.
+// close closes idle connections immediately, and the others when their calls return.
 func (p *pool) close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -18,27 +18,25 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// Identity is what a ramd knows of its cluster before it has the record. The peer token
-// proves to other ramds that it belongs to the cluster.
+// Identity identifies a ramd's cluster independently of the cluster state. The peer token authenticates the ramd to
+// other members.
 type Identity struct {
 	ClusterID string `json:"cluster_id"`
 	PeerToken string `json:"peer_token"`
-	// OtherToken is valid as well while the cluster's tokens are being replaced: it is the next peer token,
-	// or the previous one. Otherwise it is empty.
+	// OtherToken is the next or the previous peer token, which is also valid during a rotation. Otherwise it is empty.
 	OtherToken string `json:"other_token,omitempty"`
 	// SecretsVersion is the state.Rotation.Version to which the tokens belong.
 	SecretsVersion uint64 `json:"secrets_version,omitempty"`
-	// SystemID is PostgreSQL's system identifier; zero until the cluster has data. A node that
-	// is removed while it is down never sees the record again, and must still be able to
-	// tell its cluster's data from that of others.
+	// SystemID is PostgreSQL's system identifier; zero until the cluster has data. A node that is removed while it is
+	// down never receives the cluster state again, but must still recognize its cluster's data directory.
 	SystemID pg.SystemID `json:"system_id,omitempty"`
 }
 
 // IdentityPath returns the file that holds the identity in ramd's data directory.
 func IdentityPath(dataDir string) string { return filepath.Join(dataDir, "identity.json") }
 
-// LoadIdentity reads the identity from ramd's data directory. If the file is missing or damaged, the identity is zero: a
-// member takes it from its record then.
+// LoadIdentity reads the identity from ramd's data directory. If the file is missing or damaged, it returns the zero
+// Identity and no error; a member then restores it from the cluster state.
 func LoadIdentity(dataDir string) (Identity, error) {
 	var id Identity
 	b, err := os.ReadFile(IdentityPath(dataDir))
@@ -54,8 +52,7 @@ func LoadIdentity(dataDir string) (Identity, error) {
 	return id, nil
 }
 
-// Save writes the identity and returns once it survives a loss of power: the Raft directory
-// that is made afterwards is useless without it.
+// Save writes the identity durably. The Raft directory, which is created afterwards, is useless without it.
 func (id Identity) Save(dataDir string) error {
 	b, err := json.Marshal(id)
 	if err != nil {
@@ -71,8 +68,7 @@ func (id Identity) Save(dataDir string) error {
 	return errors.Join(dir.Sync(), dir.Close())
 }
 
-// IdentityFile is the identity of this ramd, in memory and on disk. Its methods may be called
-// concurrently.
+// IdentityFile is the identity of this ramd, in memory and on disk. It is safe for concurrent use.
 type IdentityFile struct {
 	dataDir string
 	writing sync.Mutex // held while the file is written
@@ -97,12 +93,12 @@ func (f *IdentityFile) Get() Identity {
 	return f.id
 }
 
-// Set saves the identity on disk before it takes effect.
+// Set saves the identity to disk and then makes it current. On error the current identity is unchanged.
 func (f *IdentityFile) Set(id Identity) error {
 	return f.Update(func(current *Identity) { *current = id })
 }
 
-// Update changes a part of the identity as Set does. It writes nothing if nothing changes.
+// Update is like Set, but applies change to the current identity. It writes nothing if the result is the same.
 func (f *IdentityFile) Update(change func(*Identity)) error {
 	f.writing.Lock()
 	defer f.writing.Unlock()
@@ -123,8 +119,8 @@ func (f *IdentityFile) Update(change func(*Identity)) error {
 // Token returns the peer token; empty before this ramd has joined a cluster.
 func (f *IdentityFile) Token() string { return f.Get().PeerToken }
 
-// Accepted returns the peer tokens that are valid now: the one of Token, and while it is being replaced
-// also the next or the previous one. It is empty before this ramd has joined a cluster.
+// Accepted returns the valid peer tokens: the current one and, during a rotation, the next or the previous one. The
+// result is empty before this ramd has joined a cluster.
 func (f *IdentityFile) Accepted() []string {
 	id := f.Get()
 	return slices.DeleteFunc([]string{id.PeerToken, id.OtherToken}, func(token string) bool { return token == "" })
@@ -133,12 +129,11 @@ func (f *IdentityFile) Accepted() []string {
 // NewSecret returns 32 random bytes in hexadecimal.
 func NewSecret() string {
 	b := make([]byte, 32)
-	_, _ = rand.Read(b) // never fails, by its contract
+	_, _ = rand.Read(b) // documented never to fail
 	return hex.EncodeToString(b)
 }
 
-// Fingerprint returns the SHA-256 of a secret. It proves that one knows the secret without
-// showing it.
+// Fingerprint returns the hexadecimal SHA-256 of a secret, which can be published without revealing the secret.
 func Fingerprint(secret string) string {
 	sum := sha256.Sum256([]byte(secret))
 	return hex.EncodeToString(sum[:])

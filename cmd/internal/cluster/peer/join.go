@@ -7,18 +7,18 @@ import (
 	"errors"
 )
 
-// JoinRequest asks the leader to add a node to the cluster. The answer is a JoinAnswer.
+// JoinRequest is a request to the leader to add a node to the cluster. The response is a JoinAnswer.
 type JoinRequest struct {
 	Cluster     string `json:"cluster"`
 	Node        string `json:"node"`
 	Incarnation string `json:"incarnation"`
-	// Nonce is a secret of the ramd that asks. The leader compares it with the
-	// NodeInfo at the node's address, so that nobody else is given the peer token.
+	// Nonce is a secret of the joining ramd. The leader checks it against the NodeInfo at the node's address, so that
+	// only that ramd receives the peer token.
 	Nonce string `json:"nonce"`
 }
 
-// JoinAnswer contains the identity of the cluster, encrypted for the JoinKey in the node's NodeInfo: the request may have
-// passed through a process that has taken the port of another ramd.
+// JoinAnswer contains the cluster's identity, encrypted with the JoinKey in the node's NodeInfo, because the request
+// may have passed through a process that took the port of another ramd.
 type JoinAnswer struct {
 	Sealed []byte `json:"sealed"`
 }
@@ -32,12 +32,12 @@ func NewJoinKey() (JoinKey, error) {
 	return JoinKey{private}, err
 }
 
-// Public returns the part that everybody may know.
+// Public returns the public key.
 func (k JoinKey) Public() []byte { return k.private.PublicKey().Bytes() }
 
 const sealInfo = "ram identity 1"
 
-// SealIdentity returns an answer that only the owner of a public key can read.
+// SealIdentity encrypts id for the owner of a public key, using HPKE (RFC 9180). It fails if the key is invalid.
 func SealIdentity(id Identity, public []byte) (JoinAnswer, error) {
 	key, err := hpke.DHKEM(ecdh.X25519()).NewPublicKey(public)
 	if err != nil {
@@ -51,7 +51,7 @@ func SealIdentity(id Identity, public []byte) (JoinAnswer, error) {
 	return JoinAnswer{Sealed: sealed}, err
 }
 
-// Open returns the identity in an answer.
+// Open decrypts the identity in a response. It fails if the response was sealed for another key.
 func (k JoinKey) Open(a JoinAnswer) (Identity, error) {
 	text, err := hpke.Open(k.private, hpke.HKDFSHA256(), hpke.AES256GCM(), []byte(sealInfo), a.Sealed)
 	if err != nil {

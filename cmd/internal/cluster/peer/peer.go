@@ -1,9 +1,8 @@
-// Package peer carries the calls that the ramds of a cluster make to each other: paths and
-// messages, the calling and the answering side, and the identity with which a ramd proves
-// that it belongs to the cluster.
+// Package peer implements the calls between the ramds of a cluster: paths and messages, the client and the server, and
+// the identity with which a ramd authenticates as a member.
 //
-// Members call each other several times a second, over persistent connections (conn.go). Both sides
-// prove who they are by TLS before anything else is sent. A ramd that is not a member yet uses plain HTTP.
+// Members call each other several times a second over persistent, mutually authenticated TLS connections (conn.go). A
+// ramd that is not yet a member uses plain HTTP.
 package peer
 
 import (
@@ -11,55 +10,53 @@ import (
 	"github.com/ramhq/ram/reconcile/filechange"
 )
 
-// Prefix is what the paths between ramds begin with.
+// Prefix is the common prefix of the paths below.
 const Prefix = "/internal/"
 
-// Paths between ramds. Only members may make these calls, except the first three, with which a ramd
-// becomes a member. Anybody may ask for a NodeInfo. A bootstrap or join request is believed
-// only if the ramd at the sender's address in the spec confirms it: its NodeInfo must show the
-// fingerprint of a secret that only the sender knows.
+// Paths of the calls between ramds. Only members may use them, except for the first three, with which a ramd becomes a
+// member. NodeInfo requires no authentication. A bootstrap or join request is accepted only if the ramd at the sender's
+// address in the spec confirms it: its NodeInfo must contain the fingerprint of the sender's secret.
 const (
 	PathNodeInfo  = "/internal/v1/node-info"
 	PathBootstrap = "/internal/v1/bootstrap"
 	PathJoin      = "/internal/v1/join"
 
-	PathReport       = "/internal/v1/report" // state.Report, answered with agent.Instructions
+	PathReport       = "/internal/v1/report" // state.Report; returns agent.Instructions
 	PathAssign       = "/internal/v1/assign" // agent.Instructions
 	PathSpecFile     = "/internal/v1/spec-file"
-	PathLease        = "/internal/v1/lease" // failover.LeaseRequest, answered with failover.LeaseReply
+	PathLease        = "/internal/v1/lease" // failover.LeaseRequest; returns failover.LeaseReply
 	PathProbe        = "/internal/v1/probe"
 	PathRefuseLeases = "/internal/v1/refuse-leases"
-	PathTryStart     = "/internal/v1/try-start"     // state.Assignment, answered with the reason why PostgreSQL would not start
-	PathCheckHost    = "/internal/v1/check-host"    // spec.Cluster, answered with state.HostCheck
-	PathPrimaryOnly  = "/internal/v1/primary-only"  // answered with pg.PrimaryOnly
-	PathCheckRestore = "/internal/v1/check-restore" // state.Assignment, answered with the reason why the node cannot restore its backup
-	PathHoldClients  = "/internal/v1/hold-clients"  // whether to hold the clients of the node's pooler, or to let them go on
-	PathCheckpoint   = "/internal/v1/checkpoint"    // answered when the node's server has done a checkpoint
-	PathTransactions = "/internal/v1/transactions"  // process IDs of sessions, answered with when their transactions began
-	PathRemoveKept   = "/internal/v1/remove-kept"   // a list of paths, answered with whether that is done
-	PathAudit        = "/internal/v1/audit"         // api.AuditRequest, answered with the entries of this node's audit log
+	PathTryStart     = "/internal/v1/try-start"     // state.Assignment; returns why PostgreSQL would not start
+	PathCheckHost    = "/internal/v1/check-host"    // spec.Cluster; returns state.HostCheck
+	PathPrimaryOnly  = "/internal/v1/primary-only"  // returns pg.PrimaryOnly
+	PathCheckRestore = "/internal/v1/check-restore" // state.Assignment; returns why the backup cannot be restored
+	PathHoldClients  = "/internal/v1/hold-clients"  // true to hold the pooler's clients, false to resume them
+	PathCheckpoint   = "/internal/v1/checkpoint"    // returns after a checkpoint on the node's server
+	PathTransactions = "/internal/v1/transactions"  // backend PIDs; returns their transaction start times
+	PathRemoveKept   = "/internal/v1/remove-kept"   // paths; returns whether the removal has finished
+	PathAudit        = "/internal/v1/audit"         // api.AuditRequest; returns the node's audit log entries
 	PathLogLevel     = "/internal/v1/log-level"     // api.LogLevelRequest
 
 	pathConnect = "/internal/v1/connect"
 )
 
-// IsForAnybody reports whether ramds that are no members may make a call.
+// IsForAnybody reports whether non-members may call path.
 func IsForAnybody(path string) bool {
 	return path == PathNodeInfo || path == PathBootstrap || path == PathJoin
 }
 
-// NodeInfo is what a ramd tells anybody about itself.
+// NodeInfo is the public description of a ramd, available without authentication.
 type NodeInfo struct {
 	Cluster     string `json:"cluster"`
 	Node        string `json:"node"`
 	Incarnation string `json:"incarnation"`
-	// HasState is set once the node belongs to a Raft group, Formed once it has the
-	// cluster's record.
+	// HasState is set once the node belongs to a Raft group, and Formed once it has the cluster state.
 	HasState bool `json:"has_state"`
 	Formed   bool `json:"formed"`
-	// RecordFormat is the newest format of the cluster's record that this ramd supports.
+	// RecordFormat is the newest format of the cluster state that this ramd supports.
 	RecordFormat int `json:"record_format,omitempty"`
-	// Authority is the ID of the cluster's authority; empty before this ramd belongs to a cluster.
+	// Authority is the ID of the cluster's CA; empty before this ramd belongs to a cluster.
 	Authority string `json:"authority,omitempty"`
 	// HasKey reports whether its host has a cluster key.
 	HasKey bool `json:"has_key,omitempty"`
@@ -69,16 +66,15 @@ type NodeInfo struct {
 	// bootstraps the cluster; JoinFingerprint is that of JoinRequest.Nonce.
 	BootstrapFingerprint string `json:"bootstrap_fingerprint,omitempty"`
 	JoinFingerprint      string `json:"join_fingerprint,omitempty"`
-	// JoinKey is the public part of the JoinKey of a ramd that asks to join.
+	// JoinKey is the public key of the ramd's JoinKey.
 	JoinKey []byte `json:"join_key,omitempty"`
-	// Replaced has the state.ReplacedMark of earlier peer tokens of the cluster.
+	// Replaced holds the state.ReplacedMark of each previous peer token of the cluster.
 	Replaced []string `json:"replaced,omitempty"`
-	// WaitsFor says why the node is not a member yet; empty once it is one.
+	// WaitsFor is the reason why the node is not yet a member; empty once it is one.
 	WaitsFor string `json:"waits_for,omitempty"`
 }
 
-// BootstrapRequest gives the cluster's identity to another initial voter, before the Raft
-// group is made.
+// BootstrapRequest sends the cluster's identity to another initial voter before the Raft group is created.
 type BootstrapRequest struct {
 	Cluster string   `json:"cluster"`
 	Founder string   `json:"founder"` // the node that bootstraps the cluster
@@ -86,22 +82,22 @@ type BootstrapRequest struct {
 	Sealed  []byte   `json:"sealed"` // as in JoinAnswer
 }
 
-// SpecFileChange tells the leader that a watched spec file was edited. The answer says what
-// the change waits for; it is empty when the change was applied.
+// SpecFileChange notifies the leader that a watched spec file was edited. The response is a string that describes what
+// blocks the change; it is empty if the change was applied.
 type SpecFileChange struct {
 	Node string `json:"node"`
-	// Baseline is what the file held when it was last the version in force.
+	// Baseline is the content of the file when it last matched the applied spec.
 	Baseline filechange.Baseline `json:"baseline"`
 	Apply    api.ApplyRequest    `json:"apply"`
 }
 
-// ProbeRequest asks a node whether a PostgreSQL server answers. The answer is a bool.
+// ProbeRequest makes a node probe a PostgreSQL server. The response is true if the server responded in time.
 type ProbeRequest struct {
 	Address  string `json:"address"`
 	WithinMS int64  `json:"within_ms"`
 }
 
-// RefuseLeases tells a voter to grant no lease for a term below Term any more.
+// RefuseLeases instructs a voter to stop granting leases for terms below Term.
 type RefuseLeases struct {
 	Term uint64 `json:"term"`
 	// Receiver is the incarnation of the voter; see CheckReceiver.

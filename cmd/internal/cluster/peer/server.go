@@ -12,12 +12,12 @@ import (
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 )
 
-// ErrStarting is the answer of a ramd that cannot take part yet.
+// ErrStarting is returned by a ramd that is not ready to handle a call.
 var ErrStarting = api.Errorf(http.StatusServiceUnavailable, "this ramd is starting, or the cluster has no leader; try again in a few seconds")
 
-// CheckReceiver returns an error if a call was meant for another incarnation of this node. A machine that was replaced may
-// still run, be reached at its old address and prove by its certificate that it has the node's name, but it no longer speaks for
-// the node. An empty meant matches any incarnation.
+// CheckReceiver returns an error with HTTP status 412 if a call was meant for another incarnation of this node. A
+// replaced machine may still be running at its old address, with a valid certificate for the node's name, but it no
+// longer represents the node. An empty meant matches any incarnation.
 func CheckReceiver(meant, own string) error {
 	if meant == "" || meant == own {
 		return nil
@@ -25,10 +25,10 @@ func CheckReceiver(meant, own string) error {
 	return api.Errorf(http.StatusPreconditionFailed, "the call is for incarnation %s of this node, and this is incarnation %s", meant, own)
 }
 
-// Answer answers a call, whose body is JSON.
+// Answer handles a call with a JSON body, and returns the response data.
 type Answer func(ctx context.Context, body []byte) (any, error)
 
-// Decoded returns the Answer that decodes the body for f.
+// Decoded returns an Answer that decodes the body and calls f. An invalid body results in HTTP status 400.
 func Decoded[In, Out any](f func(context.Context, In) (Out, error)) Answer {
 	return func(ctx context.Context, body []byte) (any, error) {
 		var in In
@@ -39,34 +39,33 @@ func Decoded[In, Out any](f func(context.Context, In) (Out, error)) Answer {
 	}
 }
 
-// Access says who may make a call.
+// Access specifies which clients may make a call.
 type Access int
 
 const (
-	Members Access = iota // the ramds of the same cluster
-	Anybody               // ramds that belong to no cluster too; only by HTTP
+	Members Access = iota // authenticated members of the cluster
+	Anybody               // also unauthenticated clients; HTTP only
 )
 
-// Server answers the calls of other ramds in the name of one membership. Add all handlers
-// before the first call.
+// Server handles the calls of other ramds for one membership. All handlers must be added before the first call.
 type Server struct {
 	leader api.Forwarder
 	http   *http.ServeMux
 	calls  map[string]memberCall // by path
 }
 
-// memberCall is a call that may also come over a persistent connection.
+// memberCall is a call that is also accepted over a persistent connection.
 type memberCall struct {
 	answer   Answer
 	atLeader bool
 }
 
-// NewServer returns a server without handlers. leader forwards the calls that only the leader answers.
+// NewServer returns a server without handlers. Calls that only the leader handles are forwarded through leader.
 func NewServer(leader api.Forwarder) *Server {
 	return &Server{leader: leader, http: http.NewServeMux(), calls: map[string]memberCall{}}
 }
 
-// Handle has a call answered by the ramd that receives it.
+// Handle registers a call that is handled by the receiving ramd.
 func (s *Server) Handle(path string, who Access, answer Answer) {
 	if who == Members {
 		s.calls[path] = memberCall{answer: answer}
@@ -74,7 +73,7 @@ func (s *Server) Handle(path string, who Access, answer Answer) {
 	s.http.Handle("POST "+path, s.admit(who, byHTTP(answer)))
 }
 
-// HandleAtLeader has a call answered by the Raft leader, to which other ramds forward it.
+// HandleAtLeader registers a call that is handled by the Raft leader. Other ramds forward it.
 func (s *Server) HandleAtLeader(path string, who Access, answer Answer) {
 	if who == Members {
 		s.calls[path] = memberCall{answer: answer, atLeader: true}
@@ -82,18 +81,18 @@ func (s *Server) HandleAtLeader(path string, who Access, answer Answer) {
 	s.http.Handle("POST "+path, s.admit(who, api.ForwardToLeader(s.leader, byHTTP(answer))))
 }
 
-// HandleNodeInfo answers anybody who asks which node this is.
+// HandleNodeInfo registers the unauthenticated handler for PathNodeInfo.
 func (s *Server) HandleNodeInfo(info func() NodeInfo) {
 	s.http.HandleFunc("GET "+PathNodeInfo, func(w http.ResponseWriter, _ *http.Request) { api.WriteData(w, info()) })
 }
 
-// maxRequest is how many bytes a call may have, and maxOpenRequest how many it may have from a client that is not a member.
+// Limits in bytes for the body of a call: maxRequest for members, and maxOpenRequest for unauthenticated endpoints.
 const (
 	maxRequest     = 16 << 20
 	maxOpenRequest = 64 << 10
 )
 
-// admit passes on the calls that somebody may make. It comes before anything is read or forwarded.
+// admit enforces the access rule and the size limit of a call, before its body is read or forwarded.
 func (s *Server) admit(who Access, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		limit := int64(maxOpenRequest)
@@ -110,7 +109,7 @@ func (s *Server) admit(who Access, next http.Handler) http.Handler {
 	})
 }
 
-// refuse answers a call without a valid proof. The connection is closed, because its proof counts for every call on it.
+// refuse rejects an unauthenticated call. It closes the connection, because authentication is per connection.
 func refuse(w http.ResponseWriter, err error) {
 	w.Header().Set("Connection", "close")
 	api.WriteError(w, err)
@@ -140,8 +139,8 @@ func authorise(r *http.Request) error {
 	return api.Errorf(http.StatusUnauthorized, "this path is for ramds of the same cluster")
 }
 
-// Handler answers each call with the server that current returns at that time. While current
-// returns nil, the answer is ErrStarting.
+// Handler returns a handler that passes each call to the server that current returns at that time. While current
+// returns nil, it responds with ErrStarting.
 func Handler(current func() *Server) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s := current()
@@ -160,8 +159,8 @@ func Handler(current func() *Server) http.Handler {
 	})
 }
 
-// serveConn turns a request into a persistent connection and answers the calls on it until it
-// ends. Each call is authorised again, since the membership may have changed since the last.
+// serveConn upgrades a request to a persistent connection and serves calls until it is closed. Each call is authorized
+// separately, because the membership may have changed.
 func serveConn(w http.ResponseWriter, r *http.Request, current func() *Server) {
 	stream, buffered, err := http.NewResponseController(w).Hijack()
 	if err != nil {
@@ -170,8 +169,7 @@ func serveConn(w http.ResponseWriter, r *http.Request, current func() *Server) {
 	}
 	defer stream.Close()
 	defer context.AfterFunc(r.Context(), func() { stream.Close() })()
-	// Remove the deadline that the HTTP server gives a request. TCP's keepalive notices when the
-	// other host is lost.
+	// Clear the HTTP server's request deadline. TCP keepalives detect the loss of the other host.
 	if stream.SetDeadline(time.Time{}) != nil {
 		return
 	}
@@ -194,7 +192,7 @@ func serveConn(w http.ResponseWriter, r *http.Request, current func() *Server) {
 	}
 }
 
-// answerCall answers one call of the persistent connection that began with r.
+// answerCall handles one call on the persistent connection that r opened.
 func answerCall(r *http.Request, s *Server, path string, body []byte) (any, error) {
 	if s == nil {
 		return nil, ErrStarting

@@ -1,7 +1,6 @@
-// Package statestore keeps the replicated record of the cluster (state.Record) in Raft. It
-// joins two packages that do not know of each other: raftstore replicates commands as bytes,
-// and reconcile/state defines what a command changes. The leader's loop and the daemon read the
-// record here and propose changes to it.
+// Package statestore stores the cluster state (state.Record) in Raft. It connects two independent packages: raftstore,
+// which replicates commands as bytes, and reconcile/state, which defines their effect. The leader's loop and the daemon
+// use it to read the cluster state and propose changes.
 package statestore
 
 import (
@@ -15,33 +14,33 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// FSM is the finite state machine of the Raft group: it applies replicated changes to the
-// record. It implements raftstore.Machine. Its methods may be called at the same time.
+// FSM is the state machine of the Raft group, which applies replicated changes to the cluster state. It implements
+// raftstore.Machine and is safe for concurrent use.
 type FSM struct {
 	record atomic.Pointer[state.Record] // never nil
 
 	mu      sync.Mutex
-	changed chan struct{} // guarded by mu; closed and replaced with each new record
+	changed chan struct{} // guarded by mu; closed and replaced on each change
 }
 
-// NewFSM returns an FSM with an empty record.
+// NewFSM returns an FSM with an empty cluster state.
 func NewFSM() *FSM {
 	m := &FSM{changed: make(chan struct{})}
 	m.record.Store(&state.Record{})
 	return m
 }
 
-// Record returns the latest record. It is never nil, and must not be changed.
+// Record returns the latest cluster state. It is never nil and must not be modified.
 func (m *FSM) Record() *state.Record { return m.record.Load() }
 
-// Changed returns a channel that is closed with the next change of the record.
+// Changed returns a channel that is closed when the cluster state next changes.
 func (m *FSM) Changed() <-chan struct{} {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.changed
 }
 
-// Set replaces the record. Only Raft and tests do that.
+// Set replaces the cluster state. Only Raft and tests may call it.
 func (m *FSM) Set(rec *state.Record) {
 	m.record.Store(rec)
 	m.mu.Lock()
@@ -50,7 +49,8 @@ func (m *FSM) Set(rec *state.Record) {
 	m.changed = make(chan struct{})
 }
 
-// Apply implements raftstore.Machine. The result is the new record.
+// Apply implements raftstore.Machine. The result is the new *state.Record. The error wraps raftstore.ErrIncompatible if
+// the entry has an unknown format.
 func (m *FSM) Apply(_ uint64, command []byte) (any, error) {
 	next, err := state.ApplyEntry(m.Record(), command)
 	if errors.Is(err, state.ErrUnknownFormat) {
@@ -66,7 +66,7 @@ func (m *FSM) Apply(_ uint64, command []byte) (any, error) {
 // Snapshot implements raftstore.Machine.
 func (m *FSM) Snapshot() ([]byte, error) { return json.Marshal(m.Record()) }
 
-// Restore implements raftstore.Machine.
+// Restore implements raftstore.Machine. The error wraps raftstore.ErrIncompatible if the format is unsupported.
 func (m *FSM) Restore(snapshot []byte) error {
 	var rec state.Record
 	if err := json.Unmarshal(snapshot, &rec); err != nil {

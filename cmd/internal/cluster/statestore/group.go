@@ -49,8 +49,8 @@ func (g Group) Remove(ctx context.Context, node string) error {
 	return leaderError(g.store.RemoveMember(ctx, node))
 }
 
-// leaderError translates the error of a change that this node may not make any more. Raft
-// transfers the leadership first if the leader itself is to be demoted or removed.
+// leaderError translates a NotLeaderError to leader.ErrLeadershipTransferred. A leader that is to be demoted or removed
+// transfers its leadership first, and can then no longer make the change.
 func leaderError(err error) error {
 	var notLeader *raftstore.NotLeaderError
 	if errors.As(err, &notLeader) {

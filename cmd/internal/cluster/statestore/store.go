@@ -9,26 +9,27 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Store reads the record and proposes changes to it. It implements leader.Store.
+// Store reads the cluster state and proposes changes to it. It implements leader.Store.
 type Store struct {
 	*FSM
 	raft *raftstore.Store
-	// proposing holds a value while a change is proposed: the next one is computed from its result.
+	// proposing serializes proposals, because each is computed from the result of the previous one.
 	proposing chan struct{}
 }
 
-// New returns a Store. The FSM is the one with which the Raft store was opened.
+// New returns a Store. The Raft store must have been opened with m.
 func New(m *FSM, raft *raftstore.Store) Store {
 	return Store{FSM: m, raft: raft, proposing: make(chan struct{}, 1)}
 }
 
-// Propose replicates a command and waits until it is applied on this node.
+// Propose replicates a command and waits until it is applied on this node. The error wraps state.ErrLeadershipLost if
+// this node is not the leader and the command was certainly not committed.
 func (s Store) Propose(ctx context.Context, cmd state.Command) error {
 	_, err := s.ProposeRecord(ctx, cmd)
 	return err
 }
 
-// ProposeRecord does what Propose does, and returns the record that the command has made.
+// ProposeRecord is like Propose, but also returns the resulting cluster state.
 func (s Store) ProposeRecord(ctx context.Context, cmd state.Command) (*state.Record, error) {
 	select {
 	case s.proposing <- struct{}{}:
@@ -44,7 +45,7 @@ func (s Store) ProposeRecord(ctx context.Context, cmd state.Command) (*state.Rec
 		result, err := s.raft.Propose(ctx, entry)
 		switch {
 		case errors.Is(err, state.ErrSuperseded):
-			// An earlier proposal, whose caller had stopped waiting, was committed before.
+			// An earlier proposal, abandoned by its caller, was committed first. Retry.
 		case err != nil:
 			return nil, proposalError(err)
 		default:
@@ -53,12 +54,13 @@ func (s Store) ProposeRecord(ctx context.Context, cmd state.Command) (*state.Rec
 	}
 }
 
-// Announce returns when a majority of the nodes has heard that what was proposed before is committed. They apply it then.
+// Announce returns once a majority of the nodes has learned that all earlier proposals are committed, and so will apply
+// them.
 func (s Store) Announce(ctx context.Context) error { return s.raft.Barrier(ctx) }
 
-// encode applies the command to the record of this node. If the command is refused, that may be because
-// this node has not applied all of the log, or has lost its leadership without knowing it. So it is tried
-// again when neither can be the case.
+// encode computes the log entry for a command from this node's cluster state. A rejection may be due to stale state:
+// this node may not have applied the whole log, or may have lost its leadership unnoticed. So encode retries after a
+// barrier, which rules out both.
 func (s Store) encode(ctx context.Context, cmd state.Command) ([]byte, error) {
 	rec := s.Record()
 	entry, err := state.EncodeEntry(rec, cmd)

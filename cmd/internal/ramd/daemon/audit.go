@@ -15,26 +15,25 @@ import (
 // auditFile is the name of the audit log in ramd's directory.
 const auditFile = "audit.log"
 
-// auditLog is a file with a JSON line for every request that this ramd has refused, and for every other one that changes
-// something or returns a secret. When it was renamed or deleted, as logrotate does, the next line begins a new file.
+// auditLog is a file with one JSON line for each request that this ramd rejected, and for each request that changes
+// something or returns a secret. If the file is renamed or deleted, as by logrotate, the next entry starts a new one.
 type auditLog struct {
 	path string
 
-	mu   sync.Mutex // guards what follows
+	mu   sync.Mutex // guards the fields below
 	file *os.File
-	// strangers are the requests without a valid token, forbidden those for which the role of a token is not enough. They are
-	// counted apart, so that strangers cannot hide the others.
+	// strangers counts requests without a valid token, and forbidden those whose token has an insufficient role. They
+	// are limited separately, so that unauthenticated clients cannot crowd out the other entries.
 	strangers, forbidden refusals
 }
 
-// refusals counts the requests that were refused since minute.
+// refusals counts the requests rejected since minute.
 type refusals struct {
 	refused int
 	minute  time.Time
 }
 
-// maxRefusedPerMinute is how many refusals of each kind are logged in a minute. Clients that may not change anything must
-// not be able to fill the disk.
+// maxRefusedPerMinute limits the logged rejections of each kind, so that unprivileged clients cannot fill the disk.
 const maxRefusedPerMinute = 10
 
 func openAudit(path string) (*auditLog, error) {
@@ -45,7 +44,7 @@ func openAudit(path string) (*auditLog, error) {
 	return a, nil
 }
 
-// open opens the file at the path, unless it is the one that is open.
+// open opens the file at a.path, unless that file is already open.
 func (a *auditLog) open() error {
 	if a.file != nil {
 		there, err := os.Stat(a.path)
@@ -65,7 +64,7 @@ func (a *auditLog) open() error {
 	return nil
 }
 
-// maxAudited is how many bytes of a text that a client has sent are logged.
+// maxAudited limits the logged bytes of each client-supplied string.
 const maxAudited = 256
 
 func shorten(texts ...*string) {
@@ -91,11 +90,11 @@ func (a *auditLog) Audit(entry api.AuditEntry) {
 	if err != nil {
 		return
 	}
-	_ = a.open() // if it fails, the line goes to the file that is open
+	_ = a.open() // on failure, keep writing to the open file
 	_, _ = a.file.Write(append(b, '\n'))
 }
 
-// allow reports whether to log a refusal. The first one of a minute says how many were left out before.
+// allow reports whether to log a rejection. The first entry of a minute includes the number omitted before it.
 func (r *refusals) allow(entry *api.AuditEntry) bool {
 	if entry.At.Sub(r.minute) >= time.Minute {
 		if omitted := r.refused - maxRefusedPerMinute; omitted > 0 {

@@ -25,13 +25,13 @@ import (
 )
 
 const (
-	// maxAuditRead is how many bytes are read of a file, from its end.
+	// maxAuditRead limits the bytes read from the end of an uncompressed file.
 	maxAuditRead = 32 << 20
 	// auditTimeout is how long another node may take to read its log.
 	auditTimeout = 5 * time.Second
 )
 
-// auditLogs reads the audit logs of the members, each on its own node. This also works without a leader.
+// auditLogs collects the audit logs of the members. It does not require a leader.
 func (m *membership) auditLogs(ctx context.Context, r api.AuditRequest) (api.AuditAnswer, error) {
 	members := m.store.Record().Members
 	if _, ok := members[r.Node]; !ok && r.Node != "" {
@@ -64,7 +64,7 @@ func (m *membership) auditLogs(ctx context.Context, r api.AuditRequest) (api.Aud
 			case known:
 				answer.Latest[name] = after
 			case err != nil:
-				answer.Latest[name] = time.Now().UTC() // what it has from before is missing, and does not come later
+				answer.Latest[name] = time.Now().UTC() // its earlier entries are skipped, also in later requests
 			}
 			for _, e := range entries {
 				e.Node = name
@@ -82,7 +82,7 @@ func (m *membership) auditLogs(ctx context.Context, r api.AuditRequest) (api.Aud
 	return answer, nil
 }
 
-// auditLogOf returns one entry more than the limit if there are more.
+// auditLogOf returns up to r.Limit+1 entries, so that the caller can detect truncation.
 func (m *membership) auditLogOf(ctx context.Context, member state.Member, r api.AuditRequest) (entries []api.AuditEntry, err error) {
 	if member.Name == m.start.Node.Name {
 		return m.readAudit(ctx, r)
@@ -91,7 +91,7 @@ func (m *membership) auditLogOf(ctx context.Context, member state.Member, r api.
 	return entries, err
 }
 
-// askOther calls another member for an operator, who reads the error.
+// askOther calls another member on an operator's behalf, and shortens errors for display.
 func (m *membership) askOther(ctx context.Context, member state.Member, path string, in, out any) error {
 	err := m.client.CallNode(ctx, ramdOf(member), path, in, out)
 	var request *url.Error
@@ -104,13 +104,13 @@ func (m *membership) askOther(ctx context.Context, member state.Member, path str
 	return err
 }
 
-// readAudit answers another node that asks for this node's log.
+// readAudit handles PathAudit.
 func (m *membership) readAudit(_ context.Context, r api.AuditRequest) ([]api.AuditEntry, error) {
 	return readAuditFiles(filepath.Join(m.dataDir, auditFile), r.Since, r.Limit+1)
 }
 
-// readAuditFiles returns the latest entries of an audit log since a time, oldest first. It goes on with the files that
-// logrotate has made of it, such as audit.log.1 and audit.log.2.gz.
+// readAuditFiles returns the latest entries of an audit log since the given time, oldest first. It includes rotated
+// files such as audit.log.1 and audit.log.2.gz.
 func readAuditFiles(path string, since time.Time, limit int) ([]api.AuditEntry, error) {
 	type file struct {
 		path    string
@@ -146,7 +146,7 @@ func readAuditFiles(path string, since time.Time, limit int) ([]api.AuditEntry, 
 	return entries, nil
 }
 
-// readAuditFile returns the last entries of one file since a time. Lines that are damaged are left out.
+// readAuditFile returns the last entries of one file since the given time. It skips damaged lines.
 func readAuditFile(path string, since time.Time, limit int) ([]api.AuditEntry, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -172,7 +172,7 @@ func readAuditFile(path string, since time.Time, limit int) ([]api.AuditEntry, e
 			continue
 		}
 		entries = append(entries, e)
-		if len(entries) >= 2*limit { // so that a long file needs little memory
+		if len(entries) >= 2*limit { // bound memory use for long files
 			entries = append(entries[:0], entries[len(entries)-limit:]...)
 		}
 	}

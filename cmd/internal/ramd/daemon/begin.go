@@ -24,7 +24,8 @@ import (
 	"github.com/ramhq/ram/spec/specfile"
 )
 
-// Begin returns the spec that ramd starts with, this node in it, and the cluster's key.
+// Begin determines the startup spec, this node in it, and the cluster key. If the spec file is unusable, it falls back
+// to the applied spec. It fails if there is neither, or if a node that is not yet a member lacks a required key.
 func (o Options) Begin(ctx context.Context) (Start, error) {
 	s, err := o.chooseSpec(ctx)
 	if err != nil {
@@ -33,9 +34,8 @@ func (o Options) Begin(ctx context.Context) (Start, error) {
 	return o.findKey(s)
 }
 
-// chooseSpec returns the spec that ramd starts with. That is the spec file. If it cannot be used, the
-// spec in force takes its place, as far as this node knows it: ramd must not stay down, and with it a primary, because
-// somebody has made a mistake in a file.
+// chooseSpec returns the startup spec. If the spec file is unusable, it falls back to the applied spec in this node's
+// Raft log: a mistake in a file must not keep ramd, and with it a primary, from starting.
 func (o Options) chooseSpec(ctx context.Context) (Start, error) {
 	if o.Git.URL != "" { // a member must not depend on the remote, nor on a commit that the cluster has not accepted
 		if current, _, err := o.readRecord(); err == nil {
@@ -58,12 +58,12 @@ func (o Options) chooseSpec(ctx context.Context) (Start, error) {
 	return inForce, nil
 }
 
-// contradiction returns an error if a valid spec would take this node out of its cluster. A plan refuses such a spec, but
-// the file has it.
+// contradiction returns an error if a valid spec would take this node out of its cluster. A plan rejects such a spec,
+// but the file can still contain it.
 func (o Options) contradiction(s Start) error {
 	dir, err := o.existingDataDir()
 	if err != nil {
-		return nil // the node has been in no cluster yet
+		return nil // the node has never been in a cluster
 	}
 	if cluster, err := raftstore.ClusterOf(filepath.Join(dir, "raft")); err == nil && cluster != s.Spec.Name {
 		return fmt.Errorf("it is the spec of cluster %q, and this node belongs to cluster %q", s.Spec.Name, cluster)
@@ -77,10 +77,10 @@ func (o Options) contradiction(s Start) error {
 	return nil
 }
 
-// fileInterval is how often ramd looks whether a spec file that was of no use is in order again.
+// fileInterval is how often ramd rechecks an unusable spec file.
 const fileInterval = 10 * time.Second
 
-// awaitFile takes the problem out of the status when the spec file is in order again. A watched file has specwatch for that.
+// awaitFile clears the problem from the status once the spec file is usable. For a watched file, specwatch does this.
 func (m *membership) awaitFile(ctx context.Context) error {
 	for clock.Sleep(ctx, fileInterval) {
 		if _, err := m.opts.Read(ctx); err == nil {
@@ -91,7 +91,7 @@ func (m *membership) awaitFile(ctx context.Context) error {
 	return nil
 }
 
-// firstLine returns an error as one line. Of an invalid spec it is the first finding.
+// firstLine returns the message of err, or only the first diagnostic if the spec is invalid.
 func firstLine(err error) string {
 	if found, ok := errors.AsType[hclspec.Diagnostics](err); ok {
 		return found.First()
@@ -101,7 +101,7 @@ func firstLine(err error) string {
 
 var errNoSpecInForce = errors.New("this node has no applied spec")
 
-// readRecord returns the spec in force as the Raft log of this node has it.
+// readRecord returns the applied spec according to this node's Raft log.
 func (o Options) readRecord() (s Start, revision uint64, err error) {
 	dir, err := o.existingDataDir()
 	if err != nil {
@@ -123,8 +123,8 @@ func (o Options) readRecord() (s Start, revision uint64, err error) {
 	return s, rec.Revision, err
 }
 
-// existingDataDir returns ramd's directory without the help of the spec: without --data-dir, the one of a node with this
-// name, or of any node if --node is missing too, that was started with the same spec file.
+// existingDataDir finds ramd's directory without reading the spec. Without --data-dir, it is the only default directory
+// that was used with the same spec file and, if --node is given, the same node name.
 func (o Options) existingDataDir() (string, error) {
 	if o.DataDir != "" {
 		return filepath.Abs(o.DataDir)
@@ -140,7 +140,7 @@ func (o Options) existingDataDirIn(usual string) (string, error) {
 	found, _ := filepath.Glob(filepath.Join(usual, "*", cmp.Or(o.Node, "*"), "raft"))
 	found = slices.DeleteFunc(found, func(dir string) bool {
 		path, err := os.ReadFile(filepath.Join(filepath.Dir(dir), specPathFile))
-		return err == nil && string(path) != o.absoluteSpecPath() // an earlier version of ramd has written none
+		return err == nil && string(path) != o.absoluteSpecPath() // earlier versions of ramd did not write the file
 	})
 	if len(found) != 1 {
 		return "", errNoSpecInForce
@@ -148,7 +148,7 @@ func (o Options) existingDataDirIn(usual string) (string, error) {
 	return filepath.Dir(found[0]), nil
 }
 
-// specPathFile names the spec file with which ramd was started on a directory.
+// specPathFile is the file in ramd's directory that records the path of the startup spec.
 const specPathFile = "spec-path"
 
 func (o Options) absoluteSpecPath() string {
@@ -162,7 +162,7 @@ func (o Options) absoluteSpecPath() string {
 	return path
 }
 
-// noteSpecPath writes specPathFile, unless it is right.
+// noteSpecPath writes specPathFile unless it is up to date.
 func (o Options) noteSpecPath(dataDir string) error {
 	if path, err := os.ReadFile(filepath.Join(dataDir, specPathFile)); err == nil && string(path) == o.absoluteSpecPath() {
 		return nil
@@ -170,7 +170,8 @@ func (o Options) noteSpecPath(dataDir string) error {
 	return renameio.WriteFile(filepath.Join(dataDir, specPathFile), []byte(o.absoluteSpecPath()), 0o600)
 }
 
-// FindDataDir returns ramd's directory, also while the spec file cannot be used.
+// FindDataDir returns ramd's directory. It fails only if the directory follows neither from the flags and the spec, nor
+// from an earlier start.
 func (o Options) FindDataDir(ctx context.Context) (string, error) {
 	if o.DataDir != "" {
 		return filepath.Abs(o.DataDir)
@@ -188,7 +189,7 @@ func (o Options) FindDataDir(ctx context.Context) (string, error) {
 	return "", err
 }
 
-// Validate is Begin without the spec in force as a substitute for a spec file that cannot be used.
+// Validate is like Begin, but does not fall back to the applied spec.
 func (o Options) Validate(ctx context.Context) (Start, error) {
 	s, err := o.Read(ctx)
 	if err != nil {
@@ -197,7 +198,7 @@ func (o Options) Validate(ctx context.Context) (Start, error) {
 	return o.findKey(s)
 }
 
-// removal is the note that ramd keeps about its removal from a cluster, until it is a member again.
+// removal is the marker that ramd keeps after its removal from a cluster, until it is a member again.
 type removal struct {
 	Cluster string        `json:"cluster"`
 	At      time.Time     `json:"at"`
@@ -214,8 +215,8 @@ func (r removal) save(dataDir string) error {
 	return renameio.WriteFile(removalPath(dataDir), append(text, '\n'), 0o600)
 }
 
-// describeRemoval says that this node was removed and what it has left on this host. It is empty for a node
-// that was not removed.
+// describeRemoval describes this node's removal and the files left on the host. It returns "" if the node was not
+// removed.
 func describeRemoval(dataDir, host string) string {
 	text, err := os.ReadFile(removalPath(dataDir))
 	if errors.Is(err, os.ErrNotExist) {
@@ -228,7 +229,7 @@ func describeRemoval(dataDir, host string) string {
 	return fmt.Sprintf("this node was removed from cluster %s at %s; %s", r.Cluster, r.At.UTC().Format(time.RFC3339), r.Remains.Describe(host))
 }
 
-// forgetRemoval deletes the note, because this node is a member again.
+// forgetRemoval deletes the removal marker once this node is a member again.
 func forgetRemoval(dataDir string) error {
 	err := os.Remove(removalPath(dataDir))
 	if errors.Is(err, os.ErrNotExist) {

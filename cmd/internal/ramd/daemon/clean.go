@@ -9,11 +9,11 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 )
 
-// removeKeptPatience is how long an operator waits while a node deletes what it has kept. The node goes on
-// after that.
+// removeKeptPatience is how long a request waits for a node to delete retained files. The deletion continues in the
+// background afterwards.
 const removeKeptPatience = 15 * time.Second
 
-// removeKept is the answer to PathRemoveKept.
+// removeKept handles PathRemoveKept.
 func (m *membership) removeKept(ctx context.Context, paths []string) (done bool, err error) {
 	if m.host == nil {
 		return true, nil
@@ -34,7 +34,7 @@ func (m *membership) removeKept(ctx context.Context, paths []string) (done bool,
 	}
 }
 
-// removeKeptOn has a member do what removeKept does.
+// removeKeptOn runs removeKept on the given node.
 func (m *membership) removeKeptOn(ctx context.Context, node string, paths []string) (done bool, err error) {
 	if node == m.start.Node.Name {
 		return m.removeKept(ctx, paths)

@@ -19,11 +19,11 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// consoleTimeout is how long a request of the SQL console may take. The console has shorter limits for most.
+// consoleTimeout limits a request of the SQL console. The console applies shorter timeouts to most requests.
 const consoleTimeout = 30 * time.Second
 
-// serveConsole answers SQL clients until ctx ends. A ramd without the console does everything else, so a problem with its
-// socket does not end ramd.
+// serveConsole serves SQL clients on the Unix socket until ctx is done. The console is optional, so failing to open its
+// socket is not fatal.
 func (d *Daemon) serveConsole(ctx context.Context) error {
 	log := d.logs.Component(logs.Console)
 	postgres, err := sysuser.LookUp(d.start.Spec.Postgres.User)
@@ -46,7 +46,7 @@ func (d *Daemon) serveConsole(ctx context.Context) error {
 	return server.Serve(ctx, listener)
 }
 
-// clusterFor returns the cluster as the requests of a client of the console show it.
+// clusterFor returns a console's view of the cluster through the given transport.
 func (d *Daemon) clusterFor(requests ownRequests) (consoleCluster, error) {
 	client, err := api.NewClient(api.ClientConfig{
 		Addrs: []string{transport.Address(d.start.Node.Host, d.start.Node.Ports.API)}, AttemptTimeout: consoleTimeout, RetryFor: leaderTimeout, Transport: requests,
@@ -54,10 +54,10 @@ func (d *Daemon) clusterFor(requests ownRequests) (consoleCluster, error) {
 	return consoleCluster{client, d.metricsHandler()}, err
 }
 
-// sqlPortInterval is how often ramd looks whether the spec has another port for SQL clients, and tries again to listen on one.
+// sqlPortInterval is how often ramd checks the spec for a changed SQL port, and retries listening on it.
 const sqlPortInterval = time.Second
 
-// serveSQLPort answers SQL clients with a token on the port that the spec names, while it names one.
+// serveSQLPort serves token-authenticated SQL clients on ports.sql, whenever the spec sets it.
 func (d *Daemon) serveSQLPort(ctx context.Context) error {
 	log := d.logs.Component(logs.Console)
 	server := console.Server{Version: buildinfo.Short(), Logger: log}
@@ -93,17 +93,17 @@ func (d *Daemon) serveSQLPort(ctx context.Context) error {
 	return nil
 }
 
-// sqlPort returns the port for SQL clients in the spec in force; zero if it has none.
+// sqlPort returns the SQL port in the applied spec, or zero if there is none.
 func (d *Daemon) sqlPort() int {
 	if inForce := d.record().Spec; inForce != nil {
 		n, _ := inForce.Node(d.start.Node.Name)
 		return n.Ports.SQL
 	}
-	return 0 // nobody has a token yet
+	return 0 // no tokens exist yet
 }
 
-// clusterOf returns the cluster for the holder of a token. Each statement makes the requests that ramctrl would make with this
-// token from the same address, so the same limits hold, and it is over as soon as the token is revoked.
+// clusterOf returns the view of the cluster for the holder of a token. Each statement makes the requests that ramctrl
+// would make with this token from the same address, so the same limits apply and a revocation takes effect immediately.
 func (d *Daemon) clusterOf(ctx context.Context, conn net.Conn, token string) (console.Cluster, error) {
 	cluster, err := d.clusterFor(ownRequests{
 		handler: d.limits.Handler(d.requestHandler()), token: func() string { return token }, from: conn.RemoteAddr().String(), to: conn.LocalAddr(),
@@ -114,7 +114,7 @@ func (d *Daemon) clusterOf(ctx context.Context, conn net.Conn, token string) (co
 	return cluster, err
 }
 
-// consoleCluster is what the console asks: the cluster, as ramctrl does, and this node for its metrics.
+// consoleCluster is the console's data source: the cluster's API, and this node's metrics.
 type consoleCluster struct {
 	*api.Client
 	metrics http.Handler
@@ -131,15 +131,15 @@ func (c consoleCluster) Metrics(ctx context.Context) (string, error) {
 	return answer.body.String(), nil
 }
 
-// adminToken returns the admin token in force; an empty string while this node belongs to no cluster.
+// adminToken returns the current admin token, or "" while this node belongs to no cluster.
 func (d *Daemon) adminToken() string { return d.record().Secrets.AdminToken }
 
-// ownRequests has ramd answer requests of its own as it answers those of ramctrl: the leader answers what only it knows, and
-// changes are in the audit log. They cross the network only on the way to the leader.
+// ownRequests is an in-process transport to ramd's own API. Its requests are handled like those of ramctrl: they are
+// audited, and forwarded to the leader if necessary. Only forwarding uses the network.
 type ownRequests struct {
 	handler http.Handler
 	token   func() string
-	// from is who asks, for the audit log. to is the address at which a client has connected; nil for a Unix socket.
+	// from identifies the client in the audit log. to is the local address of its connection; nil for a Unix socket.
 	from string
 	to   net.Addr
 }
@@ -164,7 +164,7 @@ func (r ownRequests) RoundTrip(request *http.Request) (*http.Response, error) {
 	}, nil
 }
 
-// ownAnswer is the answer to one of ownRequests. It implements http.ResponseWriter.
+// ownAnswer buffers the response to an in-process request. It implements http.ResponseWriter.
 type ownAnswer struct {
 	header http.Header
 	status int

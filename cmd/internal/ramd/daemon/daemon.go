@@ -1,9 +1,8 @@
-// Package daemon is ramd, the process that runs on every host. It puts the Raft store, the leader's
-// loop, the agent and the local PostgreSQL together, listens for requests, and makes the host a
-// member of its cluster.
+// Package daemon implements ramd, the process that runs on every host. It wires together the Raft store, the leader's
+// loop, the agent and the local PostgreSQL server, serves requests, and joins the host to its cluster.
 //
-// A membership lasts from opening the Raft directory until ramd stops or the node is removed from
-// the cluster. A removed node begins a new one, in which it waits to be added again.
+// A membership lasts from opening the Raft directory until ramd stops or the node is removed from the cluster. A
+// removed node begins a new membership, in which it waits to be added again.
 package daemon
 
 import (
@@ -46,7 +45,7 @@ type Daemon struct {
 	transport *http.Transport
 	// credentials are for the calls between members.
 	credentials *transport.Credentials
-	// joining are those for ramds that are no members yet; nil if this host has no cluster key.
+	// joining are the credentials for ramds that are not yet members; nil if this host has no cluster key.
 	joining     *transport.Credentials
 	identity    atomic.Pointer[peer.IdentityFile] // of the latest membership
 	limits      *clients.Limits
@@ -57,15 +56,15 @@ type Daemon struct {
 	sensitive   sensitiveCache
 
 	membership  atomic.Pointer[membership]   // nil while there is none
-	interrupted atomic.Pointer[interruption] // the latest one of this node's present membership, or nil
+	interrupted atomic.Pointer[interruption] // the latest since this node joined, or nil
 
-	cancel       context.CancelFunc // ends the process
+	cancel       context.CancelFunc // shuts down the process
 	stopOnce     sync.Once
 	stopPostgres atomic.Bool
 }
 
-// Run is ramd start. It returns when ctx ends, or after ramd stop. PostgreSQL goes on under its
-// guard unless it was to be stopped too.
+// Run implements ramd start. It returns when ctx is done, after ramd stop, or on a fatal error such as a locked data
+// directory or a port in use. PostgreSQL keeps running under its guard unless it was requested to stop too.
 func Run(ctx context.Context, opts Options, written *logs.Log) (err error) {
 	s, err := opts.Begin(ctx)
 	if err != nil {
@@ -188,7 +187,7 @@ func clientNames(n spec.Node) []string {
 	return names
 }
 
-// checkLocks returns if no goroutine of this ramd keeps the others waiting for ever.
+// checkLocks acquires ramd's main locks, so that it blocks if ramd is deadlocked.
 func (d *Daemon) checkLocks() {
 	if m := d.membership.Load(); m != nil {
 		m.store.Record()
@@ -196,7 +195,7 @@ func (d *Daemon) checkLocks() {
 	}
 }
 
-// secrets returns the peer tokens that are valid now.
+// secrets returns the valid peer tokens.
 func (d *Daemon) secrets() []string {
 	if id := d.identity.Load(); id != nil {
 		return id.Accepted()
@@ -204,13 +203,12 @@ func (d *Daemon) secrets() []string {
 	return nil
 }
 
-// tokenHash returns the hash of the operator's token to which an authority belongs.
+// tokenHash returns the hash of the operator token that belongs to a CA.
 func (d *Daemon) tokenHash(authority string) string {
 	return d.record().Tokens.SecretOf(authority).Hash
 }
 
-// cannotListen says why ramd cannot listen on one of the node's ports, and which attribute of the spec
-// or which host is the wrong one.
+// cannotListen wraps a listen error, naming the port attribute or the host in the spec that is at fault.
 func cannotListen(n spec.Node, port string, err error) error {
 	if errors.Is(err, syscall.EADDRNOTAVAIL) {
 		return fmt.Errorf("node %s has host %s in the spec, which is not an address of this host: start node %[1]s on the host that has this address, or name the node of this host (--node)", n.Name, n.Host)
@@ -218,8 +216,8 @@ func cannotListen(n spec.Node, port string, err error) error {
 	return fmt.Errorf("ramd cannot listen on ports.%s of node %s: %w", port, n.Name, err)
 }
 
-// runMemberships runs one membership after the other. A node that was removed begins the next
-// with an empty Raft directory; one whose Raft timeouts have changed goes on with the old one.
+// runMemberships runs memberships one after another. After a removal, the next one starts with an empty Raft directory;
+// after a change of the Raft timeouts, it reuses the old one.
 func (d *Daemon) runMemberships(ctx context.Context) error {
 	for ctx.Err() == nil {
 		err := d.runMembership(ctx)
@@ -243,7 +241,7 @@ func (d *Daemon) runMembership(ctx context.Context) error {
 	defer m.close()
 	d.membership.Store(m)
 	err = m.run(memberCtx)
-	if ctx.Err() == nil { // otherwise ramd ends, and this membership answers the requests that have arrived
+	if ctx.Err() == nil { // otherwise ramd is exiting, and m serves the pending requests
 		d.endMembership(m, err)
 	}
 	switch {
@@ -272,8 +270,7 @@ func (d *Daemon) runMembership(ctx context.Context) error {
 	return err
 }
 
-// forgetCluster removes what a membership has left in ramd's data directory. The Raft directory is
-// renamed and kept.
+// forgetCluster removes the files of a membership from ramd's data directory. The Raft directory is only renamed.
 func (d *Daemon) forgetCluster(ctx context.Context) error {
 	kept, err := raftstore.RenameRemoved(filepath.Join(d.dataDir, "raft"))
 	if err != nil {
@@ -289,11 +286,11 @@ func (d *Daemon) forgetCluster(ctx context.Context) error {
 	return nil
 }
 
-// stop ends the process; PostgreSQL is stopped first if postgres is set.
+// stop shuts down the process, stopping PostgreSQL first if postgres is set.
 func (d *Daemon) stop(postgres bool) {
 	d.stopOnce.Do(func() {
 		d.stopPostgres.Store(postgres)
-		// Leave time to answer the request that asked for it.
+		// Leave time to respond to the stop request.
 		time.AfterFunc(100*time.Millisecond, d.cancel)
 	})
 }

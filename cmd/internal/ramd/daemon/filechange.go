@@ -11,8 +11,8 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 )
 
-// proposeFileChange hands an edit of the watched spec file to the leader. Errors have the same form
-// whether this ramd leads or another.
+// proposeFileChange submits an edit of the watched spec file to the leader. A rejection is returned as a
+// *peer.StatusError, even if this ramd is the leader.
 func (m *membership) proposeFileChange(ctx context.Context, change peer.SpecFileChange) (waitsFor string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
@@ -32,8 +32,8 @@ func (m *membership) proposeFileChange(ctx context.Context, change peer.SpecFile
 	return waitsFor, err
 }
 
-// applyFileChange is the leader's answer to an edit of the spec file that a node watches. It can do what
-// ramctrl apply can, so it is written to the audit log too.
+// applyFileChange handles an edit of a watched spec file on the leader. It is equivalent to ramctrl apply, so it is
+// audited too.
 func (m *membership) applyFileChange(ctx context.Context, change peer.SpecFileChange) (waitsFor string, err error) {
 	if err = m.mayChangeSpec(ctx, change.Node); err == nil {
 		waitsFor, err = m.operator.ApplyFileChange(ctx, change)
@@ -57,8 +57,8 @@ func (m *membership) mayChangeSpec(ctx context.Context, node string) error {
 	return nil
 }
 
-// auditFileChange writes what has become of an edit to the audit log. An edit that is refused again for the same
-// reason is not written again: a node sends it every ten seconds.
+// auditFileChange writes the outcome of an edit to the audit log. It omits repeated rejections for the same reason,
+// because a node resends the edit every ten seconds.
 func (m *membership) auditFileChange(ctx context.Context, change peer.SpecFileChange, waitsFor string, err error) {
 	entry := api.AuditEntry{
 		Who: "watch on " + change.Node, Remote: cmp.Or(peer.CallerOf(ctx).Addr, ramdIn(m.start.Node).Addr),
@@ -69,7 +69,7 @@ func (m *membership) auditFileChange(ctx context.Context, change peer.SpecFileCh
 		entry.Result = err.Error()
 	}
 	if entry.Status == http.StatusServiceUnavailable {
-		return // nothing was decided: the node asks again
+		return // nothing was decided; the node retries
 	}
 	if before, _ := m.auditedChange.Swap(change.Node, entry); before == entry && err != nil {
 		return

@@ -23,8 +23,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// joiner makes this node a member: of the cluster that the other nodes of its spec have formed
-// already, or of a new one. It also answers the other nodes that do the same.
+// joiner makes this node a member, either by joining the cluster that the other nodes of its spec have formed or by
+// forming a new one. It also handles the corresponding requests of other nodes.
 type joiner struct {
 	start    Start
 	raft     *raftstore.Store
@@ -40,25 +40,25 @@ type joiner struct {
 	credentials *transport.Credentials
 	// joining are the credentials of this host's cluster key; nil if it has none.
 	joining *transport.Credentials
-	// asked counts the requests to join; see askEachMember.
+	// asked counts the join requests; see askEachMember.
 	asked int
-	// otherHasKey reports whether the host of another member has a cluster key, as far as this node knows as the leader.
+	// otherHasKey reports whether another member has reported a cluster key. It is meaningful only on the leader.
 	otherHasKey func() bool
 	// bootstrapFingerprint is the fingerprint of the peer token with which this node bootstraps the
 	// cluster; empty if it does not.
 	bootstrapFingerprint atomicString
-	// waitsFor says why this node is not a member yet; empty once it is one.
+	// waitsFor is the reason why this node is not yet a member; empty once it is one.
 	waitsFor atomicString
-	// wasMember is set once this node has been a member. Before, it cannot have been removed.
+	// wasMember is set once this node has been a member. Until then it cannot have been removed.
 	wasMember atomic.Bool
 }
 
-// nodeInfo returns what this ramd tells anybody who asks.
+// nodeInfo returns the public description of this ramd.
 func (j *joiner) nodeInfo() peer.NodeInfo {
 	hasState, _ := j.raft.HasState()
 	authority, _ := j.credentials.Authority()
 	var replaced []string
-	if j.raft.HasQuorum() { // who sees it gives up its data, and this node alone may be all that is left of the cluster
+	if j.raft.HasQuorum() { // a node that sees its token here retires its data, so require a quorum
 		replaced = j.store.Record().Rotation.Replaced
 	}
 	return peer.NodeInfo{
@@ -72,9 +72,10 @@ func (j *joiner) nodeInfo() peer.NodeInfo {
 
 const (
 	joinInterval = 300 * time.Millisecond
-	// askEachMember is how often one member is asked before the next: an impostor may have its port.
+	// askEachMember is the number of join requests sent to one member before trying the next, since an impostor may be
+	// listening on its port.
 	askEachMember = 10
-	// askAnyTimeout is how long to wait for a node that may well be down.
+	// askAnyTimeout limits a request to a node that is likely to be down.
 	askAnyTimeout = time.Second
 )
 
@@ -90,7 +91,7 @@ func (j *joiner) run(ctx context.Context) error {
 		}
 		if hasState {
 			j.wasMember.Store(true)
-			continue // The leader has added this node, which learns it from the log.
+			continue // The leader has added this node, and the log will confirm it.
 		}
 		reason, err := j.joinOrBootstrap(ctx)
 		if err != nil {
@@ -121,9 +122,9 @@ func (j *joiner) setWaitsFor(reason string) {
 	j.waitsFor.Store(reason)
 }
 
-// joinOrBootstrap asks all other nodes once who they are. If one of them belongs to the cluster,
-// this node asks to join. If none does, and all initial voters answer, the first voter bootstraps a
-// new cluster. The reason says what else has to happen before this node is a member.
+// joinOrBootstrap queries all other nodes once. If one of them belongs to the cluster, this node requests to join. If
+// none does and all initial voters respond, the first voter bootstraps a new cluster. The reason describes what still
+// blocks the membership.
 func (j *joiner) joinOrBootstrap(ctx context.Context) (reason string, err error) {
 	answers, silent := j.askAll(ctx)
 	if reason := j.missingKey(answers); reason != "" {
@@ -154,8 +155,8 @@ func (j *joiner) joinOrBootstrap(ctx context.Context) (reason string, err error)
 	return j.bootstrap(ctx, answers)
 }
 
-// askAll asks every other node of the spec who it is, all at once. silent says why the other
-// nodes did not answer under their own name.
+// askAll fetches the NodeInfo of all other nodes in the spec concurrently. The silent map holds an error for each node
+// that did not respond, or responded under another name.
 func (j *joiner) askAll(ctx context.Context) (answers map[string]peer.NodeInfo, silent map[string]error) {
 	ctx, cancel := context.WithTimeout(ctx, askAnyTimeout)
 	defer cancel()
@@ -186,8 +187,8 @@ func (j *joiner) askAll(ctx context.Context) (answers map[string]peer.NodeInfo, 
 	return answers, silent
 }
 
-// bootstrap makes a new Raft group of all initial voters. First it gives each of them the cluster's
-// identity. A voter that already belongs to a cluster, or was started with another spec, refuses.
+// bootstrap creates a Raft group of all initial voters, after sending each of them the cluster's identity. A voter
+// rejects it if it already belongs to a cluster or was started with a different spec.
 func (j *joiner) bootstrap(ctx context.Context, answers map[string]peer.NodeInfo) (reason string, err error) {
 	id := j.identity.Get()
 	if id.ClusterID == "" {
@@ -224,7 +225,7 @@ func (j *joiner) bootstrap(ctx context.Context, answers map[string]peer.NodeInfo
 	return "", nil
 }
 
-// acceptBootstrap takes the identity of a new cluster from the node that bootstraps it.
+// acceptBootstrap receives the identity of a new cluster from the node that bootstraps it.
 func (j *joiner) acceptBootstrap(ctx context.Context, r peer.BootstrapRequest) (struct{}, error) {
 	var none struct{}
 	voters := j.start.Spec.Voters()
@@ -249,8 +250,8 @@ func (j *joiner) acceptBootstrap(ctx context.Context, r peer.BootstrapRequest) (
 	return none, j.identity.Set(id)
 }
 
-// join asks a member to add this node to its cluster. With a cluster key, the identity that it returns must
-// match the member's authenticated NodeInfo in answers.
+// join sends a join request to a member. With a cluster key, the returned identity must match the member's
+// authenticated NodeInfo.
 func (j *joiner) join(ctx context.Context, member spec.Node, answers map[string]peer.NodeInfo) (reason string) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
@@ -281,8 +282,8 @@ func (j *joiner) join(ctx context.Context, member spec.Node, answers map[string]
 	return "waiting for the leader to send the Raft log"
 }
 
-// addMember is the leader's answer to a JoinRequest. The node must be in the spec, and the ramd
-// at the node's address must confirm that it made the request.
+// addMember handles a JoinRequest on the leader. The node must be in the spec, and the ramd at the node's address must
+// confirm that it made the request.
 func (j *joiner) addMember(ctx context.Context, r peer.JoinRequest) (answer peer.JoinAnswer, err error) {
 	rec := j.store.Record()
 	if !rec.Formed() {
@@ -329,8 +330,8 @@ func MemberOf(n spec.Node, incarnation string, at time.Time) state.Member {
 	}
 }
 
-// createRecord makes the first record of a new cluster. The first leader does it, because the node
-// that bootstrapped the Raft group may have failed in the meantime.
+// createRecord creates the initial cluster state. The first leader does this, because the node that bootstrapped the
+// Raft group may have failed in the meantime.
 func (j *joiner) createRecord(ctx context.Context) error {
 	if j.store.Record().Formed() {
 		return nil
@@ -350,7 +351,7 @@ func (j *joiner) createRecord(ctx context.Context) error {
 	return j.store.Propose(ctx, state.Command{At: now, By: j.start.Node.Name, Bootstrap: &first})
 }
 
-// specInForce returns the accepted spec, or before there is one, the spec that ramd was started with.
+// specInForce returns the applied spec, or the startup spec until there is one.
 func (j *joiner) specInForce() *spec.Cluster {
 	if c := j.store.Record().Spec; c != nil {
 		return c

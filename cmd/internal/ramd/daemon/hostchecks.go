@@ -18,11 +18,11 @@ import (
 	"github.com/ramhq/ram/spec/hostfile"
 )
 
-// hostChecksTimeout is how long a plan waits for what the hosts say of the spec.
+// hostChecksTimeout is how long a plan waits for the hosts to check the spec.
 const hostChecksTimeout = 6 * time.Second
 
-// checkHosts has every member that answers try on its host what a spec asks for, all at once. The result is
-// never nil. Nodes whose ramd does not answer, or is too old for it, are left out.
+// checkHosts checks a spec on the hosts of all reachable members concurrently. The result is never nil. It omits nodes
+// that are unreachable or whose ramd is too old for the check.
 func (m *membership) checkHosts(ctx context.Context, c *spec.Cluster) map[string]state.HostCheck {
 	ctx, cancel := context.WithTimeout(ctx, hostChecksTimeout)
 	defer cancel()
@@ -68,7 +68,7 @@ func (m *membership) checkHostOf(ctx context.Context, node string, c *spec.Clust
 	return check, true
 }
 
-// checkHost is the answer to PathCheckHost.
+// checkHost handles PathCheckHost.
 func (m *membership) checkHost(ctx context.Context, c *spec.Cluster) (check state.HostCheck, err error) {
 	if m.host != nil {
 		check = m.host.Checker.CheckHost(ctx, c)
@@ -76,7 +76,7 @@ func (m *membership) checkHost(ctx context.Context, c *spec.Cluster) (check stat
 		check.PgBouncer = pooler.CheckHost(ctx, c)
 	}
 	if !slices.Contains(c.Voters(), m.start.Node.Name) {
-		return check, nil // it never leads, so it never tells anybody anything
+		return check, nil // a non-voter never leads, so it needs neither Git nor receivers
 	}
 	if c.Source != nil {
 		if err := m.opts.gitReader(m.dataDir).Check(*c.Source); err != nil {
@@ -96,7 +96,7 @@ func (m *membership) checkHost(ctx context.Context, c *spec.Cluster) (check stat
 	return check, nil
 }
 
-// checkHook finds what is wrong on this host with the commands for poolers that ramd does not run.
+// checkHook checks on this host the hook commands for external poolers.
 func (m *membership) checkHook(c *spec.Cluster) (findings []state.HostFinding) {
 	if c.Pooler == nil || c.Pooler.Hook == nil {
 		return nil
@@ -113,7 +113,8 @@ func (m *membership) checkHook(c *spec.Cluster) (findings []state.HostFinding) {
 	return findings
 }
 
-// commandUser returns a function that finds the system user for the commands of notify blocks: the one that runs PostgreSQL, or would.
+// commandUser returns a function that looks up the system user for the commands of notify blocks. That is PostgreSQL's
+// user, even on a witness.
 func (m *membership) commandUser(host hostfile.Host) func() (sysuser.User, error) {
 	if m.host != nil {
 		return m.host.Server.User
@@ -130,11 +131,11 @@ func (m *membership) commandUser(host hostfile.Host) func() (sysuser.User, error
 	}
 }
 
-// checkRestoreTimeout is how long a node may take to look at a backup. A repository may have many.
+// checkRestoreTimeout limits a node's check of a backup. A repository may contain many backups.
 const checkRestoreTimeout = 8 * time.Second
 
-// askToCheckRestore has the node of an assignment do what checkRestore does. A node that does not answer, or is too
-// old, gives no reason.
+// askToCheckRestore runs checkRestore on the node of an assignment. It returns "" if the node does not respond or is
+// too old.
 func (m *membership) askToCheckRestore(ctx context.Context, a state.Assignment) (whyNot string) {
 	ctx, cancel := context.WithTimeout(ctx, checkRestoreTimeout)
 	defer cancel()
@@ -149,7 +150,7 @@ func (m *membership) askToCheckRestore(ctx context.Context, a state.Assignment) 
 	return whyNot
 }
 
-// checkRestore is the answer to PathCheckRestore.
+// checkRestore handles PathCheckRestore.
 func (m *membership) checkRestore(ctx context.Context, a state.Assignment) (whyNot string, err error) {
 	if m.host == nil || a.Restore == nil {
 		return "", nil
@@ -157,10 +158,10 @@ func (m *membership) checkRestore(ctx context.Context, a state.Assignment) (whyN
 	return m.host.Checker.CheckRestore(ctx, a), nil
 }
 
-// askPrimaryTimeout is a little more than what the primary's ramd takes at most.
+// askPrimaryTimeout is slightly longer than the timeout on the primary's side.
 const askPrimaryTimeout = 3 * time.Second
 
-// askPrimary asks the ramd of the primary what its standbys have not.
+// askPrimary returns the state that only the primary has, such as unlogged tables.
 func (m *membership) askPrimary(ctx context.Context, primary string) (found pg.PrimaryOnly) {
 	if primary == m.start.Node.Name {
 		found, _ = m.primaryOnly(ctx)
@@ -181,7 +182,7 @@ func (m *membership) askPrimary(ctx context.Context, primary string) (found pg.P
 	return found
 }
 
-// primaryOnly is the answer to PathPrimaryOnly.
+// primaryOnly handles PathPrimaryOnly.
 func (m *membership) primaryOnly(ctx context.Context) (pg.PrimaryOnly, error) {
 	if m.host == nil {
 		return pg.PrimaryOnly{}, nil

@@ -21,7 +21,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// findKey adds the cluster's key to a Start. Without --key-file, a node on a loopback address may have none.
+// findKey adds the cluster key to a Start. Without --key-file, the key is optional for a node on a loopback address.
 func (o Options) findKey(s Start) (Start, error) {
 	path, missing := o.KeyFile, error(nil)
 	if path == "" {
@@ -40,8 +40,9 @@ func (o Options) findKey(s Start) (Start, error) {
 	return s, nil
 }
 
-// isMember reports whether this node belongs to its cluster already. It needs the key only to let others in then, and must not
-// stay down without it, and with it a primary. Until the file can be read, it lets nobody in.
+// isMember reports whether this node already belongs to its cluster. A member needs the key only to admit other nodes,
+// so a missing key must not keep it, and possibly a primary, from starting. It admits no node until the file is
+// readable.
 func (o Options) isMember(s Start) bool {
 	dataDir, err := o.ChooseDataDir(s)
 	if err != nil {
@@ -51,8 +52,8 @@ func (o Options) isMember(s Start) bool {
 	return err == nil && id.PeerToken != ""
 }
 
-// requireKey returns an error unless n may take part without a cluster key, which only loopback addresses may. path is
-// the missing key file.
+// requireKey returns an error unless n has a loopback address, the only case in which no cluster key is needed. The
+// error names path as the missing key file.
 func requireKey(n spec.Node, path string) error {
 	if transport.IsLoopback(n.Host) {
 		return nil
@@ -69,8 +70,8 @@ func (d *Daemon) keys() []string {
 	})
 }
 
-// acceptedKeys leaves out the key before the latest one as soon as every member has the latest. Only the leader, which
-// admits nodes, knows whether they have.
+// acceptedKeys drops the previous key once every member has the newest one. Only the leader, which admits nodes, can
+// determine that.
 func acceptedKeys(keys []string, everyMemberHas func(id string) bool) []string {
 	if len(keys) > 1 {
 		if latest, err := transport.AuthorityOf(keys[0]); err == nil && everyMemberHas(latest) {
@@ -80,8 +81,8 @@ func acceptedKeys(keys []string, everyMemberHas func(id string) bool) []string {
 	return keys
 }
 
-// keyIDs returns a function that identifies the latest key in the file of this host, and the one before it if it is still
-// there. They are empty for keys that there are not.
+// keyIDs returns a function that returns the IDs of the newest and the previous key in this host's key file. The ID of
+// an absent key is empty.
 func (d *Daemon) keyIDs() func() [2]string {
 	var known []string
 	var ids [2]string
@@ -98,7 +99,7 @@ func (d *Daemon) keyIDs() func() [2]string {
 	}
 }
 
-// askNode asks the ramd of a node who it is. If this host has the cluster's key, the other has to prove that it has it too.
+// askNode fetches the NodeInfo of a node. If this host has a cluster key, the node is authenticated with it.
 func (j *joiner) askNode(ctx context.Context, n spec.Node) (peer.NodeInfo, error) {
 	if j.joining == nil {
 		return j.client.NodeInfo(ctx, ramdIn(n).Addr)
@@ -121,7 +122,7 @@ func (j *joiner) checkKeyless(n spec.Node) error {
 	return nil
 }
 
-// missingKey says that this host needs the key that others have; empty if it does not.
+// missingKey returns a message if other hosts have a cluster key and this one does not, and otherwise "".
 func (j *joiner) missingKey(answers map[string]peer.NodeInfo) string {
 	for _, n := range j.start.Spec.Nodes {
 		if j.joining == nil && answers[n.Name].HasKey {
@@ -131,7 +132,7 @@ func (j *joiner) missingKey(answers map[string]peer.NodeInfo) string {
 	return ""
 }
 
-// awaited says which voters' ramds have to answer before the cluster can be formed; empty if all have.
+// awaited returns a message about the voters that must respond before the cluster can be formed, or "" if all have.
 func (j *joiner) awaited(silent map[string]error) string {
 	var missing []string
 	for _, name := range j.start.Spec.Voters() {
@@ -154,23 +155,24 @@ func isUnproven(err error) bool {
 	return is
 }
 
-// unprovenKey is what a host that is no member yet says about another one, which may be.
+// unprovenKey returns the message for a non-member whose key does not match that of node, which may be a member.
 func unprovenKey(node, cluster string) string {
 	return fmt.Sprintf("the ramd of node %s could not be authenticated with this cluster key: copy the key file, usually %s, from the host that is a member to the other host (in either direction if the cluster is new), and restart ramd there",
 		node, clusterkey.DefaultPath(cluster))
 }
 
-// refusedKey is what a member tells a node that asks to join with another key, or none.
+// refusedKey returns the message with which a member rejects a joining node that has a different key, or none.
 func refusedKey(member, node, cluster string) string {
 	return fmt.Sprintf("the ramd of node %[1]s could not be authenticated with the cluster key of the members: copy the key file of node %[2]s, usually %[3]s, to the host of node %[1]s, and restart ramd there",
 		node, member, clusterkey.DefaultPath(cluster))
 }
 
-// filesInterval is how often watchFiles looks at the files.
+// filesInterval is how often watchFiles checks the files.
 const filesInterval = time.Second
 
-// watchFiles looks at the cluster key and at the certificate of the api block until ctx ends. It does so apart from the reports,
-// because a file system may hang: the agent makes reports with its lock held, and a primary needs that lock for its lease.
+// watchFiles polls the cluster key and the certificate of the api block until ctx is done. It runs separately from the
+// reports because a file system may hang: the agent builds reports with its lock held, and a primary needs that lock to
+// renew its lease.
 func (m *membership) watchFiles(ctx context.Context) error {
 	for {
 		ids := m.keyIDs()

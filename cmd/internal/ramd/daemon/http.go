@@ -18,8 +18,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// requestHandler answers operators, load balancers and other ramds in the name of the current
-// membership.
+// requestHandler serves operators, load balancers and other ramds through the current membership.
 func (d *Daemon) requestHandler() http.Handler {
 	peers := peer.Handler(func() *peer.Server {
 		if m := d.membership.Load(); m != nil {
@@ -50,14 +49,14 @@ func (d *Daemon) requestHandler() http.Handler {
 	})
 }
 
-// requestRules returns what the spec in force says of clients. A ramd that was restarted first reads that spec from its
-// Raft log: the file that it was started with may be an older one.
+// requestRules returns the client rules of the applied spec. After a restart it waits for that spec to be read from the
+// Raft log, because the startup file may be out of date.
 func (d *Daemon) requestRules(ctx context.Context) spec.API {
 	d.awaitMembership(ctx, func(*membership) bool { return true })
 	return d.clientRules()
 }
 
-// clientRules returns the same without waiting.
+// clientRules is like requestRules but does not wait.
 func (d *Daemon) clientRules() spec.API {
 	if inForce := d.record().Spec; inForce != nil {
 		return inForce.ClientRules()
@@ -65,11 +64,11 @@ func (d *Daemon) clientRules() spec.API {
 	return d.start.Spec.ClientRules()
 }
 
-// healthPortInterval is how often ramd tries to listen on ports.health while Patroni has it. Load balancers notice when nobody
-// answers for some seconds.
+// healthPortInterval is how often ramd tries to listen on ports.health while Patroni holds it. It is short because load
+// balancers react to an outage of a few seconds.
 const healthPortInterval = 100 * time.Millisecond
 
-// serveHealthPort answers requests on ports.health of the spec, while it has one and as soon as the port is free.
+// serveHealthPort serves requests on ports.health whenever the spec sets it and the port is free.
 func (d *Daemon) serveHealthPort(ctx context.Context) error {
 	failedOn := 0
 	for clock.Sleep(ctx, healthPortInterval) {
@@ -109,33 +108,32 @@ func (d *Daemon) healthPort() (port int, isOurs bool) {
 	return healthPort(d.record(), d.start.Spec, d.start.Node.Name)
 }
 
-// healthPort returns ports.health of the spec in force, or of the one that ramd was started with while there is none. An existing
-// cluster may have a Patroni, which does not start without its port: it is not ours before the cluster belongs to ram.
+// healthPort returns ports.health of the applied spec, or of the startup spec until there is one. An existing cluster
+// may run Patroni, which cannot start without its port, so isOurs is false until the cluster is adopted.
 func healthPort(rec *state.Record, started *spec.Cluster, node string) (port int, isOurs bool) {
 	c := cmp.Or(rec.Spec, started)
 	n, _ := c.Node(node)
 	return n.Ports.Health, n.Ports.Health != 0 && (rec.SystemID != 0 || state.ExistingData(c) == nil)
 }
 
-// requestTimeout is how long a request may take to arrive and to be answered, and how long a
-// connection may be idle. It is longer than the longest poll for events. It keeps connections of
-// unknown clients that send nothing from using up ramd's file descriptors.
+// requestTimeout limits the time to read a request, to handle it, and to keep a connection idle. It exceeds the longest
+// poll for events, and keeps idle unauthenticated clients from exhausting ramd's file descriptors.
 const requestTimeout = 2 * time.Minute
 
-// shutdownGrace is how long requests that have arrived may take when ramd ends.
+// shutdownGrace is how long pending requests may take during shutdown.
 const shutdownGrace = 500 * time.Millisecond
 
-// maxHeader is how many bytes a request line and its headers may have. Anybody can send them.
+// maxHeader limits the bytes of a request line and its headers, which are read before authentication.
 const maxHeader = 16 << 10
 
-// serve answers requests until ctx ends. connState is as in http.Server, or nil.
+// serve serves requests until ctx is done. connState is as in http.Server, and may be nil.
 func serve(ctx context.Context, listener net.Listener, handler http.Handler, connState func(net.Conn, http.ConnState)) error {
 	var open unanswered
 	server := &http.Server{
 		Handler:           handler,
 		ReadHeaderTimeout: 5 * time.Second,
 		ReadTimeout:       requestTimeout,
-		WriteTimeout:      2 * requestTimeout, // from the end of the headers, so the body's time is part of it
+		WriteTimeout:      2 * requestTimeout, // starts after the headers, so it includes reading the body
 		MaxHeaderBytes:    maxHeader,
 		BaseContext:       func(net.Listener) context.Context { return ctx },
 		ConnContext:       transport.WithConn,
@@ -154,7 +152,7 @@ func serve(ctx context.Context, listener net.Listener, handler http.Handler, con
 		return err
 	case <-ctx.Done():
 	}
-	// Server.Shutdown would close a connection without an answer if its request is read just then.
+	// Server.Shutdown would close a connection without a response if its request is being read at that moment.
 	server.SetKeepAlivesEnabled(false)
 	listener.Close()
 	<-ended
@@ -162,7 +160,7 @@ func serve(ctx context.Context, listener net.Listener, handler http.Handler, con
 	return nil
 }
 
-// unanswered are the connections on which a request has arrived or may still arrive. Its methods may be called concurrently.
+// unanswered is the set of new and active connections. It is safe for concurrent use.
 type unanswered struct{ conns sync.Map }
 
 func (u *unanswered) changed(conn net.Conn, state http.ConnState) {
@@ -173,7 +171,7 @@ func (u *unanswered) changed(conn net.Conn, state http.ConnState) {
 	u.conns.Delete(conn)
 }
 
-// await returns when there are none, or after a limit.
+// await waits until the set is empty or limit has elapsed.
 func (u *unanswered) await(limit time.Duration) {
 	for deadline := time.Now().Add(limit); time.Now().Before(deadline); time.Sleep(5 * time.Millisecond) {
 		none := true

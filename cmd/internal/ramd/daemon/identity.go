@@ -47,13 +47,13 @@ func (m *membership) saveSecrets(ctx context.Context) error {
 	}
 }
 
-// saveIdentity writes what a record says of the cluster's tokens and of its data.
+// saveIdentity writes the tokens, CA certificates and system identifier in the cluster state to disk.
 func (m *membership) saveIdentity(rec *state.Record) error {
 	id := m.identity.Get()
 	if rec.Rotation.Version < id.SecretsVersion {
-		return nil // this node has just started, and applies the log of Raft again
+		return nil // this node has just started and is replaying the Raft log
 	}
-	// The version of the secrets in this node's reports says that it trusts their authorities already.
+	// Save the CAs first: reporting a secrets version implies that this node already trusts its CAs.
 	if err := m.saveAuthorities(rec); err != nil {
 		return err
 	}
@@ -61,7 +61,7 @@ func (m *membership) saveIdentity(rec *state.Record) error {
 	if err := m.identity.Update(func(id *peer.Identity) { *id = identityIn(rec, *id) }); err != nil {
 		return err
 	}
-	// The token names the authority that follows from the identity.
+	// The token names the CA derived from the identity.
 	if err := m.saveAdminToken(rec); err != nil {
 		return err
 	}
@@ -71,8 +71,8 @@ func (m *membership) saveIdentity(rec *state.Record) error {
 	return nil
 }
 
-// restoreIdentity takes the identity from the record if its file was lost or is damaged. Without it no other member would
-// listen to this one.
+// restoreIdentity restores a missing or damaged identity file from the cluster state. Without it, this node cannot
+// authenticate to other members.
 func (m *membership) restoreIdentity(rec *state.Record) error {
 	if m.identity.Token() != "" || !rec.Formed() {
 		return nil
@@ -81,7 +81,8 @@ func (m *membership) restoreIdentity(rec *state.Record) error {
 	return m.identity.Update(func(id *peer.Identity) { *id = identityIn(rec, peer.Identity{}) })
 }
 
-// checkIdentity returns an error if this node belongs to a cluster, and neither a file nor its record says to which.
+// checkIdentity returns an error if this node has Raft state, but its identity is in neither the file nor the cluster
+// state.
 func (m *membership) checkIdentity() error {
 	hasState, err := m.raft.HasState()
 	if err != nil || !hasState || m.identity.Token() != "" {
@@ -91,8 +92,7 @@ func (m *membership) checkIdentity() error {
 		peer.IdentityPath(m.dataDir), filepath.Join(m.dataDir, "raft"))
 }
 
-// identityIn returns the identity of a member whose record is rec and whose identity was id. Without a peer token all of
-// it is taken from the record.
+// identityIn returns id updated from rec. If id has no peer token, the whole identity is taken from rec.
 func identityIn(rec *state.Record, id peer.Identity) peer.Identity {
 	if rec.SystemID != 0 {
 		id.SystemID = rec.SystemID
@@ -110,7 +110,7 @@ func identityIn(rec *state.Record, id peer.Identity) peer.Identity {
 	return id
 }
 
-// saveAuthorities writes the certificates by which clients and standbys know the servers of the cluster.
+// saveAuthorities writes the CA certificates with which clients and standbys verify the cluster's servers.
 func (m *membership) saveAuthorities(rec *state.Record) error {
 	var secrets []string
 	for _, s := range rec.AcceptedSecrets() {
@@ -127,7 +127,7 @@ func (m *membership) saveAuthorities(rec *state.Record) error {
 	return renameio.WriteFile(path, text, 0o644, renameio.IgnoreUmask())
 }
 
-// saveAdminToken writes the token for operators. It names the authority of the cluster.
+// saveAdminToken writes the admin token, including the ID of the cluster's CA.
 func (m *membership) saveAdminToken(rec *state.Record) error {
 	token := rec.Secrets.AdminToken
 	if authority, err := m.credentials.Authority(); err == nil {
@@ -136,8 +136,7 @@ func (m *membership) saveAdminToken(rec *state.Record) error {
 	return writeSecret(filepath.Join(m.dataDir, statedir.AdminToken), token)
 }
 
-// writeSecret writes a file that only its owner can read. It leaves a file with the same content
-// alone.
+// writeSecret writes a file that only its owner can read, unless the file already has that content.
 func writeSecret(path, secret string) error {
 	if b, err := os.ReadFile(path); err == nil && string(b) == secret+"\n" {
 		return nil

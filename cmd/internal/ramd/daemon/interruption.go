@@ -10,15 +10,15 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// interruption is a time in which this node is a member of its cluster and its ramd has no membership: after a restart of ramd,
-// or while Raft is opened again with other timeouts.
+// interruption is a period in which this node belongs to its cluster but ramd has no open membership: after a restart
+// of ramd, or while Raft is reopened with new timeouts.
 type interruption struct {
 	began time.Time
-	// record is the one that this node had before; nil after a restart.
+	// record is the cluster state before the interruption; nil after a restart.
 	record *state.Record
 }
 
-// endMembership takes requests away from a membership that has ended with err.
+// endMembership stops routing requests to a membership that has ended with err.
 func (d *Daemon) endMembership(m *membership, err error) {
 	var goesOn *interruption
 	if !errors.Is(err, errRemoved) {
@@ -29,7 +29,7 @@ func (d *Daemon) endMembership(m *membership, err error) {
 	close(m.ended)
 }
 
-// record returns what this node knows of the cluster, also while its Raft is opened again. It is never nil.
+// record returns this node's latest cluster state, even while Raft is being reopened. It is never nil.
 func (d *Daemon) record() *state.Record {
 	if m := d.membership.Load(); m != nil {
 		return m.store.Record()
@@ -40,8 +40,8 @@ func (d *Daemon) record() *state.Record {
 	return &state.Record{}
 }
 
-// interruptionTimeout is how long after the beginning of an interruption a request waits for its end. Load balancers wait a little longer
-// for the answer to a health check: see ramctrl example haproxy.
+// interruptionTimeout is how long requests are held, measured from the start of an interruption. It is slightly shorter
+// than the health check timeout of load balancers; see ramctrl example haproxy.
 const interruptionTimeout = 2 * time.Second
 
 // awaitMembership waits until an interruption has ended and the membership is ready.
@@ -57,8 +57,8 @@ func (d *Daemon) awaitMembership(ctx context.Context, ready func(*membership) bo
 	}
 }
 
-// knowsPostgres reports whether this ramd has seen its PostgreSQL, and heard how far a standby is behind. Load balancers would
-// otherwise take a healthy server out of service.
+// knowsPostgres reports whether this ramd has observed its PostgreSQL server and, for a standby, its lag. Responding to
+// health checks earlier would make load balancers take a healthy server out of service.
 func (m *membership) knowsPostgres() bool {
 	if m.host == nil {
 		return true

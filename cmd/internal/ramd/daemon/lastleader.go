@@ -8,35 +8,35 @@ import (
 	"time"
 )
 
-// lastLeader knows for how long this node had no Raft leader before the present one. A file, whose time of change is the
-// only thing that counts, tells the next ramd, so that an outage in which ramds were stopped is known as well.
+// lastLeader tracks how long this node had no Raft leader before the current one. The modification time of a file
+// carries this across restarts, so that outages during which ramd was stopped are measured too.
 type lastLeader struct {
 	path string
 
-	mu sync.Mutex // guards what follows
-	// name is the leader that this node knows; empty if it knows none.
+	mu sync.Mutex // guards the fields below
+	// name is the current leader; empty if there is none.
 	name string
-	// began is when this node first knew the latest leader, and seen when it last knew one. former is what seen was before
-	// the present leader. They are zero if that is not known.
+	// began is when this node first observed the latest leader, and seen is when it last observed any leader. former is
+	// the value of seen before the current leader. Each is zero if unknown.
 	began, seen, former time.Time
-	// latest is the name of the latest leader, and changes how many others came after the first one.
+	// latest is the name of the latest leader, and changes counts the leader changes.
 	latest  string
 	changes uint64
 }
 
-// briefLeadership is how long a leader may have led and not have told anybody of the time before it. Until the members
-// have found each other again, one may follow the other.
+// briefLeadership is the time within which a leader may not yet have reported the preceding outage. Leaders can change
+// in quick succession while the members reconnect.
 const briefLeadership = 5 * time.Second
 
 func openLastLeader(dataDir string) *lastLeader {
-	l := &lastLeader{path: filepath.Join(dataDir, "raft", "leader-seen")} // goes with the Raft group
+	l := &lastLeader{path: filepath.Join(dataDir, "raft", "leader-seen")} // shares the lifetime of the Raft group
 	if info, err := os.Stat(l.path); err == nil && info.ModTime().Before(time.Now()) {
-		l.seen = time.Now().Add(-time.Since(info.ModTime())) // from here on the monotonic clock counts
+		l.seen = time.Now().Add(-time.Since(info.ModTime())) // use the monotonic clock from here on
 	}
 	return l
 }
 
-// update takes the leader that this node knows now; an empty name stands for none.
+// update records the current leader. An empty name means none.
 func (l *lastLeader) update(name string, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -56,15 +56,15 @@ func (l *lastLeader) update(name string, now time.Time) {
 	l.name = name
 }
 
-// changed returns how often another node has become the leader since ramd started.
+// changed returns the number of leader changes since ramd started.
 func (l *lastLeader) changed() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.changes
 }
 
-// sinceFormer returns the time since this node knew the leader before the present one, without those that led briefly. It
-// is zero if that is not known, and while there is no leader.
+// sinceFormer returns the time since this node last observed the previous leader, ignoring those that led only briefly.
+// It returns zero if that is unknown or there is no leader.
 func (l *lastLeader) sinceFormer(now time.Time) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -74,7 +74,7 @@ func (l *lastLeader) sinceFormer(now time.Time) time.Duration {
 	return max(now.Sub(l.former), 1)
 }
 
-// lastSeen returns when this node last knew a leader; zero if that is not known.
+// lastSeen returns when this node last observed a leader, or the zero time if unknown.
 func (l *lastLeader) lastSeen(now time.Time) time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -84,7 +84,7 @@ func (l *lastLeader) lastSeen(now time.Time) time.Time {
 	return l.seen
 }
 
-// save notes on disk that there is a leader now, if there is one.
+// save records the current time on disk if there is a leader.
 func (l *lastLeader) save() error {
 	l.mu.Lock()
 	known := l.name != ""

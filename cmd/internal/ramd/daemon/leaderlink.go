@@ -97,9 +97,8 @@ func (l *leaderLink) await(ctx context.Context) (peer.Node, bool) {
 	}
 }
 
-// otherNode returns the ramd of another node, each time the next one. A node that was
-// removed from the Raft group hears of no leader any more; the others forward its report, and
-// it learns from the answer that it was removed.
+// otherNode returns the ramd of another node, in round-robin order. A node that was removed from the Raft group no
+// longer learns of a leader; the other nodes forward its report, and the response informs it of the removal.
 func (l *leaderLink) otherNode() (peer.Node, bool) {
 	if l.identity.Token() == "" {
 		return peer.Node{}, false // this node has not joined the cluster yet
@@ -121,8 +120,8 @@ func (l *leaderLink) otherNode() (peer.Node, bool) {
 	return others[int(l.asked.Add(1))%len(others)], true
 }
 
-// whileLeader returns a context that ends when another node than name is known to lead, so that
-// nobody waits for the answer of a leader that was lost.
+// whileLeader returns a context that is canceled when a node other than name becomes the leader, so that calls to a
+// lost leader do not linger.
 func (l *leaderLink) whileLeader(ctx context.Context, name string) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {
@@ -142,7 +141,7 @@ func (l *leaderLink) whileLeader(ctx context.Context, name string) (context.Cont
 	return ctx, cancel
 }
 
-// Forward implements api.Forwarder. A request that only reads goes to the next leader when the one that has it is replaced.
+// Forward implements api.Forwarder. A GET request is retried on the new leader if the leader changes meanwhile.
 func (l *leaderLink) Forward(w http.ResponseWriter, r *http.Request) bool {
 	leader, ok := l.await(r.Context())
 	if !ok || r.Header.Get(peer.ForwardedHeader) != "" {
@@ -172,8 +171,8 @@ func (l *leaderLink) Forward(w http.ResponseWriter, r *http.Request) bool {
 	return true
 }
 
-// informedLink forwards the requests of operators. A leader that was elected just now first waits
-// a moment for the nodes' reports, without which its answers would be incomplete.
+// informedLink forwards the requests of operators. A newly elected leader first waits briefly for the nodes' reports,
+// without which its responses would be incomplete.
 type informedLink struct{ *leaderLink }
 
 const (

@@ -25,8 +25,8 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// localBackend implements api.Backend and httpapi.Access for a node with a membership. It adds to
-// operator.Backend what is about this ramd alone.
+// localBackend implements api.Backend and httpapi.Access for a node with a membership. It extends operator.Backend with
+// the requests that concern only this ramd.
 type localBackend struct {
 	*operator.Backend
 	membership *membership
@@ -63,7 +63,7 @@ func (b localBackend) SetLogLevel(ctx context.Context, r api.LogLevelRequest) (a
 	return b.membership.setLogLevel(ctx, r)
 }
 
-// Events implements api.Backend. A membership that has ended has no news.
+// Events implements api.Backend. It stops waiting when the membership ends.
 func (b localBackend) Events(ctx context.Context, after uint64, limit int, wait time.Duration) (api.EventsAnswer, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -110,7 +110,7 @@ func (b localBackend) Info(ctx context.Context) (api.Info, error) {
 	return info, nil
 }
 
-// phase says how far this ramd is on its way into the cluster, or out of it.
+// phase returns "joining", "member" or "removed".
 func (m *membership) phase() string {
 	switch {
 	case m.raft.IsMember():
@@ -147,7 +147,7 @@ func (b localBackend) Health(context.Context) api.Health { return b.localState()
 
 func (b localBackend) localState() httpapi.LocalState {
 	m, rec := b.membership, b.Store.Record()
-	promoted := m.agent.JustPromoted() // first, so that a report from before the promotion is never taken for a later one
+	promoted := m.agent.JustPromoted() // read first, so that a report from before the promotion is not taken as newer
 	r := m.agent.CurrentReport().Current()
 	r.Server.Recovery = r.Server.Recovery && !promoted
 	h := unknownHealth(m.start.Node.Name)
@@ -194,7 +194,7 @@ func unknownHealth(node string) httpapi.LocalState {
 type noMembership struct {
 	api.Backend   // nil
 	cluster, node string
-	// isMember reports whether the node belongs to its cluster all the same. See interruption.
+	// isMember reports whether the node nevertheless belongs to its cluster. See interruption.
 	isMember func() bool
 }
 
@@ -228,7 +228,7 @@ func (noMembership) StillLeads() bool { return false }
 // Forward implements api.Forwarder.
 func (noMembership) Forward(http.ResponseWriter, *http.Request) bool { return false }
 
-// setLogLevel sets the log level on the nodes of a request. This also works without a leader.
+// setLogLevel sets the log level on the requested nodes. It does not require a leader.
 func (m *membership) setLogLevel(ctx context.Context, r api.LogLevelRequest) (api.LogLevelAnswer, error) {
 	if err := logs.Check(r.Component, r.Level); err != nil {
 		return api.LogLevelAnswer{}, api.Errorf(http.StatusBadRequest, "%s", err)

@@ -21,9 +21,10 @@ import (
 // LockPath returns the file that a ramd keeps locked.
 func LockPath(dataDir string) string { return filepath.Join(dataDir, "ramd.lock") }
 
-// LockDataDir locks ramd's data directory for this process until release is called.
+// LockDataDir creates ramd's data directory if necessary and locks it until release is called. It fails if the
+// directory is not writable or another ramd holds the lock.
 func LockDataDir(dataDir string, s Start) (release func(), err error) {
-	// The data directory of PostgreSQL is below, and its user must be able to reach it.
+	// PostgreSQL's data directory is below it, so PostgreSQL's user needs search permission.
 	if err := os.MkdirAll(dataDir, 0o755); err != nil {
 		return nil, fmt.Errorf("create ramd's data directory: %w: choose another with --data-dir", err)
 	}
@@ -53,11 +54,10 @@ func LockDataDir(dataDir string, s Start) (release func(), err error) {
 	}, nil
 }
 
-// runningSize is the size of the file that holds Running, whose rest is spaces.
+// runningSize is the size of the file that holds Running, which is padded with spaces.
 const runningSize = 1024
 
-// writeInPlace replaces the content of a small file and leaves it its space on the disk, so that ramd can write it again
-// when the disk is full.
+// writeInPlace overwrites a small file without freeing its blocks, so that it can be rewritten when the disk is full.
 func writeInPlace(path string, content []byte) error {
 	file, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY, 0o644)
 	if err != nil {
@@ -68,15 +68,15 @@ func writeInPlace(path string, content []byte) error {
 	return errors.Join(err, file.Close())
 }
 
-// lockTimeout is how long the lock may outlast a ramd that was killed: the dying process holds it,
-// and so does a child that was forked just before, until it executes its program.
+// lockTimeout is how long the lock may outlast a killed ramd. The exiting process still holds it, and so does a newly
+// forked child until it calls exec.
 const lockTimeout = 3 * time.Second
 
-// ErrNotRunning says that no ramd runs on a data directory.
+// ErrNotRunning indicates that no ramd is running on a data directory.
 var ErrNotRunning = errors.New("no ramd runs")
 
-// FindRunning returns the ramd that was started last on a data directory, unless it was stopped
-// properly. It may have been killed: see HoldsLock.
+// FindRunning returns the ramd that was last started on a data directory. The error wraps ErrNotRunning if there was
+// none or it shut down cleanly. The process may have been killed; see HoldsLock.
 func FindRunning(dataDir string) (statedir.Running, error) {
 	var r statedir.Running
 	b, err := os.ReadFile(statedir.RunningPath(dataDir))
@@ -93,10 +93,9 @@ func FindRunning(dataDir string) (statedir.Running, error) {
 	return r, fmt.Errorf("%w on %s", ErrNotRunning, dataDir)
 }
 
-// HoldsLock reports whether a process is the ramd of a data directory, by looking for the lock file
-// among its open files. The PID alone is not enough: after a restart of the host it often belongs
-// to another program. If the process belongs to another user and cannot be checked, Holds returns
-// true.
+// HoldsLock reports whether a process is the ramd of a data directory, by looking for the lock file among its open
+// files. The PID alone is not enough, since it is often reused after a reboot. HoldsLock returns true if the process
+// belongs to another user and cannot be inspected.
 func HoldsLock(pid int, dataDir string) bool {
 	lock, err := os.Stat(LockPath(dataDir))
 	if err != nil {

@@ -49,7 +49,7 @@ type membership struct {
 	identity    *peer.IdentityFile
 	credentials *transport.Credentials // for the calls between members
 	keyIDs      func() [2]string       // see Daemon.keyIDs
-	// reportedKeyIDs, certificateProblem and certificates are what watchFiles saw last.
+	// reportedKeyIDs, certificateProblem and certificates are the latest results of watchFiles.
 	reportedKeyIDs     atomic.Pointer[[2]string]
 	certificateProblem atomicString
 	certificates       atomic.Pointer[[]state.Certificate]
@@ -58,7 +58,7 @@ type membership struct {
 	raft   *raftstore.Store
 	// raftTimeouts are those that raft was opened with.
 	raftTimeouts raftstore.Timeouts
-	store        statestore.Store // the record, replicated by raft
+	store        statestore.Store // the cluster state, replicated by raft
 	joiner       *joiner
 	voter        *voter
 	leader       *leading
@@ -72,16 +72,16 @@ type membership struct {
 	gitSource    *gitsource.Loop
 
 	operator    *operator.Backend
-	apiHandler  http.Handler // answers operators and load balancers
-	peerServer  *peer.Server // answers other ramds
+	apiHandler  http.Handler // serves operators and load balancers
+	peerServer  *peer.Server // serves other ramds
 	balancers   clients.Balancers
 	assignments sync.WaitGroup
-	// notifying are calls of the Notifier and of the Git source's loop. Only awaitNotifying waits for them.
+	// notifying tracks the goroutines of the Notifier and the Git source loop. Only awaitNotifying waits for them.
 	notifying sync.WaitGroup
 
 	// remove ends the membership because the node was removed; the cause is errRemoved.
 	remove context.CancelCauseFunc
-	// ended is closed when another membership is to answer requests, or none. See Daemon.endMembership.
+	// ended is closed when this membership stops receiving requests. See Daemon.endMembership.
 	ended chan struct{}
 }
 
@@ -100,12 +100,12 @@ func (s *atomicString) Store(value string) { s.v.Store(&value) }
 var (
 	// errRemoved ends the membership of a node that was removed from the cluster.
 	errRemoved = errors.New("removed from the cluster")
-	// errOldTimeouts ends a membership so that the next one opens Raft with other timeouts.
+	// errOldTimeouts ends a membership so that the next one opens Raft with new timeouts.
 	errOldTimeouts = errors.New("the Raft timeouts no longer match failover.detect")
 )
 
-// run returns nil when ctx ends, errRemoved when the node was removed, and another error when
-// something is broken beyond repair.
+// run returns nil when ctx is done, errRemoved if the node was removed, and errOldTimeouts if Raft must be reopened.
+// Any other error is fatal.
 func (m *membership) run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	m.notifying.Go(func() { m.notifier.WatchLeader(ctx, m.leaderSeen) })
@@ -137,7 +137,7 @@ func (m *membership) run(ctx context.Context) error {
 	return err
 }
 
-// close releases what openMembership opened. run must have returned.
+// close releases the resources of openMembership. It must be called after run has returned.
 func (m *membership) close() {
 	m.assignments.Wait()
 	m.client.Close()
@@ -151,12 +151,12 @@ func (m *membership) close() {
 	m.awaitNotifying()
 }
 
-// notifyingTimeout is how long a membership that has ended waits until nobody is told anything any more. It is short because this node
-// does nothing for its PostgreSQL until the next membership begins.
+// notifyingTimeout bounds the wait for pending notifications when a membership ends. It is short because PostgreSQL is
+// unmanaged until the next membership begins.
 const notifyingTimeout = 200 * time.Millisecond
 
-// awaitNotifying waits for the calls of Notifier.Run, and no longer than notifyingTimeout. Raft must have been closed before: as long as a
-// leader sends heartbeats, the other nodes elect no other.
+// awaitNotifying waits for m.notifying, for at most notifyingTimeout. Raft must be closed first, because the other
+// nodes elect no new leader while this one sends heartbeats.
 func (m *membership) awaitNotifying() {
 	ended := make(chan struct{})
 	go func() {
@@ -178,13 +178,13 @@ func (m *membership) lead(ctx context.Context) error {
 	}
 	m.leader.active.Store(true)
 	defer m.leader.active.Store(false)
-	m.notifying.Go(func() { m.notifier.Run(ctx) }) // nobody waits for it when this node gives up the leadership
+	m.notifying.Go(func() { m.notifier.Run(ctx) }) // stepping down does not wait for it
 	m.notifying.Go(func() { m.gitSource.Run(ctx) })
 	return m.leader.Run(ctx)
 }
 
-// leaderSeen returns when this voter last knew a Raft leader; zero if that is not known. Other nodes say that they know one: those
-// without a vote may be cut off for long, and some of them are yet to join.
+// leaderSeen returns when this voter last observed a Raft leader, or the zero time if unknown. On a non-voter it
+// returns the current time: such a node may be partitioned for long, or may not have joined yet.
 func (m *membership) leaderSeen() time.Time {
 	now := time.Now()
 	if seen := m.lastLeader.lastSeen(now); slices.ContainsFunc(m.raft.Members(), func(o raftstore.Member) bool { return o.Voter && o.Name == m.start.Node.Name }) {
@@ -193,11 +193,11 @@ func (m *membership) leaderSeen() time.Time {
 	return now
 }
 
-// saveLeaderInterval is how often a node notes that there is a Raft leader.
+// saveLeaderInterval is how often a node records on disk that there is a Raft leader.
 const saveLeaderInterval = 5 * time.Second
 
-// followLeader has the agent report to each new leader at once, and tells the voter who leads and
-// who is the primary.
+// followLeader makes the agent report to each new leader immediately, and keeps the voter informed of the current
+// leader and primary.
 func (m *membership) followLeader(ctx context.Context) error {
 	save := time.NewTicker(saveLeaderInterval)
 	defer save.Stop()
@@ -215,18 +215,18 @@ func (m *membership) followLeader(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-save.C:
-			_ = m.lastLeader.save() // an event may give too long a time then
+			_ = m.lastLeader.save() // on failure, an event may overstate an outage
 		case <-changed:
 		}
 	}
 }
 
-// reopenPause is the time between two nodes that open Raft again because failover.detect has changed.
+// reopenPause staggers the nodes when they reopen Raft after a change of failover.detect.
 const reopenPause = 3 * time.Second
 
-// awaitNewTimeouts returns errOldTimeouts when the spec asks for other Raft timeouts than those in use.
-// hashicorp/raft cannot change all of them while it runs. The nodes take turns, so that a majority stays,
-// and each finishes first what its agent is doing. For PostgreSQL it is as if ramd was restarted.
+// awaitNewTimeouts returns errOldTimeouts when the spec requires different Raft timeouts, because hashicorp/raft cannot
+// change all of them at run time. The nodes take turns to preserve a quorum, and each waits for its agent to be idle.
+// For PostgreSQL the effect is that of restarting ramd.
 func (m *membership) awaitNewTimeouts(ctx context.Context) error {
 	for {
 		changed := m.store.Changed()
@@ -251,11 +251,10 @@ func (m *membership) awaitNewTimeouts(ctx context.Context) error {
 	}
 }
 
-// secretsInterval is how often the file with the admin token is looked for, and written again if it was lost or could not
-// be written.
+// secretsInterval is how often the admin token file is checked, and rewritten if it is missing or out of date.
 const secretsInterval = 10 * time.Second
 
-// addToReport adds to the report of the agent what this host and this ramd know. It must not wait for a disk.
+// addToReport adds the state of this host and this ramd to the agent's report. It must not block on disk I/O.
 func (m *membership) addToReport(r *state.Report) {
 	r.SecretsVersion, r.CertificateProblem = m.identity.Get().SecretsVersion, m.certificateProblem.Load()
 	if ids := m.reportedKeyIDs.Load(); ids != nil {
@@ -275,7 +274,7 @@ func (m *membership) addToReport(r *state.Report) {
 	}
 }
 
-// limits returns the timeouts of the spec in force, or of the one that ramd was started with.
+// limits returns the timeouts of the applied spec, or of the startup spec until there is one.
 func (m *membership) limits() agent.Timeouts {
 	f := m.start.Spec.Failover
 	if c := m.store.Record().Spec; c != nil {

@@ -13,8 +13,8 @@ import (
 	"github.com/ramhq/ram/cmd/internal/server/metrics"
 )
 
-// metricsHandler answers Prometheus. Every ramd has the metrics of its own node. Only the leader
-// has those of the cluster, so that nothing is counted twice.
+// metricsHandler serves Prometheus scrapes. Every ramd exports the metrics of its own node. Only the leader exports
+// those of the cluster, so that nothing is counted twice.
 func (d *Daemon) metricsHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+clients.MetricsPath, d.answerMetrics)
@@ -59,7 +59,7 @@ func (d *Daemon) metricsPage(ctx context.Context) *metrics.Page {
 	return page
 }
 
-// metrics returns what this node knows of itself.
+// metrics returns the metrics of this node.
 func (m *membership) metrics() metrics.Node {
 	n := metrics.Node{
 		Now: time.Now(), Member: m.raft.IsMember(), Leads: m.leader.Leads(), HasQuorum: m.raft.HasQuorum(), Applied: m.raft.Applied(),

@@ -14,17 +14,16 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// addressInterval is how often ramd looks whether this machine still has the address on which ramd listens.
+// addressInterval is how often ramd checks that this machine still has the address on which it listens.
 const addressInterval = 2 * time.Second
 
-// addressLooks is how many looks in a row have to find another address. An interface that is set up again, or whose cable was
-// pulled for a moment, may lose one of its addresses and get it back.
+// addressLooks is the number of consecutive checks that must find a new address. An interface can lose an address
+// briefly when it is reconfigured or its cable is unplugged.
 const addressLooks = 4
 
-// awaitNewAddress returns an error when the node's host, a name, leads to another address of this machine than the one
-// on which ramd listens, and the machine has lost that one. That happens to a container that is connected to its network
-// again. Nobody reaches ramd or PostgreSQL any more, and both find the new address when they are started again. So
-// PostgreSQL is stopped too.
+// awaitNewAddress returns an error when this machine has lost the address on which ramd listens, and the node's host
+// name resolves to another local address. This happens when a container is reconnected to its network. Both ramd and
+// PostgreSQL are then unreachable until they restart, so PostgreSQL is stopped too.
 func (d *Daemon) awaitNewAddress(ctx context.Context, listening net.Addr) error {
 	host := d.start.Node.Host
 	at, ok := listening.(*net.TCPAddr)
@@ -53,24 +52,24 @@ func (d *Daemon) awaitNewAddress(ctx context.Context, listening net.Addr) error 
 	return nil
 }
 
-// newAddress returns the address that a host has instead of the one on which ramd listens. It is nil while this machine
-// still has that one, or has no other to which the host's name leads. own are the addresses of this machine.
+// newAddress returns the address among own, the addresses of this machine, that has replaced listening. It returns nil
+// if listening is still among them, or if lookup returns none of them.
 func newAddress(listening net.IP, own []net.Addr, lookup func() []net.IP) net.IP {
 	if isOneOf(listening, own) {
 		return nil
 	}
 	for _, ip := range lookup() {
-		if !ip.IsLoopback() && isOneOf(ip, own) { // on a loopback address no other host would reach ramd
+		if !ip.IsLoopback() && isOneOf(ip, own) { // other hosts cannot reach a loopback address
 			return ip
 		}
 	}
 	return nil
 }
 
-// memberDialer connects to the other members, also to one that has another address now. The addresses in Raft's
-// configuration and in the record change only when a majority of the voters is there. If the voters that have moved are
-// needed for that, they have to be found first: at the address in the spec in force, or in the one that this ramd was
-// started with. The latter is newer when nodes had to move before it could be applied.
+// memberDialer connects to other members, even if their address has changed. Updating the addresses in the Raft
+// configuration and the cluster state requires a quorum, which may include the voters that moved. So it also tries the
+// addresses in the applied spec and in the startup spec. The latter is newer if nodes had to move before the change
+// could be applied.
 type memberDialer struct {
 	start  *spec.Cluster
 	record func() *state.Record
@@ -88,7 +87,7 @@ func (d memberDialer) to(port func(spec.Ports) int, dial transport.MemberDialer)
 	}
 }
 
-// addressesOf returns where a node may listen: the known address, and then those in specs, which can be nil.
+// addressesOf returns the candidate addresses of a node: known, followed by those in specs. Nil specs are skipped.
 func addressesOf(node, known string, port func(spec.Ports) int, specs ...*spec.Cluster) []string {
 	addrs := []string{known}
 	for _, s := range specs {

@@ -38,14 +38,13 @@ import (
 )
 
 const (
-	// reportInterval is how often an agent reports, and the leader looks, if nothing changes.
+	// reportInterval is how often an agent reports, and the leader reconciles, if nothing changes.
 	reportInterval = time.Second
 	// reportTimeout is how long a node can go without a report and still count as reachable.
 	reportTimeout = 5 * time.Second
 )
 
-// openMembership puts together the parts of a membership. ctx lasts as long as the membership;
-// remove cancels it. The caller closes the membership.
+// openMembership assembles a membership. It lasts as long as ctx, which remove cancels. The caller must close it.
 func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseFunc) (*membership, error) {
 	m := &membership{start: d.start, dataDir: d.dataDir, opts: d.opts, logs: d.logs, log: d.log, audit: d.audit, credentials: d.credentials, leader: &leading{}, lastLeader: openLastLeader(d.dataDir), remove: remove, ended: make(chan struct{}), keyIDs: d.keyIDs()}
 	var err error
@@ -174,8 +173,9 @@ func (m *membership) openRaft(ctx context.Context, fsm *statestore.FSM, dialer m
 	return nil
 }
 
-// raftTimeouts returns spec.Failover.RaftTimeout. If the voters' own campaigns (see voter.campaign) bring no leader, Raft's
-// timers have to bring one soon. The spec that ramd was started with counts until the record has one.
+// raftTimeouts returns timeouts based on spec.Failover.RaftTimeout. If the voters' explicit campaigns (see
+// voter.campaign) elect no leader, Raft's timers must do so soon. The startup spec applies until the cluster state has
+// one.
 func raftTimeouts(start *spec.Cluster, rec *state.Record) raftstore.Timeouts {
 	if rec.Spec != nil {
 		start = rec.Spec
@@ -184,7 +184,7 @@ func raftTimeouts(start *spec.Cluster, rec *state.Record) raftstore.Timeouts {
 	return raftstore.Timeouts{Heartbeat: heartbeat, Election: heartbeat, Lease: heartbeat}
 }
 
-// openAgent makes the agent, and unless this node is a witness, its PostgreSQL host.
+// openAgent creates the agent and, unless this node is a witness, its PostgreSQL host.
 func (m *membership) openAgent(repos repositories.Set, host hostfile.Host) {
 	cfg := agent.Config{
 		Name: m.start.Node.Name, Incarnation: m.raft.Incarnation(), Version: buildinfo.Short(),
@@ -214,7 +214,7 @@ func (m *membership) openAgent(repos repositories.Set, host hostfile.Host) {
 	m.agent.SetSpecFileProblem(m.start.problem)
 }
 
-// newPeerServer lists the calls of other ramds and who answers them.
+// newPeerServer registers the handlers for the calls of other ramds.
 func (m *membership) newPeerServer() *peer.Server {
 	s := peer.NewServer(m.link)
 	s.HandleNodeInfo(m.joiner.nodeInfo)
@@ -243,7 +243,7 @@ func (m *membership) newPeerServer() *peer.Server {
 	return s
 }
 
-// tryStart finds out whether the local server would start with the settings of an assignment.
+// tryStart checks whether the local server would start with the settings of an assignment.
 func (m *membership) tryStart(ctx context.Context, a state.Assignment) (whyNot string, err error) {
 	if m.host == nil {
 		return "", nil
@@ -251,7 +251,7 @@ func (m *membership) tryStart(ctx context.Context, a state.Assignment) (whyNot s
 	return m.host.TryStart(ctx, a), nil
 }
 
-// askToTryStart has a node do what tryStart does.
+// askToTryStart runs tryStart on the node of an assignment.
 func (m *membership) askToTryStart(ctx context.Context, a state.Assignment) (whyNot string, err error) {
 	member := m.store.Record().Members[a.Node]
 	err = m.client.CallNode(ctx, ramdOf(member), peer.PathTryStart, a, &whyNot)

@@ -28,8 +28,7 @@ type Options struct {
 	// ramctrl, ramd does not assume the enclosing Git work tree, which can be all of /etc.
 	SpecRoot string
 	Node     string
-	// NodeID, Address and Port choose the node as well: by its number, its host and its API's port. The zero value chooses
-	// any.
+	// NodeID, Address and Port select the node by its number, host and API port. A zero value matches any node.
 	NodeID  int
 	Address string
 	Port    int
@@ -37,9 +36,9 @@ type Options struct {
 	ClusterName string
 	// DataDir is ramd's own directory; empty means one below statedir.Default.
 	DataDir string
-	// HostFile is the file with what a spec may ask of this host; empty means hostfile.DefaultPath.
+	// HostFile is the file that defines what a spec may do on this host; empty means hostfile.DefaultPath.
 	HostFile string
-	// KeyFile has the cluster's key; empty means the one at clusterkey.DefaultPath, if there is one.
+	// KeyFile is the cluster key file; empty means clusterkey.DefaultPath, if that exists.
 	KeyFile string
 	Watch   bool
 	// Watchdog is the kernel's watchdog device; empty for none. It resets the host if the guard of
@@ -49,13 +48,13 @@ type Options struct {
 	VarFiles []string
 	// StopAll receives the signal that stops PostgreSQL together with ramd.
 	StopAll <-chan os.Signal
-	// GuardCommand is the command line that starts this program as a guard.
+	// GuardCommand is the command line that runs this binary as a guard.
 	GuardCommand []string
-	// PoolerCommand is the command line that starts this program as the parent of PgBouncer.
+	// PoolerCommand is the command line that runs this binary as the parent of PgBouncer.
 	PoolerCommand []string
-	// Service is this process as systemd sees it; nil if systemd has not started it.
+	// Service is the connection to systemd; nil if systemd did not start this process.
 	Service *systemd.Service
-	// Evaluator computes the spec outside of this process. It may be nil if this process ends soon.
+	// Evaluator evaluates the spec in a subprocess. It may be nil in a short-lived process.
 	Evaluator *specfile.Evaluator
 	// Env are additional environment variables (name=value) for PostgreSQL and its programs.
 	Env []string
@@ -66,7 +65,7 @@ type Start struct {
 	Spec   *spec.Cluster
 	Node   spec.Node
 	loaded specfile.Loaded
-	// problem is why the spec file could not be used. Then the spec is the one in force, as the record had it.
+	// problem is the reason why the spec file was unusable. If it is set, Spec is the applied spec instead.
 	problem string
 	key     *clusterkey.File // nil if this host has no cluster key
 }
@@ -77,7 +76,8 @@ func (o Options) load(ctx context.Context) (specfile.Loaded, hclspec.Diagnostics
 	})
 }
 
-// Read loads the spec and finds this node in it.
+// Read loads the spec and finds this node in it. It fails if the spec is unreadable or invalid, or if the options do
+// not select exactly one node.
 func (o Options) Read(ctx context.Context) (Start, error) {
 	if o.Git.URL != "" {
 		return o.readGit(ctx)
@@ -95,7 +95,7 @@ func (o Options) Read(ctx context.Context) (Start, error) {
 	return o.find(Start{Spec: loaded.Spec, loaded: loaded})
 }
 
-// startAlone makes a cluster of this host alone, for a first trial, if the flags say no more than where it is.
+// startAlone builds a single-node spec for evaluation from the flags, which must give an address and no other node.
 func (o Options) startAlone() (Start, error) {
 	switch {
 	case o.Address == "" || o.Node != "" || o.Watch:
@@ -125,8 +125,7 @@ func (o Options) find(s Start) (Start, error) {
 	return s, err
 }
 
-// chooseNode returns the node that the flags describe. Without such flags it is the one whose host is an address of
-// this machine.
+// chooseNode returns the node selected by the flags, or by default the one whose host is a local address.
 func (o Options) chooseNode(c *spec.Cluster) (spec.Node, error) {
 	if o.ClusterName != "" && o.ClusterName != c.Name {
 		return spec.Node{}, fmt.Errorf("the spec is for cluster %q, but --cluster-name or RAMD_CLUSTER_NAME is %q: use another spec, or omit the name", c.Name, o.ClusterName)
@@ -148,7 +147,7 @@ func (o Options) chooseNode(c *spec.Cluster) (spec.Node, error) {
 	return nodeWithAddress(c, func(host string) bool { return isOwnAddress(host, addresses) })
 }
 
-// contradictionOf returns an error if a node of the spec is not as the flags say.
+// contradictionOf returns an error if n does not match the flags.
 func (o Options) contradictionOf(n spec.Node) error {
 	switch {
 	case o.NodeID != 0 && o.NodeID != n.ID:
@@ -161,7 +160,7 @@ func (o Options) contradictionOf(n spec.Node) error {
 	return nil
 }
 
-// nodeDescribed returns the only node that is as the flags say.
+// nodeDescribed returns the only node that matches the flags.
 func (o Options) nodeDescribed(c *spec.Cluster) (spec.Node, error) {
 	var found []spec.Node
 	var problem error
@@ -200,7 +199,7 @@ func nodeWithAddress(c *spec.Cluster, isOwn func(host string) bool) (spec.Node, 
 	return spec.Node{}, fmt.Errorf("could not determine the local node: the hosts of nodes %s are all addresses of this machine: use --node or RAMD_NODE", NodeNames(&spec.Cluster{Nodes: here}))
 }
 
-// isOwnAddress reports whether a host name or IP address leads to one of this machine's addresses.
+// isOwnAddress reports whether a host name or IP address resolves to one of this machine's addresses.
 func isOwnAddress(host string, own []net.Addr) bool {
 	ips, err := net.LookupIP(host)
 	if err != nil {
@@ -217,7 +216,7 @@ func isOneOf(ip net.IP, own []net.Addr) bool {
 	})
 }
 
-// NodeNames returns the names of all nodes, for people.
+// NodeNames returns the names of all nodes, separated by commas.
 func NodeNames(c *spec.Cluster) string {
 	names := make([]string, len(c.Nodes))
 	for i, n := range c.Nodes {

@@ -61,7 +61,7 @@ func (m *membership) sendReport(ctx context.Context, r state.Report) (agent.Inst
 	return answer, err
 }
 
-// checkSender returns an error if a member has made a call in the name of another node.
+// checkSender returns an error if a member made a call on behalf of another node.
 func checkSender(ctx context.Context, node string) error {
 	if sender := peer.CallerOf(ctx).Node; sender != "" && sender != node {
 		return api.Errorf(http.StatusForbidden, "node %s sent a request on behalf of node %s", sender, node)
@@ -69,8 +69,8 @@ func checkSender(ctx context.Context, node string) error {
 	return nil
 }
 
-// missedRotation reports whether another node shows that the cluster has replaced the token of this one. It does
-// that only when all members have the new token.
+// missedRotation reports whether the node at addr lists this node's peer token as replaced. A token is listed only
+// after all members have the new one.
 func (m *membership) missedRotation(ctx context.Context, addr string) bool {
 	ctx, cancel := context.WithTimeout(ctx, askAnyTimeout)
 	defer cancel()
@@ -78,7 +78,7 @@ func (m *membership) missedRotation(ctx context.Context, addr string) bool {
 	return err == nil && slices.Contains(info.Replaced, state.ReplacedMark(m.identity.Token()))
 }
 
-// takeReport is the leader's answer to the report of an agent.
+// takeReport handles an agent's report on the leader.
 func (m *membership) takeReport(ctx context.Context, r state.Report) (agent.Instructions, error) {
 	if err := checkSender(ctx, r.Node); err != nil {
 		return agent.Instructions{}, err
@@ -115,15 +115,17 @@ func (m *membership) takeReport(ctx context.Context, r state.Report) (agent.Inst
 	return answer, nil
 }
 
-// answerFor returns the instructions for a node. isAssigned is set if its agent has had an assignment since it was started.
+// answerFor returns the instructions for a node. isAssigned is set if its agent has received an assignment since it
+// started.
 func (m *membership) answerFor(rec *state.Record, node string, isAssigned bool) agent.Instructions {
 	in := m.instructions(rec, node, rec.Assignments[node], isAssigned)
 	in.Paused, in.LatestRun = in.Paused || rec.Pause != nil, rec.LastRun
 	return in
 }
 
-// instructions returns those for a node with an assignment. The node must not start the primary of an existing cluster if another node
-// may have one as well. If its agent has just been started, it waits until this leader has heard of the others, or could have.
+// instructions wraps an assignment for a node. The node must not start the primary of an existing cluster if another
+// node may also be running a primary. A newly started agent therefore waits until this leader has received the other
+// nodes' reports, or has waited long enough for them.
 func (m *membership) instructions(rec *state.Record, node string, a state.Assignment, isAssigned bool) agent.Instructions {
 	in := agent.Instructions{Assignment: a}
 	if rec.SystemID != 0 || rec.Assignments[node].Role != state.RolePrimary || state.ExistingData(rec.Spec) == nil {
@@ -134,7 +136,7 @@ func (m *membership) instructions(rec *state.Record, node string, a state.Assign
 	return in
 }
 
-// pushPause tells every agent whether the cluster is paused, and waits until they know.
+// pushPause sends the pause state to every agent, and waits for the calls to finish.
 func (m *membership) pushPause(ctx context.Context) {
 	rec := m.store.Record()
 	var calls sync.WaitGroup
@@ -144,11 +146,12 @@ func (m *membership) pushPause(ctx context.Context) {
 	calls.Wait()
 }
 
-// poolers are those of all nodes. They hold their clients while the primary changes as planned.
+// poolers controls the poolers of all nodes, which hold their clients during a planned change of the primary.
 type poolers struct{ *membership }
 
-// checkpointTimeout is how long a planned change waits for the primary's checkpoint. A disk that hangs may be the reason for the
-// change. Together with the longest hold_timeout, it has to be less than requestTimeout, and than api.Client waits for a switchover.
+// checkpointTimeout is how long a planned change waits for the primary's checkpoint; a hung disk may be the very reason
+// for the change. Its sum with the longest hold_timeout must be less than both requestTimeout and api.Client's timeout
+// for a switchover.
 const checkpointTimeout = 45 * time.Second
 
 // CheckpointPrimary implements leader.Poolers.
@@ -164,12 +167,12 @@ func (p poolers) CheckpointPrimary(ctx context.Context) {
 	}
 	if err != nil && ctx.Err() == nil {
 		p.log.Warn().Err(err).Str("primary", rec.Primary).Msg("could not checkpoint the primary before a planned change; the change may take long enough for pooler clients to notice")
-		// If the server has ended, the leader is about to hear of it, and then has no clients wait for it.
+		// If the server has exited, give the leader time to notice, so that it does not hold clients for it.
 		clock.Sleep(limited, reportInterval)
 	}
 }
 
-// checkpoint is the answer to PathCheckpoint.
+// checkpoint handles PathCheckpoint.
 func (m *membership) checkpoint(ctx context.Context, _ struct{}) (struct{}, error) {
 	if m.host == nil {
 		return struct{}{}, nil
@@ -194,10 +197,10 @@ func (p poolers) Hold(ctx context.Context) []pooling.OpenTransaction {
 	return open
 }
 
-// startsTimeout is how long clients wait while the primary is asked when transactions began.
+// startsTimeout limits the query for transaction start times, during which clients are held.
 const startsTimeout = time.Second
 
-// addStarts asks the primary when transactions began.
+// addStarts fills in the start times of open transactions from the primary.
 func (p poolers) addStarts(ctx context.Context, rec *state.Record, open []pooling.OpenTransaction) {
 	ctx, cancel := context.WithTimeout(ctx, startsTimeout)
 	defer cancel()
@@ -220,7 +223,7 @@ func (p poolers) addStarts(ctx context.Context, rec *state.Record, open []poolin
 	}
 }
 
-// transactionStarts is the answer to PathTransactions.
+// transactionStarts handles PathTransactions.
 func (m *membership) transactionStarts(ctx context.Context, pids []int) (map[int]time.Time, error) {
 	if m.host == nil {
 		return nil, nil
@@ -235,19 +238,19 @@ func (m *membership) transactionStarts(ctx context.Context, pids []int) (map[int
 // Resume implements leader.Poolers.
 func (p poolers) Resume(ctx context.Context) { p.tellAll(ctx, p.store.Record(), false) }
 
-// holdAnswer is the answer to PathHoldClients.
+// holdAnswer is the response to PathHoldClients.
 type holdAnswer struct {
-	// Open are transactions that did not end in time.
+	// Open lists the transactions that did not finish in time.
 	Open []pooling.OpenTransaction `json:"open,omitempty"`
 }
 
-// openTimeout is how long a node may take after hold_timeout to say which transactions are left, if they are a reason to give up the
-// change. Without its answer, they would be ended.
+// openTimeout is how long after hold_timeout a node may take to report its open transactions, if these would abort the
+// change. Without its response they would be terminated.
 const openTimeout = 5 * time.Second
 
-// tellAll tells every pooler to hold its clients or to let them go on, and waits until that is done. A node that does not
-// answer is left alone: its clients notice the change. One that has not reported for a while is not asked to hold its clients,
-// because those of the others would wait for its answer. The result are transactions that did not end in time.
+// tellAll makes every pooler hold or resume its clients, and returns the transactions that did not finish in time. A
+// node that does not respond is skipped, and its clients notice the change. No hold request is sent to an unreachable
+// node, because the clients of the others would have to wait for its response.
 func (p poolers) tellAll(ctx context.Context, rec *state.Record, hold bool) (open []pooling.OpenTransaction) {
 	if rec.Spec == nil || rec.Spec.Pooler == nil {
 		return nil
@@ -285,14 +288,14 @@ func (p poolers) tellAll(ctx context.Context, rec *state.Record, hold bool) (ope
 	return open
 }
 
-// holdClients has the clients of this node's pooler wait, or go on.
+// holdClients holds or resumes the clients of this node's pooler.
 func (m *membership) holdClients(ctx context.Context, hold bool) (holdAnswer, error) {
 	switch {
 	case m.pooler == nil:
 		return holdAnswer{}, nil
 	case hold:
 		open, err := m.pooler.Hold(ctx)
-		if ctx.Err() != nil { // the leader was lost, and has not begun the change
+		if ctx.Err() != nil { // the leader was lost before it began the change
 			return holdAnswer{}, m.pooler.Resume(context.WithoutCancel(ctx))
 		}
 		return holdAnswer{open}, err
@@ -300,15 +303,15 @@ func (m *membership) holdClients(ctx context.Context, hold bool) (holdAnswer, er
 	return holdAnswer{}, m.pooler.Resume(ctx)
 }
 
-// stopPooler ends PgBouncer before PostgreSQL is stopped together with ramd.
+// stopPooler stops PgBouncer before PostgreSQL is stopped together with ramd.
 func (m *membership) stopPooler(ctx context.Context) {
 	if err := m.pooler.Stop(ctx); err != nil {
 		m.log.Warn().Err(err).Msg("could not stop PgBouncer")
 	}
 }
 
-// sendAssignment gives an assignment to a node at once. If that fails, the node gets it with the
-// answer to its next report.
+// sendAssignment pushes an assignment to a node. If that fails, the node receives it in the response to its next
+// report.
 func (m *membership) sendAssignment(ctx context.Context, node string, a agent.Instructions) {
 	if node == m.start.Node.Name {
 		m.agent.Assign(a)
@@ -326,7 +329,7 @@ func (m *membership) sendAssignment(ctx context.Context, node string, a agent.In
 	}
 }
 
-// takeAssignment is the answer to PathAssign.
+// takeAssignment handles PathAssign.
 func (m *membership) takeAssignment(_ context.Context, a agent.Instructions) (struct{}, error) {
 	if err := peer.CheckReceiver(a.Receiver, m.raft.Incarnation()); err != nil {
 		return struct{}{}, err

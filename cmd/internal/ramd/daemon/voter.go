@@ -22,10 +22,10 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// voter is this node's part in keeping the primary's lease and in noticing that the primary has
-// failed: it answers the primary's heartbeats, probes a primary that is silent, and campaigns for
-// Raft leadership when the leader is lost with the primary. It also makes these calls to the other
-// voters, for the agent (agent.Voters) and for the leader's loop (leader.Peers).
+// voter is this node's part in renewing the primary's lease and detecting its failure. It responds to the primary's
+// heartbeats, probes a silent primary, and campaigns for Raft leadership if the leader is lost together with the
+// primary. It also makes the corresponding calls to other voters, for the agent (agent.Voters) and the leader's loop
+// (leader.Peers).
 type voter struct {
 	name   string
 	limits func() agent.Timeouts
@@ -37,11 +37,11 @@ type voter struct {
 
 	heartbeats *detector.Heartbeats
 	prober     *detector.Prober
-	// lastLeader is the latest known Raft leader; it stays when there is none.
+	// lastLeader is the latest known Raft leader. It is retained while there is none.
 	lastLeader   atomicString
 	lastCampaign time.Time      // used by monitor only
-	calls        sync.WaitGroup // campaigns under way
-	// impostors are the nodes whose port another program has.
+	calls        sync.WaitGroup // campaigns in progress
+	// impostors is the set of nodes whose port is held by an unauthenticated process.
 	impostors sync.Map
 }
 
@@ -50,13 +50,12 @@ func (v *voter) close() {
 	v.prober.Close()
 }
 
-// ticksPerDetect is how often this process looks at the clock within failover.detect while no
-// heartbeats come. If it misses two ticks, it was paused.
+// ticksPerDetect is how often the monitor wakes within failover.detect while no heartbeats arrive. Two missed ticks
+// mean that the process was paused.
 const ticksPerDetect = 6
 
-// monitor watches for the primary's silence until ctx ends. It also notices when this process was
-// stopped or got no CPU: it has heard nobody in that time, which says nothing about the others.
-// While heartbeats come, nothing else wakes this process.
+// monitor watches for missing heartbeats until ctx is done. It also detects when this process was stopped or starved of
+// CPU, because silence during that time is no evidence of a failure. It sleeps as long as heartbeats arrive.
 func (v *voter) monitor(ctx context.Context) error {
 	defer v.heartbeats.Stop()
 	wasSilent := false
@@ -92,8 +91,8 @@ func (v *voter) untilSilent(detect, interval time.Duration) time.Duration {
 	return failover.ProbeAfter(detect) + time.Millisecond - silent
 }
 
-// probeSilentPrimary begins to probe a silent primary, because the leader will soon ask for the result.
-// Only voters do so: other nodes are sent no heartbeats. It returns when to look again.
+// probeSilentPrimary starts probing a silent primary, because the leader will soon request the result. Only voters do
+// so, since other nodes receive no heartbeats. It returns the time until the next check.
 func (v *voter) probeSilentPrimary(detect, interval time.Duration) time.Duration {
 	rec := v.store.Record()
 	if rec.Spec == nil || rec.Primary == "" || rec.Primary == v.name || !slices.Contains(v.Names(), v.name) {
@@ -107,10 +106,9 @@ func (v *voter) probeSilentPrimary(detect, interval time.Duration) time.Duration
 	return interval
 }
 
-// campaign starts a Raft election if the leader is on the primary's host and silent too. If the
-// leader is elsewhere, this node is more likely to be cut off itself, and its campaign would depose
-// a leader that the others hear. It returns the time until this node's turn; zero if there is
-// nothing to wait for.
+// campaign starts a Raft election if the leader is on the primary's host and is also silent. If the leader is
+// elsewhere, this node is more likely to be partitioned itself, and a campaign would depose a working leader. It
+// returns the time until this node's turn, or zero if there is nothing to wait for.
 func (v *voter) campaign(primary string, detect time.Duration) (wait time.Duration) {
 	if v.lastLeader.Load() != primary { // the current leader is unknown once another voter campaigns
 		return 0
@@ -134,7 +132,7 @@ func (v *voter) campaign(primary string, detect time.Duration) (wait time.Durati
 	return 0
 }
 
-// setLeader notes the current Raft leader. It reports whether it is another one than before.
+// setLeader records the current Raft leader, and reports whether it has changed.
 func (v *voter) setLeader(name string) (changed bool) {
 	if name == v.lastLeader.Load() {
 		return false
@@ -143,9 +141,8 @@ func (v *voter) setLeader(name string) (changed bool) {
 	return true
 }
 
-// grantLease answers a heartbeat of the primary, which asks to renew its lease. A voter that has
-// just started grants nothing until a lease has passed, since it may have known a higher term
-// before.
+// grantLease handles a heartbeat, with which the primary renews its lease. A newly started voter grants nothing for the
+// duration of one lease, since it may have seen a higher term before the restart.
 func (v *voter) grantLease(ctx context.Context, r failover.LeaseRequest) (failover.LeaseReply, error) {
 	if err := checkSender(ctx, r.Node); err != nil {
 		return failover.LeaseReply{}, err
@@ -168,12 +165,11 @@ func (v *voter) grantLease(ctx context.Context, r failover.LeaseRequest) (failov
 	return reply, nil
 }
 
-// recentContact is how old the last answer of a majority may be for a leader to count as
-// verified. Leases granted on that basis are shortened by the age of that answer.
+// recentContact is the maximum age of the last contact with a majority for a leader to count as verified. Leases
+// granted on that basis are shortened by that age.
 const recentContact = time.Second
 
-// verifyLeadership reports whether a majority still follows this leader, and the age of that
-// knowledge.
+// verifyLeadership reports whether a majority still follows this leader, and how long ago that was confirmed.
 func (v *voter) verifyLeadership(ctx context.Context) (verified bool, age time.Duration) {
 	if age := v.raft.SinceQuorumContact(); age < recentContact {
 		return true, age
@@ -209,8 +205,8 @@ func (v *voter) RequestLease(ctx context.Context, node string, r failover.LeaseR
 	return reply, err
 }
 
-// incarnationOf returns the incarnation of a voter whose answer counts. Raft's configuration says so: the record may be
-// behind it, and still have a machine that was replaced.
+// incarnationOf returns the current incarnation of a voter. It uses the Raft configuration, because the cluster state
+// may lag behind and still list a replaced machine.
 func (v *voter) incarnationOf(node string) (string, error) {
 	for _, m := range v.raft.Members() {
 		if m.Name == node {
@@ -238,7 +234,7 @@ func (v *voter) ProbePrimary(ctx context.Context, node string, server state.Upst
 	return answers, err
 }
 
-// probe reports whether a PostgreSQL server answers this node.
+// probe reports whether a PostgreSQL server responds to this node.
 func (v *voter) probe(ctx context.Context, r peer.ProbeRequest) (bool, error) {
 	return v.prober.Probe(ctx, r.Address, time.Duration(r.WithinMS)*time.Millisecond), nil
 }
@@ -257,7 +253,7 @@ func (v *voter) RevokeLeases(ctx context.Context, node string, term uint64) erro
 	return v.call(ctx, node, peer.PathRefuseLeases, r, nil)
 }
 
-// revokeLeases has this voter grant no lease for an earlier term any more.
+// revokeLeases stops this voter from granting leases for earlier terms.
 func (v *voter) revokeLeases(_ context.Context, r peer.RefuseLeases) (struct{}, error) {
 	if err := peer.CheckReceiver(r.Receiver, v.raft.Incarnation()); err != nil {
 		return struct{}{}, err
@@ -276,7 +272,7 @@ func (v *voter) call(ctx context.Context, node, path string, in, out any) error 
 	return err
 }
 
-// noteImpostor logs once that something else than a node's ramd has its port.
+// noteImpostor logs, once per occurrence, that the server on a node's port could not be authenticated.
 func (v *voter) noteImpostor(node string, err error) {
 	var unproven *transport.UnprovenError
 	if !errors.As(err, &unproven) {

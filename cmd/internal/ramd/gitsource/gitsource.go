@@ -1,6 +1,6 @@
 // Package gitsource is the loop with which the Raft leader follows the spec's Git source. It fetches and inspects the
-// head commit, and proposes what package gitsync decides. It runs beside the leader's main loop, which never waits for it,
-// and keeps only caches: a new leader continues from the record.
+// head commit, and proposes the decisions of package gitsync. It runs alongside the leader's main loop, which never
+// waits for it, and keeps only caches: a new leader continues from the cluster state.
 package gitsource
 
 import (
@@ -22,13 +22,13 @@ import (
 	"github.com/ramhq/ram/spec/gitrepo"
 )
 
-// recheckInterval is how often the loop runs while it depends on reports, which do not change the record.
+// recheckInterval is how often the loop runs while it depends on reports, which do not change the cluster state.
 const recheckInterval = 500 * time.Millisecond
 
-// Store is the replicated record.
+// Store provides the replicated cluster state.
 type Store interface {
 	Record() *state.Record
-	// Changed returns a channel that is closed when the record changes next.
+	// Changed returns a channel that is closed when the cluster state next changes.
 	Changed() <-chan struct{}
 	ProposeRecord(ctx context.Context, cmd state.Command) (*state.Record, error)
 }
@@ -59,7 +59,7 @@ type Loop struct {
 	running sync.Mutex    // held by Run, whose next call may begin before the last one has ended
 	wake    chan struct{} // holds at most one value
 
-	mu sync.Mutex // guards what follows
+	mu sync.Mutex // guards the fields below
 	// requested counts the requests for a fetch, and served those whose fetch has been processed.
 	requested, served uint64
 	head              *spec.Cluster
@@ -102,7 +102,7 @@ func (l *Loop) Head() *spec.Cluster {
 type result struct {
 	serves    uint64       // Loop.requested when the fetch began
 	rules     *spec.Source // nil if the fetch was canceled
-	basis     basis        // of the record when the fetch began
+	basis     basis        // of the cluster state when the fetch began
 	candidate gitsync.Candidate
 	err       error
 }
@@ -115,7 +115,7 @@ func (r result) nextFetch() time.Duration {
 	return r.rules.Interval.Std()
 }
 
-// basis is the part of the record on which a decision about a commit depends.
+// basis is the part of the cluster state on which a decision about a commit depends.
 type basis struct {
 	version, revision uint64
 	paused            bool
@@ -134,7 +134,7 @@ type leadership struct {
 	cancel context.CancelFunc
 	// begun is Loop.requested when the last fetch began.
 	begun uint64
-	// latest is the last result under the current rules; nil if there is none. decided is the record for which it was
+	// latest is the last result under the current rules; nil if there is none. decided is the basis on which it was
 	// processed; nil if it has not been.
 	latest  *result
 	decided *basis
@@ -181,7 +181,7 @@ func (l *leadership) receive(r result) bool {
 	return true
 }
 
-// close waits for the fetch in progress, and discards what another leader may outdate.
+// close waits for the fetch in progress, and discards cached data that another leader may invalidate.
 func (l *leadership) close() {
 	if l.cancel != nil {
 		l.cancel()
@@ -250,7 +250,7 @@ func (l *leadership) startFetch(ctx context.Context, rec *state.Record) {
 	}(result{serves: requested, rules: l.rules, basis: basisOf(rec)})
 }
 
-// decide proposes the progress of the rollout and the consequence of the latest fetch. It returns the resulting record.
+// decide proposes the progress of the rollout and the outcome of the latest fetch. It returns the new cluster state.
 func (l *leadership) decide(ctx context.Context, rec *state.Record) (*state.Record, error) {
 	var obs state.Observed
 	if rec.Source.RollingOut {
@@ -269,7 +269,8 @@ func (l *leadership) decide(ctx context.Context, rec *state.Record) (*state.Reco
 	case r.err != nil:
 		update = gitsync.FetchFailed(rec, r.err.Error(), isUnreachable(r.err), time.Now().UTC())
 	case r.basis != basisOf(rec) && !r.candidate.Applied(rec):
-		// The branch may have moved before the record changed, as when an operator pushes a revert and then resumes.
+		// The branch may have moved before the cluster state changed, as when an operator pushes a revert and then
+		// resumes.
 		l.latest = nil
 		l.Sync()
 		return rec, nil
@@ -289,7 +290,7 @@ func (l *leadership) decide(ctx context.Context, rec *state.Record) (*state.Reco
 	return rec, nil
 }
 
-// propose replicates an update, which may be nil, and returns the resulting record.
+// propose replicates an update, which may be nil, and returns the new cluster state.
 func (l *Loop) propose(ctx context.Context, rec *state.Record, u *state.UpdateSource) (*state.Record, error) {
 	if u == nil {
 		return rec, nil

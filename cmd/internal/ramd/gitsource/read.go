@@ -23,7 +23,7 @@ import (
 const (
 	// inspectTimeout limits the verification and evaluation of a fetched commit.
 	inspectTimeout = 5 * time.Minute
-	// maxSignersBytes limits the allowed_signers file, which is stored in the record.
+	// maxSignersBytes limits the allowed_signers file, which is stored in the cluster state.
 	maxSignersBytes = 256 << 10
 	// maxEvaluations limits how often a spec is evaluated again because it names another path or other var_files.
 	maxEvaluations = 3
@@ -44,7 +44,7 @@ type invalidError struct{ error }
 
 func invalidf(format string, args ...any) error { return invalidError{fmt.Errorf(format, args...)} }
 
-// isUnreachable reports whether an error of Reader.read may pass without a change of the repository.
+// isUnreachable reports whether an error of Reader.read may be transient.
 func isUnreachable(err error) bool {
 	return !errors.Is(err, gitrepo.ErrNotFound) && !errors.Is(err, gitrepo.ErrTooLarge)
 }

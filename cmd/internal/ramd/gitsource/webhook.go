@@ -20,8 +20,8 @@ const maxWebhookBytes = 25 << 20
 var errWebhook = api.Errorf(http.StatusUnauthorized,
 	"missing or wrong signature: give the webhook the secret in the webhook_secret_file of the source block")
 
-// Webhook requests a fetch if a request is authentic. Its payload is not interpreted: the fetch finds out what has
-// changed, so a replayed request does no harm. The error is an *api.Error.
+// Webhook requests a fetch if a request is authentic. The payload is not interpreted, because the fetch detects any
+// changes; a replayed request is therefore harmless. The error is an *api.Error.
 func (l *Loop) Webhook(r *http.Request) error {
 	c := l.cfg.Store.Record().Spec
 	if c == nil || c.Source == nil || c.Source.WebhookSecretFile == "" {

@@ -12,20 +12,20 @@ import (
 )
 
 const (
-	// leaderlessInterval is the time between two looks at whether there is a Raft leader.
+	// leaderlessInterval is the time between checks for a Raft leader.
 	leaderlessInterval = notify.LeaderlessLimit / 4
-	// leaderTime is how long the next leader has to tell the receivers that there was none. A node that was only cut off tells them
-	// itself afterwards.
+	// leaderTime is how long the next leader has to notify receivers of the outage. After that, a node that was merely
+	// partitioned notifies them itself.
 	leaderTime = 15 * time.Second
 )
 
-// WatchLeader tells the receivers that there is no Raft leader when this node has known none for long, and when that is over, until ctx
-// ends. leaderSeen returns when this node last knew a leader.
+// WatchLeader notifies the receivers when this node has had no Raft leader for notify.LeaderlessLimit, and again when
+// it has one. It runs until ctx is done. The leaderSeen function returns when this node last had a leader.
 func (n *Notifier) WatchLeader(ctx context.Context, leaderSeen func() time.Time) {
-	began := time.Now() // a node that was switched off for long has known no leader either
+	began := time.Now() // time before this node started does not count
 	seen := func() time.Time { return latest(began, leaderSeen()) }
 	hasLeader := func() bool { return time.Since(seen()) < notify.LeaderlessLimit }
-	var told []spec.Notify // who knows of the last time without a leader
+	var told []spec.Notify // the receivers notified of the last outage
 	var before *state.Record
 	for {
 		n.tellWhile(ctx, hasLeader, told, func(ctx context.Context, block spec.Notify) bool { return n.tellEnd(ctx, before, block) })
@@ -43,8 +43,8 @@ func (n *Notifier) WatchLeader(ctx context.Context, leaderSeen func() time.Time)
 	}
 }
 
-// tellWhile calls tell for all receivers at once, and returns those for which it has returned true. It lasts as long as the condition
-// holds, and ends the context of tell then.
+// tellWhile calls tell concurrently for each block and waits while the condition holds. It then cancels the calls, and
+// returns the blocks for which tell returned true.
 func (n *Notifier) tellWhile(ctx context.Context, holds func() bool, blocks []spec.Notify, tell func(context.Context, spec.Notify) bool) (told []spec.Notify) {
 	ctx, end := context.WithCancel(ctx)
 	defer end()
@@ -65,7 +65,8 @@ func (n *Notifier) tellWhile(ctx context.Context, holds func() bool, blocks []sp
 	return told
 }
 
-// tellLeaderless tells a receiver that there is no Raft leader, and Alertmanager again and again. It reports whether the receiver knows.
+// tellLeaderless notifies a receiver that there is no Raft leader, repeatedly in the case of Alertmanager. It reports
+// whether a notification was delivered.
 func (n *Notifier) tellLeaderless(ctx context.Context, before *state.Record, block spec.Notify, since time.Time) (told bool) {
 	m, ok := notify.Leaderless(before, block, n.cfg.Node, since)
 	for ok && n.tellUntilItWorks(ctx, block, func() (notify.Message, bool) { return m, true }) {
@@ -78,7 +79,7 @@ func (n *Notifier) tellLeaderless(ctx context.Context, before *state.Record, blo
 	return told
 }
 
-// tellEnd tells a receiver that this node knows a Raft leader again, unless that leader does.
+// tellEnd notifies a receiver that this node has a Raft leader again, unless that leader does so.
 func (n *Notifier) tellEnd(ctx context.Context, before *state.Record, block spec.Notify) (told bool) {
 	since := time.Now()
 	if !clock.Sleep(ctx, leaderTime) {
@@ -93,7 +94,8 @@ func (n *Notifier) tellEnd(ctx context.Context, before *state.Record, block spec
 	return told
 }
 
-// tellUntilItWorks reports whether a receiver has taken the message. It gives up when ctx ends, or when there is no message any more.
+// tellUntilItWorks sends a message with retries, and reports whether it was delivered. It gives up when ctx is done or
+// message returns false.
 func (n *Notifier) tellUntilItWorks(ctx context.Context, block spec.Notify, message func() (notify.Message, bool)) bool {
 	for failures := 1; ; failures++ {
 		m, ok := message()

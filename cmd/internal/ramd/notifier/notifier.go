@@ -1,7 +1,8 @@
-// Package notifier tells the receivers of the spec's notify blocks what happens. Package reconcile/notify decides what they are told.
+// Package notifier delivers notifications to the receivers in the spec's notify blocks. Package reconcile/notify
+// determines their content.
 //
-// Only the Raft leader does so. It works beside the loop that decides, which never waits for it. While there is no leader, every voter
-// says that there is none, and one that was only cut off says when that is over.
+// The Raft leader sends them, alongside its main loop, which never waits for delivery. While there is no leader, every
+// voter reports that instead; a voter that was merely partitioned also reports the recovery.
 package notifier
 
 import (
@@ -19,53 +20,53 @@ import (
 )
 
 const (
-	// gatherTime is how long events are gathered for a message. The beginning and the end of a usual failover are in one, and
-	// nothing is sent while clients wait for the new primary.
+	// gatherTime is how long events are batched into one message. The start and end of a typical failover then share a
+	// message, and nothing is sent while clients wait for the new primary.
 	gatherTime = 2 * time.Second
-	// saveInterval is the least time between two changes of the record. After the loss of a leader, the next one repeats what
-	// was told in this time.
+	// saveInterval is the minimum time between two saves of the delivery state. If the leader is lost, its successor
+	// repeats the notifications sent since the last save.
 	saveInterval = 5 * time.Second
-	// failoverPause is how long a failover in progress keeps the record from being changed.
+	// failoverPause is how long a save is postponed while a failover is in progress.
 	failoverPause = 10 * time.Second
 	saveTimeout   = 5 * time.Second
 )
 
-// Store replicates the record.
+// Store provides the replicated cluster state.
 type Store interface {
 	Record() *state.Record
 	Changed() <-chan struct{}
 	Propose(ctx context.Context, cmd state.Command) error
 }
 
-// Config is what New needs.
+// Config is the argument of New.
 type Config struct {
 	Node  string // the name of this node
 	Store Store
-	// Send tells a receiver, and returns its answer. It returns soon after its context has ended.
+	// Send delivers a message and returns the receiver's response. It must return promptly once ctx is done.
 	Send   func(ctx context.Context, n spec.Notify, m notify.Message) (answer string, err error)
 	Logger zerolog.Logger
 }
 
-// Notifier tells the receivers. Its methods can be called at any time.
+// Notifier delivers notifications. It is safe for concurrent use.
 type Notifier struct {
 	cfg     Config
 	running sync.Mutex // held by Run, of which the next call may begin before the last one has ended
 
-	mu        sync.Mutex           // guards what follows
+	mu        sync.Mutex           // guards the fields below
 	receivers map[string]*receiver // by the name of the notify block
 	savedAt   time.Time
 	wake      chan struct{} // holds at most one value and is never closed
 }
 
-// receiver is what this leader knows of one receiver.
+// receiver is this leader's delivery state for one notify block.
 type receiver struct {
 	block spec.Notify
-	// unsaved is what the receiver was told since the record was changed last. See notify.Ahead.
+	// unsaved is the delivery progress since the last save. See notify.Ahead.
 	unsaved state.Notified
 	toldAt  time.Time
-	// fired are the lasting problems in the last message that Alertmanager accepted from this leader.
+	// fired are the firing alerts in the last message that Alertmanager accepted from this leader.
 	fired []state.Event
-	// since is when this leader first had something to tell. It is zero while there is nothing.
+	// since is when the current batch began. It is zero while nothing is pending.
 	since   time.Time
 	sending bool
 
@@ -75,12 +76,12 @@ type receiver struct {
 	retryAt      time.Time
 }
 
-// New returns a Notifier that tells nobody anything until Run is called.
+// New returns a Notifier. It delivers no events until Run is called.
 func New(cfg Config) *Notifier {
 	return &Notifier{cfg: cfg, receivers: map[string]*receiver{}, wake: make(chan struct{}, 1)}
 }
 
-// Run tells the receivers until ctx ends, which has to be when this node no longer leads.
+// Run delivers notifications until ctx is done. The caller must cancel ctx when this node loses the leadership.
 func (n *Notifier) Run(ctx context.Context) {
 	n.running.Lock()
 	defer n.running.Unlock()
@@ -103,17 +104,17 @@ func (n *Notifier) Run(ctx context.Context) {
 	}
 }
 
-// forget forgets what another leader may have changed in the meantime.
+// forget discards the delivery state, which another leader may invalidate.
 func (n *Notifier) forget() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.receivers, n.savedAt = map[string]*receiver{}, time.Time{}
 }
 
-// idle is how long Run waits if nothing is to be done.
+// idle is how long Run waits if there is nothing to do.
 const idle = time.Hour
 
-// sendWhatIsDue begins to send all messages whose time has come, and returns when the next one is due.
+// sendWhatIsDue starts sending all messages that are due, and returns the time until the next one is.
 func (n *Notifier) sendWhatIsDue(ctx context.Context, sending *sync.WaitGroup, rec *state.Record) time.Duration {
 	if rec.Spec == nil {
 		return idle
@@ -133,7 +134,7 @@ func (n *Notifier) sendWhatIsDue(ctx context.Context, sending *sync.WaitGroup, r
 			n.receivers[block.Name] = r
 		}
 		if !reflect.DeepEqual(r.block, block) {
-			r.block, r.retryAt = block, time.Time{} // what was wrong with it may be corrected
+			r.block, r.retryAt = block, time.Time{} // the change may have fixed the failure
 		}
 		m, after, ok := notify.Next(rec, block, notify.Ahead(recorded, r.unsaved))
 		if block.Format == spec.NotifyAlertmanager {
@@ -147,7 +148,7 @@ func (n *Notifier) sendWhatIsDue(ctx context.Context, sending *sync.WaitGroup, r
 		switch {
 		case r.sending:
 			continue
-		case !ok: // after a failure too, if the block does not ask for those events any more
+		case !ok: // also after a failure, if the block no longer subscribes to those events
 			*r = receiver{block: block, unsaved: r.unsaved, toldAt: r.toldAt, fired: r.fired}
 			continue
 		case r.since.IsZero():
@@ -166,7 +167,7 @@ func (n *Notifier) sendWhatIsDue(ctx context.Context, sending *sync.WaitGroup, r
 func (n *Notifier) send(ctx context.Context, r *receiver, block spec.Notify, m notify.Message, after state.Notified) {
 	_, err := n.cfg.Send(ctx, block, m)
 	if ctx.Err() != nil {
-		return // the next leader goes on
+		return // the next leader takes care of it
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -193,7 +194,7 @@ func (n *Notifier) send(ctx context.Context, r *receiver, block spec.Notify, m n
 	}
 }
 
-// save records what receivers were told, and returns when there may be more to record.
+// save writes the delivery progress to the cluster state, and returns the time until it should be called again.
 func (n *Notifier) save(ctx context.Context, rec *state.Record) time.Duration {
 	n.mu.Lock()
 	told, last, now := map[string]state.Notified{}, time.Time{}, time.Now()
@@ -233,12 +234,12 @@ func latest(a, b time.Time) time.Time {
 	return b
 }
 
-// Try sends a message at once, and returns the receiver's answer.
+// Try sends a message immediately, without retries, and returns the receiver's response.
 func (n *Notifier) Try(ctx context.Context, block spec.Notify, m notify.Message) (answer string, err error) {
 	return n.cfg.Send(ctx, block, m)
 }
 
-// Status says how the receivers are. It is empty if this node does not lead.
+// Status returns the delivery status of each receiver. It is empty unless this node is the leader.
 func (n *Notifier) Status(rec *state.Record) (list []status.Receiver) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -27,17 +27,17 @@ import (
 const (
 	requestTimeout = 10 * time.Second
 	commandTimeout = 30 * time.Second
-	// maxAnswer is how many bytes of an answer are kept.
+	// maxAnswer limits the bytes read from a response.
 	maxAnswer = 2000
-	// maxLine is how many bytes of a web service's answer are shown. Who writes the spec also chooses the address, which may be
-	// one that only this host reaches.
+	// maxLine limits the bytes of a response that are shown. The spec's author chooses the URL, which may be one that
+	// only this host can reach.
 	maxLine = 200
 )
 
-// Sender reaches receivers from this host.
+// Sender delivers messages to receivers from this host.
 type Sender struct {
 	Transport http.RoundTripper
-	// Host says which programs and files a spec may name here.
+	// Host restricts the commands and files that a spec may name.
 	Host hostfile.Host
 	// Witness is set if PostgreSQL does not run here.
 	Witness bool
@@ -45,9 +45,9 @@ type Sender struct {
 	User func() (sysuser.User, error)
 }
 
-// Send sends a message, and returns the answer: what a command has written, or the status of a web service, and if that is an error
-// the first line of its answer. Viewers may read the error: it has no part of a secret address, and nothing that a command has written.
-// Only who may have test messages sent reads the answer.
+// Send delivers a message and returns the response: a command's output, or the HTTP status, or the first line of the
+// body if the status is an error. The error is visible to viewers, so it contains no part of a secret URL and no
+// command output. The response is shown only to users who may send test messages.
 func (s Sender) Send(ctx context.Context, n spec.Notify, m notify.Message) (answer string, err error) {
 	if len(n.Command) > 0 {
 		return s.run(ctx, n, m)
@@ -62,7 +62,7 @@ func (s Sender) Send(ctx context.Context, n spec.Notify, m notify.Message) (answ
 	return s.request(ctx, n, http.MethodPost, "", body)
 }
 
-// Check returns an error if this host does not have or does not allow what a block needs. It sends nothing.
+// Check returns an error if this host lacks or forbids a file or command that a block needs. It sends nothing.
 func (s Sender) Check(n spec.Notify) error {
 	if len(n.Command) > 0 {
 		_, err := s.user(n)
@@ -119,7 +119,7 @@ func (s Sender) request(ctx context.Context, n spec.Notify, method, subpath stri
 	response, err := client.Do(request)
 	if err != nil {
 		if failed, ok := errors.AsType[*url.Error](err); ok {
-			err = failed.Err // without the address
+			err = failed.Err // strip the URL
 		}
 		if failed, ok := errors.AsType[*net.OpError](err); ok {
 			err = failed.Err
@@ -127,7 +127,7 @@ func (s Sender) request(ctx context.Context, n spec.Notify, method, subpath stri
 		if ctx.Err() != nil {
 			return "", fmt.Errorf("%s did not respond within %s", to.Host, requestTimeout)
 		}
-		return "", fmt.Errorf("%s cannot be reached: %s", to.Host, firstLine(hide(err.Error()))) // it may quote an answer that is not HTTP
+		return "", fmt.Errorf("%s cannot be reached: %s", to.Host, firstLine(hide(err.Error()))) // it may quote a non-HTTP response
 	}
 	defer response.Body.Close()
 	status := strings.TrimSpace(fmt.Sprintf("HTTP %d %s", response.StatusCode, http.StatusText(response.StatusCode)))
@@ -147,7 +147,7 @@ func firstLine(text string) string {
 	return strings.TrimSpace(strings.ToValidUTF8(line[:min(len(line), maxLine)], ""))
 }
 
-// address returns where requests go to. Errors say nothing of what is in a file.
+// address returns the URL of a receiver. Its errors never include the content of url_file.
 func (s Sender) address(n spec.Notify) (*url.URL, error) {
 	text := n.URL
 	if n.URLFile != "" {
@@ -170,10 +170,10 @@ func (s Sender) address(n spec.Notify) (*url.URL, error) {
 	return to, nil
 }
 
-// minSecret is the length from which on a part of an address is taken for a secret.
+// minSecret is the minimum length of a URL component that is treated as a secret.
 const minSecret = 6
 
-// without removes all but the host of an address from a text. Some servers repeat it in their answers.
+// without removes every part of a URL except the host from text. Some servers echo the URL in their responses.
 func without(text string, address *url.URL) string {
 	secrets := []string{address.String(), address.RequestURI()}
 	words := func(s string) []string {

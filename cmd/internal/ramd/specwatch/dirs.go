@@ -10,7 +10,7 @@ import (
 	"github.com/ramhq/ram/spec/specfile"
 )
 
-// dirsOf returns the directories in which a change may change the spec.
+// dirsOf returns the directories whose contents can affect the spec.
 func dirsOf(path string, loaded specfile.Loaded) []string {
 	dirs := slices.Clone(loaded.Dirs)
 	for _, file := range append(slices.Clone(loaded.Files), path) {

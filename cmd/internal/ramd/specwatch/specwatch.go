@@ -29,57 +29,54 @@ import (
 )
 
 const (
-	// quietTime is how long a file must have been left alone before it is read: editors
-	// write in several steps.
+	// quietTime is how long a file must be unchanged before it is read, because editors write in several steps.
 	quietTime = 200 * time.Millisecond
 	// settleTime is how long an edit must stay the same before it is proposed. A spec can have several files, and be
 	// valid while only some of them are written.
 	settleTime = time.Second
-	// maxDelay is how long other changes in the same directory can delay reading the file.
+	// maxDelay limits how long other changes in the same directory can delay reading the file.
 	maxDelay = 2 * time.Second
-	// pollInterval is how often the file is read without a signal: some file systems send
-	// none.
+	// pollInterval is how often the file is read without a notification, since some file systems send none.
 	pollInterval = 10 * time.Second
-	// revisionDelay is when the file is read after another revision came into force. The
-	// copies on several hosts are seldom all updated in the same second.
+	// revisionDelay is the time between a new revision and the next read of the file. Copies on different hosts are
+	// rarely updated within the same second.
 	revisionDelay = 3 * time.Second
-	// retryDelay is when the file is read again after an error that will pass by itself.
+	// retryDelay is the time before the file is read again after a transient error.
 	retryDelay = time.Second
 )
 
-// Store is the replicated record.
+// Store provides the replicated cluster state.
 type Store interface {
 	Record() *state.Record
-	// Changed returns a channel that is closed when the record changes next.
+	// Changed returns a channel that is closed when the cluster state next changes.
 	Changed() <-chan struct{}
 }
 
-// Config describes the file and the cluster. All fields are set.
+// Config describes the file and the cluster. All fields are required.
 type Config struct {
 	Path string // of the spec file
 	Load func(context.Context) (specfile.Loaded, hclspec.Diagnostics, error)
 
-	Node    string // on which the file lies
+	Node    string // the local node
 	DataDir string // of ramd
 	Store   Store
 	// IsMember reports whether this node belongs to the Raft group.
 	IsMember func() bool
-	// Propose hands an edit to the leader. The answer says what the edit waits for; it is
-	// empty if the edit was applied.
+	// Propose submits an edit to the leader. The result describes what blocks the edit; it is empty if the edit was
+	// applied.
 	Propose func(context.Context, peer.SpecFileChange) (waitsFor string, err error)
-	// ShowProblem shows in the cluster's status why the file is not applied; empty if it is.
+	// ShowProblem reports in the cluster status why the file is not applied. An empty string clears the problem.
 	ShowProblem func(string)
 	// ReportEdit sets [state.Report.SpecFileEdit].
 	ReportEdit func(string)
 	Logger     zerolog.Logger
 }
 
-// Run watches the file until ctx ends.
+// Run watches the file until ctx is done. It returns an error only if the file system watcher closes unexpectedly.
 func Run(ctx context.Context, cfg Config) error {
 	signals, err := fsnotify.NewWatcher()
 	if err != nil {
-		// The host may have no inotify instance left (fs.inotify.max_user_instances). ramd runs
-		// all the same.
+		// The host may have run out of inotify instances (fs.inotify.max_user_instances). Fall back to polling.
 		cfg.Logger.Warn().Err(err).Str("file", cfg.Path).Dur("interval", pollInterval).Msg("file system notifications are unavailable; polling the spec file instead")
 		return run(ctx, cfg, &fsnotify.Watcher{})
 	}
@@ -125,19 +122,19 @@ func run(ctx context.Context, cfg Config, signals *fsnotify.Watcher) error {
 	}
 }
 
-// watcher is the state between two looks at the file.
+// watcher holds the state between two checks of the file.
 type watcher struct {
 	Config
 	baseline    filechange.Baseline
-	lastProblem string    // was logged last
+	lastProblem string    // most recently logged
 	edit        string    // digest of the edit that is not applied yet; empty for none
 	editedAt    time.Time // when edit was first read
 	// awaiting is set if the current check has called await, and awaitingSince is when consecutive checks began to.
 	awaiting      bool
 	awaitingSince time.Time
-	held          string // digest of the content that waits for an operator
+	held          string // digest of the content that awaits approval
 	dirs          []string
-	revision      uint64 // was in force when the record was last read
+	revision      uint64 // the current revision when the cluster state was last read
 	// firstSignal is the time of the first signal since the file was read; zero if there was
 	// none.
 	firstSignal time.Time
@@ -151,8 +148,8 @@ func (w *watcher) delay(now time.Time) time.Duration {
 	return min(quietTime, max(0, w.firstSignal.Add(maxDelay).Sub(now)))
 }
 
-// watchDirs watches the directories of all files that the spec was read from, and of the links
-// to them. It watches directories because a file that is replaced is another file.
+// watchDirs watches the directories of all files that the spec was read from, and of the links to them. A watch on a
+// file itself would be lost when the file is replaced.
 func (w *watcher) watchDirs(signals *fsnotify.Watcher) {
 	if signals.Events == nil {
 		return
@@ -170,8 +167,8 @@ func (w *watcher) watchDirs(signals *fsnotify.Watcher) {
 	}
 }
 
-// check reads the file and proposes an edit to the leader. It returns the time after which to
-// try again, or zero to wait for the next signal or interval.
+// check reads the file and proposes an edit to the leader. It returns the delay before a retry, or zero to wait for the
+// next signal or poll.
 func (w *watcher) check(ctx context.Context) time.Duration {
 	if !w.IsMember() || !w.Store.Record().Formed() {
 		return retryDelay
@@ -225,7 +222,7 @@ func (w *watcher) decide(ctx context.Context, loaded specfile.Loaded) time.Durat
 		return wait
 	}
 	if digest == w.held && rec.PendingSpec != nil {
-		return 0 // Proposed once is enough: differing copies would replace each other forever.
+		return 0 // Propose only once, or differing copies would replace each other forever.
 	}
 	return w.propose(ctx, loaded, digest)
 }
@@ -242,8 +239,8 @@ func (w *watcher) setEdit(edit *spec.Cluster) {
 	}
 }
 
-// await handles an obstacle that is normal while the copies are being updated. It becomes a problem if it lasts. The
-// result is that of check.
+// await handles a blocker that is expected while the copies are being updated, and reports it as a problem only if it
+// persists. It returns the same as check.
 func (w *watcher) await(format string, args ...any) time.Duration {
 	if w.awaitingSince.IsZero() {
 		w.awaitingSince = time.Now()
@@ -256,10 +253,10 @@ func (w *watcher) await(format string, args ...any) time.Duration {
 	return 0
 }
 
-// by says who proposes the edits of this file.
+// by returns the author recorded for edits of this file.
 func (w *watcher) by() string { return "watch on " + w.Node }
 
-// propose hands an edit to the leader. It returns the same as check.
+// propose submits an edit to the leader. It returns the same as check.
 func (w *watcher) propose(ctx context.Context, loaded specfile.Loaded, digest string) time.Duration {
 	waitsFor, err := w.Propose(ctx, peer.SpecFileChange{Node: w.Node, Baseline: w.baseline, Apply: api.ApplyRequest{
 		Spec: loaded.Spec, Source: loaded.Text(), Cause: state.TriggerWatch, By: w.by(),
@@ -284,7 +281,7 @@ func (w *watcher) propose(ctx context.Context, loaded specfile.Loaded, digest st
 	return 0
 }
 
-// applied notes that the file holds the version in force.
+// applied records that the file matches the applied spec.
 func (w *watcher) applied(digest string) {
 	w.ShowProblem("")
 	w.lastProblem, w.held = "", ""
@@ -302,7 +299,7 @@ func (w *watcher) setBaseline(now filechange.Baseline) {
 	}
 }
 
-// problem shows why the file is not applied: in the status, as an event, and once in the log.
+// problem reports why the file is not applied: in the status, as an event, and once in the log.
 func (w *watcher) problem(format string, args ...any) {
 	message := fmt.Sprintf(format, args...)
 	w.ShowProblem(message)
@@ -315,7 +312,7 @@ func (w *watcher) problem(format string, args ...any) {
 
 func baselinePath(dataDir string) string { return filepath.Join(dataDir, "watched.json") }
 
-// loadBaseline returns the zero value if it is not known what the file held.
+// loadBaseline returns the zero value if no valid baseline is stored.
 func loadBaseline(dataDir string) filechange.Baseline {
 	var last filechange.Baseline
 	b, err := os.ReadFile(baselinePath(dataDir))

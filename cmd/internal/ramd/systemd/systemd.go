@@ -1,5 +1,8 @@
-// Package systemd tells systemd how this process is doing, and leaves listening sockets with it while ramd
-// restarts. The protocols are those of sd_notify(3) and sd_listen_fds(3).
+// Package systemd reports the status of this process to systemd, and keeps listening sockets in systemd's file
+// descriptor store across restarts.
+//
+// See https://www.freedesktop.org/software/systemd/man/latest/sd_notify.html and
+// https://www.freedesktop.org/software/systemd/man/latest/sd_listen_fds.html.
 package systemd
 
 import (
@@ -15,15 +18,15 @@ import (
 	"time"
 )
 
-// Service is this process as systemd sees it. A nil Service belongs to a process that systemd has not
-// started, or whose unit does not have Type=notify: then nobody is told anything.
+// Service is this process's connection to systemd. It is nil if systemd did not start the process or the unit lacks
+// Type=notify; a nil Service is valid and sends no notifications.
 type Service struct {
 	notify   *net.UnixConn
-	watchdog time.Duration // zero without one
+	watchdog time.Duration // zero if disabled
 	kept     []keptSocket
 }
 
-// keptSocket is a listening socket that this service left with systemd before it was restarted.
+// keptSocket is a listening socket that this service stored in systemd before it was restarted.
 type keptSocket struct {
 	name string
 	file *os.File
@@ -32,12 +35,12 @@ type keptSocket struct {
 // firstSocket is the file descriptor of the first socket that systemd passes on.
 const firstSocket = 3
 
-// variables are what systemd tells a service. PostgreSQL and other programs must not get them: they would
-// speak for ramd.
+// variables are the environment variables that systemd sets for a service. PostgreSQL and other children must not
+// inherit them, or they would send notifications on ramd's behalf.
 var variables = []string{"NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID", "LISTEN_PID", "LISTEN_FDS", "LISTEN_FDNAMES", "LISTEN_PIDFDID"}
 
-// FromEnvironment returns the service that the environment describes, or nil, and removes that description
-// from the environment. It must be called once, before any file is opened or program started.
+// FromEnvironment returns the service described by the environment, or nil, and unsets the variables. It fails if it
+// cannot connect to NOTIFY_SOCKET. It must be called once, before any file is opened or process started.
 func FromEnvironment() (*Service, error) {
 	env := map[string]string{}
 	for _, name := range variables {
@@ -72,9 +75,9 @@ func FromEnvironment() (*Service, error) {
 	return s, nil
 }
 
-// Listen returns a listener on a host:port. After a restart it is the one that systemd has kept, so that nobody
-// was refused in the meantime. Otherwise open makes it, and systemd keeps it from now on. The name tells the
-// sockets of a service apart. Listen must not be called concurrently.
+// Listen returns a listener on addr (host:port). After a restart it reuses the socket stored in systemd, so that no
+// connection is refused in between. Otherwise it calls open and stores the new socket under name, which must be unique
+// within the service. Listen must not be called concurrently.
 func (s *Service) Listen(name, addr string, open func(addr string) (net.Listener, error)) (net.Listener, error) {
 	if s == nil {
 		return open(addr)
@@ -94,13 +97,13 @@ func (s *Service) Listen(name, addr string, open func(addr string) (net.Listener
 	if err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
-	// If systemd cannot keep it, clients are refused during a restart; nothing else is lost.
+	// If systemd cannot store the socket, the only effect is that connections are refused during a restart.
 	_ = socket.Control(func(fd uintptr) { _ = s.send("FDSTORE=1\nFDNAME="+name, syscall.UnixRights(int(fd))) })
 	return l, nil
 }
 
-// takeKept returns the kept socket of a name, or nil if there is none on this address. A socket on another
-// address, which the service had before its spec changed, is given up.
+// takeKept returns the stored socket with the given name, or nil if there is none on addr. A socket on another address,
+// left from before a spec change, is removed from the store.
 func (s *Service) takeKept(name, addr string) net.Listener {
 	i := slices.IndexFunc(s.kept, func(k keptSocket) bool { return k.name == name })
 	if i < 0 {
@@ -126,15 +129,15 @@ func sameAddress(has net.Addr, wanted string) bool {
 	return err == nil && ok && tcp.Port == addr.Port && tcp.IP.Equal(addr.IP)
 }
 
-// Ready says that the service has started. systemctl start returns then.
+// Ready notifies systemd that the service has started, which lets systemctl start return.
 func (s *Service) Ready() { s.say("READY=1") }
 
-// Stopping says that the service is about to end.
+// Stopping notifies systemd that the service is shutting down.
 func (s *Service) Stopping() { s.say("STOPPING=1") }
 
-// KeepAlive has systemd restart the service if it hangs: works is called several times within WatchdogSec, and
-// systemd ends the process when works does not return for that long. KeepAlive returns when ctx ends, or at
-// once if the unit has no watchdog.
+// KeepAlive feeds systemd's watchdog. It calls works several times per WatchdogSec; if works blocks for that long,
+// systemd kills and restarts the process. KeepAlive returns when ctx is done, or immediately if the unit has no
+// watchdog.
 func (s *Service) KeepAlive(ctx context.Context, works func()) {
 	if s == nil || s.watchdog <= 0 {
 		return
@@ -152,14 +155,14 @@ func (s *Service) KeepAlive(ctx context.Context, works func()) {
 	}
 }
 
-// say sends a message. systemd notices by itself when a service is gone, so errors change nothing.
+// say sends a notification. Errors are ignored, because systemd detects a failed service by itself.
 func (s *Service) say(message string) {
 	if s != nil {
 		_ = s.send(message, nil)
 	}
 }
 
-// send uses sendmsg itself, because net.UnixConn passes no sockets on over a connection that was dialed.
+// send calls sendmsg directly, because net.UnixConn cannot pass file descriptors over a connected datagram socket.
 func (s *Service) send(message string, rights []byte) error {
 	conn, err := s.notify.SyscallConn()
 	if err != nil {
