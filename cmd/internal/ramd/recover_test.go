@@ -142,8 +142,7 @@ func TestOperatorHasToTypeTheClustersName(t *testing.T) {
 	}
 }
 
-// dirWithoutQuorum returns the data directory of a node whose Raft group has a second voter that
-// never answers again.
+// dirWithoutQuorum returns the data directory of a node whose Raft group has a second voter that is permanently down.
 func dirWithoutQuorum(t *testing.T) string {
 	t.Helper()
 	dir, m := t.TempDir(), statestore.NewFSM()

@@ -39,7 +39,7 @@ func TestAKeyIsReplacedWhileRamdRuns(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// The clock of a file system may be slower than this test.
+	// File timestamps may be too coarse for this test.
 	if err := os.Chtimes(path, time.Time{}, time.Now().Add(time.Minute)); err != nil {
 		t.Fatal(err)
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// open returns a log, and a function that returns the lines that standard error has.
+// open returns a log, and a function that returns the lines written to standard error.
 func open(t *testing.T, o Options) (l *Log, written func() []string) {
 	t.Helper()
 	stderr, err := os.Create(filepath.Join(t.TempDir(), "stderr"))
@@ -118,7 +118,7 @@ func TestLogFileIsOpenedAnewUnderItsName(t *testing.T) {
 	if old, now := lines(t, file+".1"), lines(t, file); len(old) != 2 || len(now) != 1 || !strings.Contains(now[0], "third") {
 		t.Errorf("%q, then %q", old, now)
 	}
-	// A directory that is gone does not end the log.
+	// Logging continues if the directory is deleted.
 	if err := os.RemoveAll(filepath.Dir(file)); err != nil {
 		t.Fatal(err)
 	}

@@ -26,13 +26,13 @@ func credentials(cluster, node string, secrets ...string) *Credentials {
 	return NewCredentials(Member{cluster, node}, func() []string { return secrets })
 }
 
-// serve starts a server that answers with the name of the member that asks, or "nobody".
+// serve starts a server that responds with the name of the calling member, or "nobody".
 func serve(t *testing.T, c *Credentials, joining ...*Credentials) (addr string) {
 	t.Helper()
 	return serveWithin(t, time.Minute, c, joining...)
 }
 
-// serveWithin does the same, and closes a connection whose first request has not arrived after the timeout. The time for the handshake counts.
+// serveWithin is like serve, but closes a connection unless its handshake and first request arrive within the timeout.
 func serveWithin(t *testing.T, timeout time.Duration, c *Credentials, joining ...*Credentials) (addr string) {
 	t.Helper()
 	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -53,7 +53,7 @@ func serveWithin(t *testing.T, timeout time.Duration, c *Credentials, joining ..
 	return s.Listener.Addr().String()
 }
 
-// ask returns the answer, or the error.
+// ask returns the response body or the error.
 func ask(t *testing.T, transport *http.Transport, url string) string {
 	t.Helper()
 	defer transport.CloseIdleConnections()
@@ -104,7 +104,7 @@ func TestHostsWithTheClusterKeyKnowEachOther(t *testing.T) {
 		server, client *Credentials
 		want           string
 	}{
-		// Who has the key is no member yet.
+		// Holding the key does not make a host a member.
 		{"the same key", joining("b", secretA), joining("a", secretA), "nobody"},
 		{"the client has the new key first", joining("b", secretA), joining("a", secretB, secretA), "nobody"},
 		{"the server has the new key first", joining("b", secretB, secretA), joining("a", secretA), "nobody"},
@@ -139,7 +139,7 @@ func TestOthersAreServedAsNobody(t *testing.T) {
 	for name, cert := range map[string]*tls.Certificate{"of another authority": foreign[0].own, "that has expired": expired(t, secretA)} {
 		stranger := New()
 		stranger.TLSClientConfig = &tls.Config{InsecureSkipVerify: true, GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return cert, nil }}
-		// The connection may be gone before the client has read why.
+		// The connection may be closed before the client has read the reason.
 		if got := ask(t, stranger, "https://"+addr); !strings.Contains(got, "bad certificate") && !strings.Contains(got, "connection reset") {
 			t.Errorf("with a certificate %s: %q", name, got)
 		}
@@ -208,7 +208,7 @@ func TestSilentConnectionsAreClosed(t *testing.T) {
 }
 
 func TestNobodyWaitsForASilentServer(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0") // it accepts, and answers nothing
+	l, err := net.Listen("tcp", "127.0.0.1:0") // accepts connections but never responds
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -267,7 +267,7 @@ func TestPortOfMembersRejectsClearText(t *testing.T) {
 	}
 }
 
-// TestClientsVerifyTheServerByItsName connects as curl does, which knows the name of the host and ca.crt.
+// TestClientsVerifyTheServerByItsName connects as curl does, with only the host name and ca.crt.
 func TestClientsVerifyTheServerByItsName(t *testing.T) {
 	dir := t.TempDir()
 	files := CertificateFiles{filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")}

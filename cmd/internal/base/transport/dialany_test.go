@@ -16,7 +16,7 @@ func TestTheFirstAddressThatWorksIsUsed(t *testing.T) {
 	refused := errors.New("connection refused")
 	for _, c := range []struct {
 		rule string
-		// takes says after which time each address answers. It refuses if that is negative.
+		// takes is the response time of each address. A negative value means that the connection is refused.
 		takes     map[string]time.Duration
 		want      string
 		tried     int

@@ -45,7 +45,7 @@ func TestATokenIsShownToItsClusterOnly(t *testing.T) {
 	}
 }
 
-// Only the holders of a token trust its authority, and it does not change with the secret of the cluster.
+// Only the holders of a token trust its CA, which does not change with the cluster secret.
 func TestATokenHasAnAuthorityOfItsOwn(t *testing.T) {
 	const hash = "9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08"
 	authority, err := AuthorityOf(hash)
@@ -70,7 +70,7 @@ func TestATokenHasAnAuthorityOfItsOwn(t *testing.T) {
 			t.Errorf("%s: %q", c.rule, got)
 		}
 	}
-	// Whoever has the token can make certificates of its authority. With these nobody is a member.
+	// A token holder can issue certificates from its CA, but they do not authenticate a member.
 	holder, member := credentials("demo", "c", hash), serve(t, knows(credentials("demo", "b", secretA)))
 	if got := ask(t, holder.MemberTransport("b"), MemberScheme+"://"+member); !strings.Contains(got, "bad certificate") {
 		t.Errorf("the holder of a token calls a member: %q", got)

@@ -16,7 +16,7 @@ import (
 
 func TestMain(m *testing.M) { pgtest.Main(m) }
 
-// The server has a certificate that libpq accepts, and what ramd asks it again and again is not in its log.
+// The server has a certificate that libpq accepts, and ramd's repeated probes do not appear in its log.
 func TestARealServerWithTLSIsProbedInSilence(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
@@ -34,7 +34,7 @@ func TestARealServerWithTLSIsProbedInSilence(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	authorities, err := transport.AuthoritiesPEM([]string{secret}) // those of a client that has not heard of the new one
+	authorities, err := transport.AuthoritiesPEM([]string{secret}) // those of a client that does not trust the new CA yet
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -59,7 +59,7 @@ func TestARealServerWithTLSIsProbedInSilence(t *testing.T) {
 	if err := transport.VerifyPostgres(t.Context(), "127.0.0.1", n.Config.Port, cert, authorities); err != nil {
 		t.Error(err)
 	}
-	time.Sleep(200 * time.Millisecond) // the server's processes end
+	time.Sleep(200 * time.Millisecond) // the server's processes exit
 	if after := logged(); after != before {
 		t.Errorf("the server has logged %q", strings.TrimPrefix(after, before))
 	}

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// server is a PostgreSQL server that either answers or is cut off. It counts the probes.
+// server is a fake PostgreSQL server that either responds or is partitioned. It counts the probes.
 type server struct {
 	reachable atomic.Bool
 	probes    atomic.Int32
@@ -25,7 +25,7 @@ func (s *server) answers(ctx context.Context, _ string) bool {
 
 const timeout = 500 * time.Millisecond
 
-// ask returns whether the server answers, and how long it took to find out.
+// ask returns the result and the duration of a probe.
 func ask(p *Prober) (answered bool, took time.Duration) {
 	start := time.Now()
 	answered = p.Probe(context.Background(), "a:5432", timeout)

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// silent is the transport to a ramd that takes requests and answers none.
+// silent is the transport to a ramd that accepts requests but never responds.
 type silent struct{}
 
 func (silent) RoundTrip(r *http.Request) (*http.Response, error) {

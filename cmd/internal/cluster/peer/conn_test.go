@@ -16,7 +16,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 )
 
-// ramd is a server that answers with a Server, and counts the connections that were made to it.
+// ramd is a test server backed by a Server. It counts its connections.
 type ramd struct {
 	*httptest.Server
 	identity    *IdentityFile
@@ -126,7 +126,7 @@ func TestEachCallNeedsTheTokenOfTheCurrentMembership(t *testing.T) {
 	r := startRamd(t, id, unchanged)
 	another := id
 	another.PeerToken = strings.Repeat("another", 6)
-	refused := func(err error) bool { // the server refuses a wrong token, and the client a wrong certificate
+	refused := func(err error) bool { // the server rejects a wrong token, and the client a wrong certificate
 		return HasStatus(err, http.StatusUnauthorized) || err != nil && strings.Contains(err.Error(), "could not authenticate")
 	}
 	if err := newTestClient(t, another).CallMember(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{Term: 9}, nil); !refused(err) {
@@ -182,12 +182,12 @@ func TestCallWithoutAnAnswerEndsWithItsContext(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer listener.Close() // it accepts, and answers nothing
+	defer listener.Close() // accepts connections but never responds
 	r := startRamd(t, id, unchanged)
 	if err := c.CallMember(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{}, nil); err != nil {
 		t.Fatal(err)
 	}
-	// The idle connection now leads to somebody who reads once and answers nothing.
+	// The idle connection now leads to a server that reads once and never responds.
 	there, here := net.Pipe()
 	defer there.Close()
 	go func() { _, _ = there.Read(make([]byte, 1<<10)) }()
@@ -279,7 +279,7 @@ func TestCallsGoOnWhenTheSecretIsReplaced(t *testing.T) {
 			}
 		}
 		if now.OtherToken == "" {
-			call() // the first call since the replacement began
+			call() // the first call since the rotation began
 		}
 	}
 }

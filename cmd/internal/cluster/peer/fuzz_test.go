@@ -7,8 +7,7 @@ import (
 	"testing"
 )
 
-// FuzzAnswersOfStrangersAreRead answers what somebody at the address of a member may answer to a question that
-// needs no token.
+// FuzzAnswersOfStrangersAreRead feeds the client arbitrary responses to unauthenticated requests.
 func FuzzAnswersOfStrangersAreRead(f *testing.F) {
 	f.Add(200, `{"success":true,"data":{"cluster":"demo","node":"b"},"message":"","timestamp":"2026-01-02T03:04:05Z"}`)
 	f.Add(503, `{"success":false,"data":null,"message":"starting"}`)
@@ -31,7 +30,7 @@ type answering func(*http.Request) *http.Response
 
 func (a answering) RoundTrip(r *http.Request) (*http.Response, error) { return a(r), nil }
 
-// endless never ends, and counts what was read of it.
+// endless is an infinite reader that counts the bytes read.
 type endless struct{ read int }
 
 func (e *endless) Read(b []byte) (int, error) {

@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// apply has the leader's record make an entry of a command, and a machine apply it.
+// apply encodes a command against the leader's cluster state, and applies the entry to a machine.
 func apply(t *testing.T, m *FSM, leader *state.Record, cmd state.Command) {
 	t.Helper()
 	entry, err := state.EncodeEntry(leader, cmd)

@@ -10,7 +10,7 @@ import (
 
 func TestAnAddressOfAnotherHostIsNotAProblemOfPorts(t *testing.T) {
 	n := spec.NewNode("b", 2)
-	n.Host = "192.0.2.1" // kept for documentation, so that no host has it
+	n.Host = "192.0.2.1" // reserved for documentation, so no host has it
 	_, err := transport.Listen(transport.Address(n.Host, 0))
 	if err == nil {
 		t.Fatal("this host has the address 192.0.2.1")

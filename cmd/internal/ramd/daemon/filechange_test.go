@@ -85,7 +85,7 @@ func TestMembersSpeakInTheirOwnNameOnly(t *testing.T) {
 	}
 }
 
-// Its ramd was not there when the others began to encrypt their calls.
+// Its ramd was down when the others began to encrypt their calls.
 func TestARemovedIncarnationLearnsOfItsRemoval(t *testing.T) {
 	a, b := formWithTwo(t)
 	report := state.Report{Node: "b", Incarnation: "an earlier one"}

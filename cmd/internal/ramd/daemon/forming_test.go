@@ -25,8 +25,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// openTwo opens memberships for the witnesses a and b. Both answer requests; neither belongs to a
-// Raft group, and neither runs. keyFiles are those of their hosts; without them they have no cluster key.
+// openTwo opens memberships for the witnesses a and b. Both serve requests; neither belongs to a Raft group, and
+// neither runs. keyFiles are the optional cluster key files of their hosts.
 func openTwo(t testing.TB, keyFiles ...string) (a, b *membership) {
 	t.Helper()
 	c := spec.NewCluster("demo")
@@ -142,7 +142,7 @@ func TestOnlyTheFounderCanGiveAVoterItsPeerToken(t *testing.T) {
 	}
 }
 
-// recorder keeps what is sent.
+// recorder records the requests that are sent.
 type recorder struct {
 	http.RoundTripper
 	sent strings.Builder
@@ -195,7 +195,7 @@ func TestForwardedRequestSaysWhereItCameFrom(t *testing.T) {
 	}
 }
 
-// The host of the leader is lost, and its connections stay open without an answer.
+// The leader's host is lost, and its connections stay open without a response.
 func TestAReadThatALostLeaderHasGoesToTheNextOne(t *testing.T) {
 	a, b := openTwo(t)
 	form(t, a)
@@ -211,7 +211,7 @@ func TestAReadThatALostLeaderHasGoesToTheNextOne(t *testing.T) {
 	if err := a.raft.Promote(t.Context(), "b"); err != nil {
 		t.Fatal(err)
 	}
-	// What b has yet to learn would replace the record that it gets here.
+	// Entries that b has not applied yet would replace the cluster state that is set here.
 	for deadline := time.Now().Add(time.Minute); !reflect.DeepEqual(a.store.Record(), b.store.Record()); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatal("b does not have the record")
@@ -262,7 +262,7 @@ func TestNodeWhoseRaftDirectoryWasMovedAwayDoesNotCountAsRemoved(t *testing.T) {
 		t.Errorf("it does not join again: %+v", m)
 	}
 	b.joiner.wasMember.Store(true)
-	// A report is broken off when the node hears of another leader, and b has just joined.
+	// A report is canceled when the node learns of a new leader, and b has just joined.
 	for err = context.Canceled; errors.Is(err, context.Canceled); {
 		_, err = b.sendReport(t.Context(), state.Report{Node: "b", Incarnation: "an earlier one"})
 	}
@@ -271,7 +271,7 @@ func TestNodeWhoseRaftDirectoryWasMovedAwayDoesNotCountAsRemoved(t *testing.T) {
 	}
 }
 
-// The cluster replaced its tokens after the node was removed, while its ramd did not run.
+// The cluster rotated its tokens after the node was removed, while its ramd was down.
 func TestANodeLearnsThatItWasRemovedAlthoughItsTokenIsRefused(t *testing.T) {
 	a, b := openTwo(t)
 	form(t, a)

@@ -15,8 +15,8 @@ import (
 	"github.com/ramhq/ram/cmd/internal/server/httpapi"
 )
 
-// FuzzRequestsWithoutAToken sends requests that strangers may send to the API port of a member. None of them may
-// succeed but those that are for everybody, change the record, show a secret, or cost more than it has sent.
+// FuzzRequestsWithoutAToken sends unauthenticated requests to the API port of a member. Only public endpoints may
+// succeed, and no request may change the cluster state, reveal a secret, or cost out of proportion to its size.
 func FuzzRequestsWithoutAToken(f *testing.F) {
 	member, _ := openTwo(f)
 	form(f, member)

@@ -29,7 +29,7 @@ func TestOnlyHostsWithTheClusterKeyTakePart(t *testing.T) {
 	key, other := newKeyFile(t), newKeyFile(t)
 	for _, c := range []struct {
 		rule, a, b string
-		// together says what keeps the two from forming a cluster, and join what keeps b from joining a's; empty for nothing.
+		// together is the expected blocker for forming a cluster, and join that for b joining a; empty for none.
 		together, join string
 	}{
 		{"both have the key", key, key, "", ""},
@@ -57,13 +57,13 @@ func TestOnlyHostsWithTheClusterKeyTakePart(t *testing.T) {
 	}
 }
 
-// joinWithin repeats an attempt of a node to join or to form a cluster, as ramd does, while one of the nodes does not answer in time.
+// joinWithin retries joining or forming a cluster after a timeout, as ramd does.
 func joinWithin(t *testing.T, m *membership) (reason string, err error) {
 	t.Helper()
 	for range 20 {
 		reason, err = m.joiner.joinOrBootstrap(t.Context())
 		unanswered := strings.HasPrefix(reason, "waiting for ramd") || reason == "the cluster has no leader yet" ||
-			strings.HasPrefix(reason, "waiting to be admitted") && !strings.Contains(reason, "key") // the leader asks back
+			strings.HasPrefix(reason, "waiting to be admitted") && !strings.Contains(reason, "key") // the leader calls back
 		if err != nil || !unanswered {
 			break
 		}

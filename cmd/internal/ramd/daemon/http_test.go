@@ -40,7 +40,7 @@ func (p pipes) Close() error {
 	return nil
 }
 
-// A Patroni that is started again, for example at a boot, ends if its port is taken, and may leave PostgreSQL stopped.
+// A restarted Patroni, as after a reboot, exits if its port is in use, and may leave PostgreSQL stopped.
 func TestHealthPortIsPatronisUntilTheClusterIsRams(t *testing.T) {
 	plain := spec.NewCluster("demo")
 	plain.Nodes = []spec.Node{{Name: "a", Ports: spec.Ports{Health: 8008}}}
@@ -63,7 +63,7 @@ func TestHealthPortIsPatronisUntilTheClusterIsRams(t *testing.T) {
 	}
 }
 
-// A pipe has no buffer, so the first byte of an answer waits for a reader.
+// A pipe has no buffer, so writing a response blocks until it is read.
 func TestConnectionThatReadsNoAnswerIsEnded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
@@ -78,7 +78,7 @@ func TestConnectionThatReadsNoAnswerIsEnded(t *testing.T) {
 		for err := error(nil); err == nil && time.Since(begin) < time.Hour; time.Sleep(time.Second) {
 			_ = ours.SetWriteDeadline(time.Now().Add(time.Minute))
 			if _, err = io.WriteString(ours, request); errors.Is(err, os.ErrDeadlineExceeded) {
-				err = nil // the server reads no further request before it has answered
+				err = nil // the server reads no further request until it has responded
 			}
 		}
 		if took := time.Since(begin); took > 3*requestTimeout {
@@ -179,7 +179,7 @@ func TestRequestThatArrivesWhileRamdEndsIsAnswered(t *testing.T) {
 	})
 }
 
-// The HTTP server gives requests that have arrived a moment after the membership has ended.
+// The HTTP server gives pending requests a grace period after the membership has ended.
 func TestHealthCheckThatHasArrivedIsAnsweredRightlyWhenRamdEnds(t *testing.T) {
 	c, d := spec.NewCluster("demo"), &Daemon{dataDir: t.TempDir(), log: zerolog.Nop(), transport: transport.New()}
 	c.Nodes = []spec.Node{{Name: "a", Host: "127.0.0.1", Witness: true, Ports: spec.Ports{API: pgtest.FreePort(t), Raft: pgtest.FreePort(t)}}}

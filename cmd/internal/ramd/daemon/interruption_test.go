@@ -16,7 +16,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// inForce returns a membership whose record has a spec with an api block. It answers every request of a client with status 200.
+// inForce returns a membership whose applied spec has an api block. It responds to every client request with status
+// 200.
 func inForce() *membership {
 	s := spec.NewCluster("demo")
 	s.API = &spec.API{Allow: []string{"10.0.0.0/8"}}
@@ -90,7 +91,7 @@ func TestRequestsWhileTheMembershipIsReplaced(t *testing.T) {
 	}
 }
 
-// An earlier membership hears of no further event.
+// A previous membership receives no further events.
 func TestWaitingForEventsEndsWithTheMembership(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, m := &Daemon{}, inForce()

@@ -17,7 +17,7 @@ func TestANodeKnowsHowLongItHadNoLeader(t *testing.T) {
 	for _, step := range []struct {
 		second int
 		leader string
-		want   time.Duration // since the former leader
+		want   time.Duration // since the previous leader
 	}{
 		{0, "", 0},
 		{1, "a", 0}, // the first one
@@ -26,7 +26,7 @@ func TestANodeKnowsHowLongItHadNoLeader(t *testing.T) {
 		{20, "", 0},
 		{50, "a", 30 * time.Second},
 		{51, "", 0},
-		{52, "c", 32 * time.Second}, // a has hardly led
+		{52, "c", 32 * time.Second}, // a led only briefly
 		{60, "c", 40 * time.Second},
 	} {
 		l.update(step.leader, at(step.second))

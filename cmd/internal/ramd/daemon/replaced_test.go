@@ -16,8 +16,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// A machine that was replaced while it was cut off does not know it. If it is all that the primary can reach, it must not
-// give the primary a majority while the new machine gives one to another primary.
+// A machine that was replaced during a partition is unaware of it. If it is the only voter that the primary can reach,
+// it must not give the primary a majority while the new machine gives one to another primary.
 func TestAReplacedMachineDoesNotSpeakForItsNode(t *testing.T) {
 	a, b := formWithTwo(t)
 	lease := failover.LeaseRequest{Node: "a", Incarnation: a.raft.Incarnation(), Term: 3}
@@ -31,7 +31,7 @@ func TestAReplacedMachineDoesNotSpeakForItsNode(t *testing.T) {
 		t.Errorf("a request of an earlier version, which does not name the receiver: %v", err)
 	}
 
-	// Raft's configuration has the new machine first, and then the record.
+	// The new machine appears in the Raft configuration before it does in the cluster state.
 	n := b.start.Node
 	next := raftstore.Member{Name: "b", Incarnation: "0123abcd", Address: b.raft.Self().Address}
 	if err := a.raft.AddNonvoter(t.Context(), next); err != nil {

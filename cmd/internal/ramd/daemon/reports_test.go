@@ -31,7 +31,7 @@ func (noRaft) Propose(context.Context, state.Command) error {
 	return errors.New("this test has no Raft group")
 }
 
-// recordOf returns the record of a cluster with the node a. Its planned changes end no transaction.
+// recordOf returns the state of a cluster with node a, whose planned changes terminate no transactions.
 func recordOf(p *spec.Pooler) *state.Record {
 	c := spec.NewCluster("demo")
 	c.Nodes, c.Pooler = []spec.Node{{Name: "a"}}, p
@@ -83,7 +83,7 @@ func TestTransactionsThatPoolersNameLate(t *testing.T) {
 	}
 }
 
-// There are no leases between the servers of a cluster that is being taken over.
+// There are no leases between the servers of a cluster that is being adopted.
 func TestTakenOverPrimaryWaitsForNewsOfTheOthers(t *testing.T) {
 	c := spec.NewCluster("demo")
 	c.Nodes = []spec.Node{{Name: "a"}, {Name: "b"}}

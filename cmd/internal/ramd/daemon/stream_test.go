@@ -33,7 +33,8 @@ func (hourly) Events(ctx context.Context, after uint64, _ int, wait time.Duratio
 	return api.EventsAnswer{Events: []state.Event{{Seq: after + 1}}, Last: after + 1}, nil
 }
 
-// Other requests may take some minutes. A client that reads nothing is left, and nobody waits for it when ramd ends.
+// The stream outlasts the timeout of other requests. A client that stops reading is disconnected, and does not delay
+// shutdown.
 func TestStreamOfEventsGoesOnUntilRamdEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())

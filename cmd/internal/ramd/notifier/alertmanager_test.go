@@ -18,7 +18,7 @@ import (
 
 // alertmanager identifies alerts by their labels, and ends one at its endsAt or five minutes after it was last sent.
 type alertmanager struct {
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards the fields below
 	ends     map[string]time.Time
 	requests int
 }

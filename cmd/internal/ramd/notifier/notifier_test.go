@@ -16,12 +16,12 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// store is a record without Raft.
+// store holds the cluster state without Raft.
 type store struct {
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	rec     *state.Record
 	changed chan struct{}
-	saves   int // of what receivers were told
+	saves   int // of the delivery progress
 }
 
 func newStore(t *testing.T, blocks ...spec.Notify) *store {
@@ -70,9 +70,9 @@ func (s *store) happen(t *testing.T, message string) {
 	}
 }
 
-// inbox is what receivers got. It takes nothing while down is set.
+// inbox collects delivered messages. Delivery fails while down is set.
 type inbox struct {
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	down  bool
 	got   []string
 	tries int
@@ -189,7 +189,7 @@ func TestAReceiverThatWaitsForNothingDoesNotFail(t *testing.T) {
 	})
 }
 
-// Every change of the record is a write on the disks of all nodes.
+// Every change of the cluster state is a disk write on all nodes.
 func TestTheRecordIsChangedRarely(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, box := newStore(t, spec.NewNotify("chat"), spec.NewNotify("page")), &inbox{}
@@ -265,7 +265,7 @@ func TestANodeWithoutALeaderSaysSoOnceAndWhenItIsOver(t *testing.T) {
 		time.Sleep(time.Minute)
 		box.setDown(false)
 		time.Sleep(time.Hour)
-		box.want(t) // who does not know of it is not told that it is over
+		box.want(t) // a receiver that missed the outage is not notified of the recovery
 		setLeader(false)
 		time.Sleep(time.Hour)
 		box.want(t, leaderLost)

@@ -21,7 +21,7 @@ import (
 	"github.com/ramhq/ram/spec/hostfile"
 )
 
-// sender returns one for a host that allows the commands. Files with addresses are in dir.
+// sender returns a Sender for a host that allows the commands. URL files are in dir.
 func sender(t *testing.T, commands string) (s Sender, dir string) {
 	t.Helper()
 	dir = t.TempDir()
@@ -39,7 +39,7 @@ func send(t *testing.T, s Sender, n spec.Notify) (string, error) {
 
 const secretPath = "/services/T0AAAAAAA/B0AAAAAAA/x1x2x3x4x5x6x7x8x9x0x1x2"
 
-// Viewers read the error in the status. Operators, who do not know the address either, read the answer.
+// Viewers see the error in the status, and operators see the response. Neither may learn the URL.
 func TestASecretAddressIsShownToNobody(t *testing.T) {
 	s, dir := sender(t, "")
 	elsewhere := 0
@@ -143,7 +143,7 @@ func TestACommandGetsTheMessageAndIsNeverRoot(t *testing.T) {
 	}
 }
 
-// Some mail programs return at once, and another one sends the mail.
+// Some mail commands return immediately and send the mail from a background process.
 func TestWhatACommandDoesInTheBackgroundIsNotEnded(t *testing.T) {
 	program := script(t, `(sleep 1; echo sent > "$0.sent") > /dev/null 2>&1 &`)
 	s, _ := sender(t, strconv.Quote(program))

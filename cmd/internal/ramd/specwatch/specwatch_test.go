@@ -20,7 +20,7 @@ import (
 	"github.com/ramhq/ram/spec/specfile"
 )
 
-// formed is the record of a cluster without a spec. It never changes.
+// formed is the state of a cluster without a spec. It never changes.
 type formed struct{}
 
 func (formed) Record() *state.Record    { return &state.Record{Format: state.RecordFormat} }

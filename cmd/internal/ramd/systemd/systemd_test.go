@@ -98,8 +98,8 @@ func TestSystemdIsTold(t *testing.T) {
 	}
 }
 
-// The test program runs itself as the service after its restart: it gets the socket that systemd has kept, and
-// answers a client that connected while no process had it.
+// The test binary runs itself as the restarted service. It receives the socket stored in systemd, and serves a client
+// that connected while no process held it.
 func TestSocketSurvivesARestart(t *testing.T) {
 	if addr := os.Getenv("TEST_SERVE"); addr != "" {
 		os.Setenv("LISTEN_PID", strconv.Itoa(os.Getpid()))
