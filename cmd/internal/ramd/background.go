@@ -59,7 +59,8 @@ func daemonize(cmd *cobra.Command, program string, f startFlags) error {
 		}
 		if r, err := daemon.FindRunning(dir); err == nil && r.PID == child.Process.Pid {
 			l := localRamd{output: f.output}
-			return l.print(cmd.OutOrStdout(), processOutput{Node: r.Node, Cluster: r.Cluster, PID: r.PID, Log: logPath}, "ramd of node %s is running (pid %d); its log is %s", r.Node, r.PID, logPath)
+			return l.print(cmd.OutOrStdout(), processOutput{Node: r.Node, Cluster: r.Cluster, PID: r.PID, Log: logPath},
+				"ramd of node %s is running (pid %d); its log is %s", r.Node, r.PID, logPath)
 		}
 	}
 }

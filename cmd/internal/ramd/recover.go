@@ -90,7 +90,8 @@ func runRecover(cmd *cobra.Command, f recoverFlags) error {
 	defer r.close()
 	out := cmd.OutOrStdout()
 	if r.oldGroup.OnlyVoter() {
-		fmt.Fprintf(out, "Node %s is the only voter of cluster %s: there is nothing to recover. Run ramd start.\n", r.self.Name, r.oldGroup.Cluster)
+		fmt.Fprintf(out, "Node %s is the only voter of cluster %s: there is nothing to recover. Run ramd start.\n",
+			r.self.Name, r.oldGroup.Cluster)
 		return nil
 	}
 	if err := r.checkOthersAreDown(cmd.Context()); err != nil {
@@ -179,7 +180,8 @@ func (r *recovery) identify(o daemon.Options) error {
 		return fmt.Errorf("the data directory %s belongs to node %s, not %s: check --node and --data-dir", r.dataDir, name, o.Node)
 	}
 	if !r.record.Formed() {
-		return fmt.Errorf("nothing can be recovered from %s: the Raft log of node %s does not contain a cluster; run ramd recover on another node", r.dataDir, name)
+		return fmt.Errorf("nothing can be recovered from %s: the Raft log of node %s does not contain a cluster; "+
+			"run ramd recover on another node", r.dataDir, name)
 	}
 	if r.oldGroup.Self.Address == "" {
 		return fmt.Errorf("node %s is not a member of the Raft group in its own log: run ramd recover on another node", name)
@@ -192,12 +194,14 @@ func (r *recovery) identify(o daemon.Options) error {
 			return err
 		}
 		if s.Spec.Name != cluster {
-			return fmt.Errorf("%s is the spec of cluster %q, but %s belongs to cluster %q: check --spec and --data-dir", o.SpecPath, s.Spec.Name, r.dataDir, cluster)
+			return fmt.Errorf("%s is the spec of cluster %q, but %s belongs to cluster %q: check --spec and --data-dir",
+				o.SpecPath, s.Spec.Name, r.dataDir, cluster)
 		}
 		r.self = daemon.MemberOf(s.Node, "", r.started)
 	}
 	if r.self.Name == "" {
-		return fmt.Errorf("the state of this node does not contain its own addresses (node %s): give the --spec that its ramd was started with", name)
+		return fmt.Errorf("the state of this node does not contain its own addresses (node %s): "+
+			"give the --spec that its ramd was started with", name)
 	}
 	r.self.JoinedAt = r.started
 	return nil
@@ -215,7 +219,8 @@ func (r *recovery) checkOthersAreDown(ctx context.Context) error {
 		if err == nil && h.HasState && h.Cluster == r.oldGroup.Cluster {
 			return fmt.Errorf("node %s at %s is not lost: its ramd responds as a member of the cluster. "+
 				"If a majority of the voters can run, do not recover anything: run ramd start here. "+
-				"Otherwise run ramd stop --postgres on that host, and move raft and identity.json out of ramd's data directory there before you start ramd again, so that it joins as a new member",
+				"Otherwise run ramd stop --postgres on that host, and move raft and identity.json out of ramd's data "+
+				"directory there before you start ramd again, so that it joins as a new member",
 				m.Name, addr)
 		}
 	}

@@ -29,7 +29,10 @@ func recoveredRecord(rec *state.Record, self state.Member, id peer.Identity, at 
 		next.Operations = slices.DeleteFunc(slices.Clone(rec.Operations), func(op state.Operation) bool { return op.ID == s.ID })
 	}
 	next.ClusterID, next.Secrets.PeerToken = id.ClusterID, id.PeerToken
-	next.Rotation = state.Rotation{Version: rec.Rotation.Version, Replaced: rec.Rotation.Replaced, Retired: rec.Rotation.Retired} // the lost nodes cannot take part in a rotation
+	// Cancel any rotation in progress, since the lost nodes cannot take part.
+	next.Rotation = state.Rotation{
+		Version: rec.Rotation.Version, Replaced: rec.Rotation.Replaced, Retired: rec.Rotation.Retired,
+	}
 	next.Members = maps.Clone(rec.Members)
 	next.Members[self.Name] = self
 	next.Assignments = maps.Clone(rec.Assignments)

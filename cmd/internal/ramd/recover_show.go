@@ -62,7 +62,8 @@ func (r *recovery) describeMembers() string {
 func (r *recovery) describeLog() string {
 	text := fmt.Sprintf("to entry %d of Raft term %d", r.oldGroup.Last, r.oldGroup.LastTerm)
 	if !r.oldGroup.Written.IsZero() {
-		text += fmt.Sprintf(", written %s, %s ago", r.oldGroup.Written.Format(time.RFC3339), r.started.Sub(r.oldGroup.Written).Round(time.Second))
+		text += fmt.Sprintf(", written %s, %s ago", r.oldGroup.Written.Format(time.RFC3339),
+			r.started.Sub(r.oldGroup.Written).Round(time.Second))
 	}
 	if n := r.oldGroup.Last - r.oldGroup.Committed; n > 0 {
 		text += fmt.Sprintf("; the last %d entries may not have been committed, and are kept", n)
@@ -113,7 +114,8 @@ func latestEvent(rec *state.Record) string {
 
 // losses lists what the new group may lack.
 func (r *recovery) losses() []string {
-	list := []string{"All changes that the lost nodes made after the end of this log: applied specs, pauses, members,\nand which node is the primary."}
+	list := []string{"All changes that the lost nodes made after the end of this log: applied specs, pauses, members,\n" +
+		"and which node is the primary."}
 	rec, self := r.record, r.oldGroup.Self.Name
 	switch {
 	case rec.SystemID == 0:
@@ -121,13 +123,16 @@ func (r *recovery) losses() []string {
 	case r.witness():
 		list = append(list, "All PostgreSQL data, unless another node that holds it returns: this node is a witness and has none.")
 	case rec.Primary == self:
-		list = append(list, "Acknowledged writes, if the lost nodes promoted another node in a later term: this node\ncannot detect that, and remains the primary with its current data.")
+		list = append(list, "Acknowledged writes, if the lost nodes promoted another node in a later term: this node\n"+
+			"cannot detect that, and remains the primary with its current data.")
 	default:
 		last := rec.Primary
 		if rec.Failover != nil {
 			last = rec.Failover.OldPrimary
 		}
-		list = append(list, fmt.Sprintf("Acknowledged writes that were on %s, or on a primary of a later term that this node does not know of,\nand not on this node. Nothing here shows whether there are any.", cmp.Or(last, "the primary")))
+		list = append(list, fmt.Sprintf("Acknowledged writes that were on %s, "+
+			"or on a primary of a later term that this node does not know of,\n"+
+			"and not on this node. Nothing here shows whether there are any.", cmp.Or(last, "the primary")))
 	}
 	return list
 }
@@ -143,8 +148,10 @@ func (r *recovery) witness() bool {
 func (r *recovery) dangers() []string {
 	lost := namesOf(r.oldGroup.Others())
 	return []string{
-		fmt.Sprintf("%s started again with the old raft directory. A majority of the old members would continue the old cluster with\na primary of its own, and then two clusters accept writes. Nothing on this node can prevent that.", lost),
-		"Before ramd is started again on such a node, move raft and identity.json out of its data directory. It then joins as a\nnew member, and its PostgreSQL is rewound or re-cloned.",
+		fmt.Sprintf("%s started again with the old raft directory. A majority of the old members would continue the old cluster with\n"+
+			"a primary of its own, and then two clusters accept writes. Nothing on this node can prevent that.", lost),
+		"Before ramd is started again on such a node, move raft and identity.json out of its data directory. It then joins as a\n" +
+			"new member, and its PostgreSQL is rewound or re-cloned.",
 	}
 }
 
@@ -161,7 +168,8 @@ func namesOf(members []raftstore.Member) string {
 
 func (r *recovery) effects() []string {
 	list := []string{
-		"This node becomes a new member and the only voter, with a new cluster ID and a new peer token: members of the\nold group can neither vote here nor confirm a lease, and their messages are rejected.",
+		"This node becomes a new member and the only voter, with a new cluster ID and a new peer token: members of the\n" +
+			"old group can neither vote here nor confirm a lease, and their messages are rejected.",
 		fmt.Sprintf("The old Raft directory is kept as %s.lost-N. The spec stays as it is.", r.dataDir+"/raft"),
 	}
 	return append(list, r.effectOnPrimary())
@@ -178,11 +186,17 @@ func (r *recovery) effectOnPrimary() string {
 	case !beginsFailover(rec, r.oldGroup.Self.Name):
 		return "This node stays the primary."
 	case r.acceptLoss:
-		return "A failover begins. This node may become the primary, whatever it lacks (--accept-data-loss), after the\nlease of the old primary has expired. If only ramd was stopped there, PostgreSQL runs on without a lease, and there would\nbe two primaries: stop it, or switch that host off, before you continue."
+		return "A failover begins. This node may become the primary, whatever it lacks (--accept-data-loss), after the\n" +
+			"lease of the old primary has expired. If only ramd was stopped there, " +
+			"PostgreSQL runs on without a lease, and there would\n" +
+			"be two primaries: stop it, or switch that host off, before you continue."
 	case rec.Spec != nil && rec.Spec.Replication.Mode == spec.ModeQuorum:
-		return "A failover begins. This node becomes the primary when enough other nodes have confirmed that they stopped replicating\nfrom the old primary, so that no acknowledged write is lost. If they never will, run ramctrl failover --accept-data-loss."
+		return "A failover begins. This node becomes the primary when enough other nodes have confirmed that they stopped replicating\n" +
+			"from the old primary, so that no acknowledged write is lost. If they never will, " +
+			"run ramctrl failover --accept-data-loss."
 	}
-	return "A failover begins. This node becomes the primary if it lacks at most max_lag of WAL; otherwise run\nramctrl failover --accept-data-loss."
+	return "A failover begins. This node becomes the primary if it lacks at most max_lag of WAL; otherwise run\n" +
+		"ramctrl failover --accept-data-loss."
 }
 
 // recoveryResult is a recovery whose new group has been activated.
@@ -198,11 +212,13 @@ func (r recoveryResult) show(out io.Writer) {
 	next := []string{
 		"Run ramd start as usual. ramctrl status shows what is still missing.",
 		"Copy admin.token again to where you run ramctrl: it names the new cluster.",
-		"On each other host that still exists, empty ramd's data directory (or, to keep PostgreSQL's data, only move raft and\nidentity.json out of it), and run ramd start.",
+		"On each other host that still exists, empty ramd's data directory (or, to keep PostgreSQL's data, only move raft and\n" +
+			"identity.json out of it), and run ramd start.",
 		"Remove the nodes that will not return from the spec, and run ramctrl apply --allow-destroy.",
 	}
 	if r.record.Spec != nil && len(r.record.Spec.Repositories) > 0 {
-		next = append(next, "Run ramctrl backup claim. Until then no WAL is archived and no backup is stored, because the repository belongs to the lost cluster.")
+		next = append(next, "Run ramctrl backup claim. Until then no WAL is archived and no backup is stored, "+
+			"because the repository belongs to the lost cluster.")
 	}
 	section(out, "Next:", next)
 }

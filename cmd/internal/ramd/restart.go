@@ -90,7 +90,8 @@ systemctl. To restart PostgreSQL, use ramctrl restart.`,
 			if r, err = restart(cmd.Context(), dir, r); err != nil {
 				return err
 			}
-			return l.print(cmd.OutOrStdout(), processOutput{Node: r.Node, Cluster: r.Cluster, PID: r.PID}, "ramd of node %s runs again (pid %d)", r.Node, r.PID)
+			return l.print(cmd.OutOrStdout(), processOutput{Node: r.Node, Cluster: r.Cluster, PID: r.PID},
+				"ramd of node %s runs again (pid %d)", r.Node, r.PID)
 		},
 	}
 	l.addFlags(cmd)

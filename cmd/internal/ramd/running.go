@@ -83,7 +83,8 @@ func (l *localRamd) findDataDir() (string, error) {
 		return filepath.Abs(l.DataDir)
 	}
 	if l.SpecPath == "" {
-		return "", errUsage{errors.New("could not determine which ramd to use: give the --data-dir that it was started with, or its --spec and --node")}
+		return "", errUsage{errors.New("could not determine which ramd to use: " +
+			"give the --data-dir that it was started with, or its --spec and --node")}
 	}
 	s, err := l.Read(context.Background())
 	if err != nil {
@@ -118,7 +119,8 @@ func (l *localRamd) find() (dir string, r statedir.Running, err error) {
 		return dir, r, err
 	}
 	if !daemon.HoldsLock(r.PID, dir) {
-		return dir, r, errNotRunning{fmt.Errorf("no ramd runs on %s: the last one (pid %d) was killed; start it again with ramd start", dir, r.PID)}
+		return dir, r, errNotRunning{fmt.Errorf("no ramd runs on %s: the last one (pid %d) was killed; "+
+			"start it again with ramd start", dir, r.PID)}
 	}
 	return dir, r, nil
 }
@@ -164,5 +166,8 @@ func clientOf(ctx context.Context, dir string, r statedir.Running) (*api.Client,
 	if err != nil {
 		return nil, err
 	}
-	return api.NewClient(api.ClientConfig{Addrs: []string{r.Address}, Token: strings.TrimSpace(string(token)), AttemptTimeout: 10 * time.Second})
+	return api.NewClient(api.ClientConfig{
+		Addrs: []string{r.Address}, Token: strings.TrimSpace(string(token)),
+		AttemptTimeout: 10 * time.Second,
+	})
 }

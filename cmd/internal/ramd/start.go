@@ -66,9 +66,11 @@ On SIGHUP, ramd reopens the file given by --log-file, as logrotate requires.`,
 	addSpecFlags(cmd, &f.Options)
 	fs.StringVar(&f.DataDir, "data-dir", "", "ramd's own directory (default /var/lib/ram/CLUSTER/NODE as root)")
 	fs.BoolVar(&f.Watch, "watch", false, "apply the spec file automatically whenever it changes")
-	fs.StringVar(&f.HostFile, "host-file", "", "root-owned file that grants specs additional permissions on this host (default /etc/ram/host.hcl)")
+	fs.StringVar(&f.HostFile, "host-file", "",
+		"root-owned file that grants specs additional permissions on this host (default /etc/ram/host.hcl)")
 	fs.StringVar(&f.KeyFile, "key-file", "", "cluster key file, created by ramctrl keygen (default /etc/ram/CLUSTER.key, if it exists)")
-	fs.StringVar(&f.Watchdog, "watchdog", "", "watchdog device, such as /dev/watchdog, with which the kernel resets this host if the guard of a primary hangs")
+	fs.StringVar(&f.Watchdog, "watchdog", "", "watchdog device, such as /dev/watchdog, "+
+		"with which the kernel resets this host if the guard of a primary hangs")
 	fs.StringVar(&f.log.Level, "log-level", "info", "trace, debug, info, warn or error; change it at run time with ramctrl log-level")
 	fs.StringVar(&f.log.Format, "log-format", "auto", "json, text, or auto, which is text on a terminal and json otherwise")
 	fs.StringVar(&f.log.File, "log-file", "", "also write the log to this file, as JSON")
@@ -84,7 +86,8 @@ On SIGHUP, ramd reopens the file given by --log-file, as logrotate requires.`,
 func addSpecFlags(cmd *cobra.Command, o *daemon.Options) {
 	fs := cmd.Flags()
 	fs.StringVar(&o.SpecPath, "spec", "", "the cluster's spec: a file, or a directory with *.hcl files")
-	fs.StringVar(&o.SpecPath, "config", "", "the same as --spec; also accepts a legacy ramd.conf (default /etc/ramd.conf, if neither flag is given)")
+	fs.StringVar(&o.SpecPath, "config", "",
+		"the same as --spec; also accepts a legacy ramd.conf (default /etc/ramd.conf, if neither flag is given)")
 	cmd.MarkFlagsMutuallyExclusive("spec", "config")
 	fs.StringVar(&o.Git.URL, "git-url", "", "URL of a Git repository with the spec, instead of --spec; --var-file is then a path in it")
 	fs.StringVar(&o.Git.Path, "git-path", "", "the spec in the repository: a file, or a directory with *.hcl files (default: its root)")
@@ -96,7 +99,8 @@ func addSpecFlags(cmd *cobra.Command, o *daemon.Options) {
 	fs.StringVar(&o.Git.CAFile, "git-ca-file", "", "file with the CA certificates for HTTPS (default: those of the system)")
 	cmd.MarkFlagsMutuallyExclusive("git-url", "spec")
 	cmd.MarkFlagsMutuallyExclusive("git-url", "config")
-	fs.StringVar(&o.Node, "node", "", "the name of this host's node in the spec (default: the node whose host is an address of this machine)")
+	fs.StringVar(&o.Node, "node", "",
+		"the name of this host's node in the spec (default: the node whose host is an address of this machine)")
 	fs.IntVar(&o.NodeID, "node-id", 0, "select this host's node in the spec by its number instead of its name")
 	fs.StringVar(&o.Address, "address", "", "select this host's node in the spec by its host attribute instead of its name")
 	fs.IntVar(&o.Port, "port", 0, "select this host's node in the spec by its API port (RAMD_API_PORT)")

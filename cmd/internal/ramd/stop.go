@@ -47,13 +47,15 @@ only ramd that runs in the default directory (/var/lib/ram/CLUSTER/NODE as root)
 			if err != nil {
 				return err
 			}
-			return l.print(cmd.OutOrStdout(), processOutput{Node: r.Node, Cluster: r.Cluster, Postgres: postgres}, "ramd of node %s has stopped; %s", r.Node, postgres)
+			return l.print(cmd.OutOrStdout(), processOutput{Node: r.Node, Cluster: r.Cluster, Postgres: postgres},
+				"ramd of node %s has stopped; %s", r.Node, postgres)
 		},
 	}
 	l.addFlags(cmd)
 	l.addOutput(cmd, outputText)
 	cmd.Flags().BoolVar(&f.postgres, "postgres", false, "also stop PostgreSQL on this host")
-	cmd.Flags().BoolVar(&f.force, "force", false, "kill ramd if it has not stopped after 10 seconds; PostgreSQL keeps running, a primary only until its lease expires")
+	cmd.Flags().BoolVar(&f.force, "force", false, "kill ramd if it has not stopped after 10 seconds; "+
+		"PostgreSQL keeps running, a primary only until its lease expires")
 	cmd.MarkFlagsMutuallyExclusive("postgres", "force")
 	return cmd
 }
@@ -84,7 +86,8 @@ func (l *localRamd) stop(ctx context.Context, pid int, f stopFlags) (postgres st
 	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
 		return "", fmt.Errorf("kill ramd (pid %d): %w", pid, err)
 	}
-	return "it was killed. PostgreSQL keeps running, but a primary stops when its lease expires unless ramd is started again before that", awaitExit(ctx, pid, stopTimeout)
+	return "it was killed. PostgreSQL keeps running, but a primary stops when its lease expires unless ramd is " +
+		"started again before that", awaitExit(ctx, pid, stopTimeout)
 }
 
 // postgresAfterStop queries ramd and describes what will happen to PostgreSQL once ramd has stopped. It waits at most

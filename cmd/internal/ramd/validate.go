@@ -47,7 +47,9 @@ ramctrl validate lists each error in a spec, with file and line.`,
 			if err != nil && l.output == outputText {
 				return err
 			}
-			if printErr := l.print(cmd.OutOrStdout(), found, "ramd can start as node %s of cluster %s, with the directory %s", found.Node, found.Cluster, found.DataDir); printErr != nil {
+			if printErr := l.print(cmd.OutOrStdout(), found,
+				"ramd can start as node %s of cluster %s, with the directory %s",
+				found.Node, found.Cluster, found.DataDir); printErr != nil {
 				return printErr
 			}
 			return err

@@ -26,7 +26,8 @@ func runWAL(args []string, stderr io.Writer) int {
 	flags.SetOutput(stderr)
 	flags.Usage = func() { fmt.Fprintln(stderr, walUsage) }
 	socket := flags.String("socket", "", "socket of the ramd on this node")
-	strict := flags.Bool("strict", false, "if the archive cannot be reached, stop PostgreSQL instead of reporting that the file does not exist")
+	strict := flags.Bool("strict", false,
+		"if the archive cannot be reached, stop PostgreSQL instead of reporting that the file does not exist")
 	if flags.Parse(args[1:]) != nil {
 		return exitUsage
 	}

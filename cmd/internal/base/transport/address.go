@@ -43,7 +43,8 @@ func OutsideURL(addr, path string, encrypted bool) string {
 func ParseAddress(addr, defaultPort string) (string, error) {
 	rest, isURL := strings.CutPrefix(addr, Scheme+"://")
 	if !isURL && strings.Contains(addr, "://") {
-		return "", fmt.Errorf("address %q: write host:port; TLS is used whenever the token names the cluster, as that in admin.token does", addr)
+		return "", fmt.Errorf("address %q: write host:port; TLS is used whenever the token names the cluster, "+
+			"as that in admin.token does", addr)
 	}
 	rest = strings.TrimSuffix(rest, "/")
 	host, port, err := net.SplitHostPort(rest)
@@ -53,7 +54,8 @@ func ParseAddress(addr, defaultPort string) (string, error) {
 	joined := net.JoinHostPort(host, port)
 	// A host name that is invalid in a URL is invalid altogether.
 	parsed, err := url.Parse(URL(joined, "/"))
-	if _, portErr := strconv.ParseUint(port, 10, 16); host == "" || err != nil || portErr != nil || parsed.Host != joined || parsed.Path != "/" || strings.ContainsAny(host, "[]%") {
+	if _, portErr := strconv.ParseUint(port, 10, 16); host == "" || err != nil || portErr != nil ||
+		parsed.Host != joined || parsed.Path != "/" || strings.ContainsAny(host, "[]%") {
 		return "", fmt.Errorf("address %q is not of the form host:port", addr)
 	}
 	return joined, nil

@@ -122,7 +122,8 @@ func verify(cert, authority *x509.Certificate, now time.Time) (Member, error) {
 	_, err := cert.Verify(x509.VerifyOptions{Roots: roots, CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}})
 	var invalid x509.CertificateInvalidError
 	if errors.As(err, &invalid) && invalid.Reason == x509.Expired {
-		return Member{}, fmt.Errorf("its certificate is valid from %s to %s: check the clocks of both hosts", cert.NotBefore.Format(time.DateOnly), cert.NotAfter.Format(time.DateOnly))
+		return Member{}, fmt.Errorf("its certificate is valid from %s to %s: check the clocks of both hosts",
+			cert.NotBefore.Format(time.DateOnly), cert.NotAfter.Format(time.DateOnly))
 	}
 	if err != nil {
 		return Member{}, errors.New("its certificate does not belong to this cluster")

@@ -95,8 +95,9 @@ func (a *Authority) IssueServer(names []string, now time.Time, before Replaced) 
 // vouchFor returns a cross-certificate for the key of the CA that replaces this one.
 func (a *Authority) vouchFor(next *Authority, now time.Time) (*x509.Certificate, error) {
 	template := &x509.Certificate{
-		Subject: next.cert.Subject, SubjectKeyId: next.cert.SubjectKeyId, NotBefore: now.Add(-clockTolerance), NotAfter: now.Add(serverLifetime),
-		IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true, KeyUsage: x509.KeyUsageCertSign,
+		Subject: next.cert.Subject, SubjectKeyId: next.cert.SubjectKeyId, NotBefore: now.Add(-clockTolerance),
+		NotAfter: now.Add(serverLifetime),
+		IsCA:     true, BasicConstraintsValid: true, MaxPathLenZero: true, KeyUsage: x509.KeyUsageCertSign,
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, a.cert, next.key.Public(), a.key)
 	if err != nil {
@@ -233,7 +234,8 @@ var (
 )
 
 // errEd25519 exists because libpq 15 to 19 finds no digest for SCRAM channel binding in such a certificate.
-var errEd25519 = errors.New("the certificate is signed with an Ed25519 key, which prevents PostgreSQL clients from using SCRAM: have it signed with ECDSA or RSA")
+var errEd25519 = errors.New("the certificate is signed with an Ed25519 key, " +
+	"which prevents PostgreSQL clients from using SCRAM: have it signed with ECDSA or RSA")
 
 // VerifyPostgres checks that the PostgreSQL server at host and port presents want, and that clients that trust
 // authorities (PEM) accept it. It does not log in. It returns ErrNoTLS, ErrOtherCertificate, or a connection or

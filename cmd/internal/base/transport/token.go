@@ -65,7 +65,8 @@ func verifyByID(certs []*x509.Certificate, authority string) error {
 			return err
 		}
 	}
-	return errors.New("its certificate does not belong to this cluster. If the cluster's secret was rotated, copy admin.token from the data directory of a ramd again")
+	return errors.New("its certificate does not belong to this cluster. If the cluster's secret was rotated, " +
+		"copy admin.token from the data directory of a ramd again")
 }
 
 // ProveToTokens lets this ramd authenticate itself to clients whose tokens name their own CA. The hashOf function

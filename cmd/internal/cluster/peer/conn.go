@@ -178,7 +178,10 @@ func (p *pool) connect(ctx context.Context, to Node) (*conn, error) {
 		defer cancel()
 		defer answer.Body.Close()
 		_, err := readEnvelope(to.Addr, answer)
-		return nil, &StatusError{answer.StatusCode, fmt.Sprintf("ramd at %s rejected a persistent connection: %s: %v", to.Addr, answer.Status, err)}
+		return nil, &StatusError{
+			answer.StatusCode,
+			fmt.Sprintf("ramd at %s rejected a persistent connection: %s: %v", to.Addr, answer.Status, err),
+		}
 	}
 	c := &conn{stream: stream, in: json.NewDecoder(stream), cancel: cancel}
 	if !stop() {

@@ -13,7 +13,8 @@ import (
 )
 
 // ErrStarting is returned by a ramd that is not ready to handle a call.
-var ErrStarting = api.Errorf(http.StatusServiceUnavailable, "this ramd is starting, or the cluster has no leader; try again in a few seconds")
+var ErrStarting = api.Errorf(http.StatusServiceUnavailable,
+	"this ramd is starting, or the cluster has no leader; try again in a few seconds")
 
 // CheckReceiver returns an error with HTTP status 412 if a call was meant for another incarnation of this node. A
 // replaced machine may still be running at its old address, with a valid certificate for the node's name, but it no
@@ -173,7 +174,8 @@ func serveConn(w http.ResponseWriter, r *http.Request, current func() *Server) {
 	if stream.SetDeadline(time.Time{}) != nil {
 		return
 	}
-	if _, err := fmt.Fprintf(stream, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n", protocol); err != nil {
+	if _, err := fmt.Fprintf(stream, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n",
+		protocol); err != nil {
 		return
 	}
 	limited := &io.LimitedReader{R: buffered}

@@ -54,7 +54,8 @@ func (o Options) chooseSpec(ctx context.Context) (Start, error) {
 	if readErr != nil {
 		return s, err
 	}
-	inForce.problem = fmt.Sprintf("spec file %s on node %s could not be used, so ramd has started with revision %d: %s", o.SpecPath, inForce.Node.Name, revision, firstLine(why))
+	inForce.problem = fmt.Sprintf("spec file %s on node %s could not be used, so ramd has started with revision %d: %s",
+		o.SpecPath, inForce.Node.Name, revision, firstLine(why))
 	return inForce, nil
 }
 
@@ -226,7 +227,8 @@ func describeRemoval(dataDir, host string) string {
 	if err != nil || json.Unmarshal(text, &r) != nil {
 		return "this node was removed from its cluster"
 	}
-	return fmt.Sprintf("this node was removed from cluster %s at %s; %s", r.Cluster, r.At.UTC().Format(time.RFC3339), r.Remains.Describe(host))
+	return fmt.Sprintf("this node was removed from cluster %s at %s; %s", r.Cluster, r.At.UTC().Format(time.RFC3339),
+		r.Remains.Describe(host))
 }
 
 // forgetRemoval deletes the removal marker once this node is a member again.

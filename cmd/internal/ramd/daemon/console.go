@@ -49,7 +49,8 @@ func (d *Daemon) serveConsole(ctx context.Context) error {
 // clusterFor returns a console's view of the cluster through the given transport.
 func (d *Daemon) clusterFor(requests ownRequests) (consoleCluster, error) {
 	client, err := api.NewClient(api.ClientConfig{
-		Addrs: []string{transport.Address(d.start.Node.Host, d.start.Node.Ports.API)}, AttemptTimeout: consoleTimeout, RetryFor: leaderTimeout, Transport: requests,
+		Addrs: []string{transport.Address(d.start.Node.Host, d.start.Node.Ports.API)}, AttemptTimeout: consoleTimeout,
+		RetryFor: leaderTimeout, Transport: requests,
 	})
 	return consoleCluster{client, d.metricsHandler()}, err
 }
@@ -106,7 +107,8 @@ func (d *Daemon) sqlPort() int {
 // would make with this token from the same address, so the same limits apply and a revocation takes effect immediately.
 func (d *Daemon) clusterOf(ctx context.Context, conn net.Conn, token string) (console.Cluster, error) {
 	cluster, err := d.clusterFor(ownRequests{
-		handler: d.limits.Handler(d.requestHandler()), token: func() string { return token }, from: conn.RemoteAddr().String(), to: conn.LocalAddr(),
+		handler: d.limits.Handler(d.requestHandler()), token: func() string { return token },
+		from: conn.RemoteAddr().String(), to: conn.LocalAddr(),
 	})
 	if err == nil {
 		_, err = cluster.Info(ctx)

@@ -87,10 +87,12 @@ func Run(ctx context.Context, opts Options, written *logs.Log) (err error) {
 	}
 	defer release()
 	if names := s.loaded.Older.LeftOut(); len(names) > 0 {
-		log.Warn().Strs("settings", names).Msg("these settings in the legacy ramd.conf have no effect; run ramctrl config import for the reasons")
+		log.Warn().Strs("settings", names).
+			Msg("these settings in the legacy ramd.conf have no effect; run ramctrl config import for the reasons")
 	}
 	if opts.SpecPath == "" && opts.Git.URL == "" {
-		log.Info().Str("cluster", s.Spec.Name).Msg("no spec file given, starting a single-node cluster for evaluation; run ramctrl apply to set up PostgreSQL")
+		log.Info().Str("cluster", s.Spec.Name).Msg("no spec file given, " +
+			"starting a single-node cluster for evaluation; run ramctrl apply to set up PostgreSQL")
 	}
 	if err := opts.noteSpecPath(dataDir); err != nil {
 		log.Warn().Err(err).Msg("could not save the path of the spec file; it is needed only if that file becomes unusable")
@@ -154,7 +156,8 @@ func (d *Daemon) run(ctx context.Context) error {
 	defer scrapes.Close()
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error {
-		return serve(ctx, d.credentials.WithTLS(requests, d.joining), d.limits.Handler(d.requestHandler()), clients.NewConnections(d.clientRules).Changed)
+		return serve(ctx, d.credentials.WithTLS(requests, d.joining), d.limits.Handler(d.requestHandler()),
+			clients.NewConnections(d.clientRules).Changed)
 	})
 	group.Go(func() error {
 		return serve(ctx, scrapes, d.limits.Handler(d.metricsHandler()), clients.NewConnections(d.clientRules).Changed)
@@ -211,7 +214,9 @@ func (d *Daemon) tokenHash(authority string) string {
 // cannotListen wraps a listen error, naming the port attribute or the host in the spec that is at fault.
 func cannotListen(n spec.Node, port string, err error) error {
 	if errors.Is(err, syscall.EADDRNOTAVAIL) {
-		return fmt.Errorf("node %s has host %s in the spec, which is not an address of this host: start node %[1]s on the host that has this address, or name the node of this host (--node)", n.Name, n.Host)
+		return fmt.Errorf("node %s has host %s in the spec, which is not an address of this host: "+
+			"start node %[1]s on the host that has this address, or name the node of this host (--node)", n.Name,
+			n.Host)
 	}
 	return fmt.Errorf("ramd cannot listen on ports.%s of node %s: %w", port, n.Name, err)
 }

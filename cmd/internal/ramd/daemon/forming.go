@@ -199,7 +199,10 @@ func (j *joiner) bootstrap(ctx context.Context, answers map[string]peer.NodeInfo
 	var members []raftstore.Member
 	for _, name := range voters {
 		n, _ := j.start.Spec.Node(name)
-		m := raftstore.Member{Name: name, Incarnation: answers[name].Incarnation, Address: transport.Address(n.Host, n.Ports.Raft), Voter: true}
+		m := raftstore.Member{
+			Name: name, Incarnation: answers[name].Incarnation,
+			Address: transport.Address(n.Host, n.Ports.Raft), Voter: true,
+		}
 		if name == j.start.Node.Name {
 			m = j.raft.Self()
 			m.Voter = true
@@ -209,7 +212,8 @@ func (j *joiner) bootstrap(ctx context.Context, answers map[string]peer.NodeInfo
 				return fmt.Sprintf("node %s presented an invalid key: %s", name, err), nil
 			}
 			request := peer.BootstrapRequest{Cluster: j.start.Spec.Name, Founder: j.start.Node.Name, Voters: voters, Sealed: given.Sealed}
-			if err := j.client.Call(ctx, transport.Address(n.Host, n.Ports.API), http.MethodPost, peer.PathBootstrap, request, nil); err != nil {
+			if err := j.client.Call(ctx, transport.Address(n.Host, n.Ports.API), http.MethodPost, peer.PathBootstrap,
+				request, nil); err != nil {
 				return fmt.Sprintf("node %s does not take part in the new cluster yet: %s", name, err), nil
 			}
 		}
@@ -273,7 +277,8 @@ func (j *joiner) join(ctx context.Context, member spec.Node, answers map[string]
 	}
 	authority, err := transport.AuthorityOf(id.PeerToken)
 	if err != nil || j.joining != nil && authority != answers[member.Name].Authority {
-		return fmt.Sprintf("node %s at %s returned a cluster identity that does not match its CA: check that ramd listens on ports.api of each node", member.Name, member.Host)
+		return fmt.Sprintf("node %s at %s returned a cluster identity that does not match its CA: "+
+			"check that ramd listens on ports.api of each node", member.Name, member.Host)
 	}
 	if err := j.identity.Set(id); err != nil {
 		return err.Error()
@@ -291,7 +296,9 @@ func (j *joiner) addMember(ctx context.Context, r peer.JoinRequest) (answer peer
 	}
 	n, ok := j.specInForce().Node(r.Node)
 	if !ok || r.Cluster != rec.Cluster {
-		return answer, api.Errorf(http.StatusForbidden, "node %s is not in revision %d of the spec of cluster %q: apply a spec that contains it", r.Node, rec.Revision, rec.Cluster)
+		return answer, api.Errorf(http.StatusForbidden,
+			"node %s is not in revision %d of the spec of cluster %q: apply a spec that contains it", r.Node,
+			rec.Revision, rec.Cluster)
 	}
 	if err := j.checkKeyless(n); err != nil {
 		return answer, err
@@ -302,13 +309,17 @@ func (j *joiner) addMember(ctx context.Context, r peer.JoinRequest) (answer peer
 		return answer, api.Errorf(http.StatusForbidden, "%s", refusedKey(j.start.Node.Name, r.Node, rec.Cluster))
 	}
 	if err != nil {
-		return answer, api.Errorf(http.StatusForbidden, "the leader gets no response from %s, the address of node %s in the spec (%s): if this persists, check host and ports.api of the node, and the firewall", addr, r.Node, err)
+		return answer, api.Errorf(http.StatusForbidden, "the leader gets no response from %s, "+
+			"the address of node %s in the spec (%s): if this persists, check host and ports.api of the node, "+
+			"and the firewall", addr, r.Node, err)
 	}
 	if info.Node != r.Node || info.Incarnation != r.Incarnation || info.HasState || info.JoinFingerprint != peer.Fingerprint(r.Nonce) {
-		return answer, api.Errorf(http.StatusForbidden, "the ramd at %s, the address of node %s in the spec, does not confirm the join request: if this persists, check host and ports.api of the node", addr, r.Node)
+		return answer, api.Errorf(http.StatusForbidden, "the ramd at %s, the address of node %s in the spec, "+
+			"does not confirm the join request: if this persists, check host and ports.api of the node", addr, r.Node)
 	}
 	if info.RecordFormat < rec.Format {
-		return answer, api.Errorf(http.StatusConflict, "the ramd of node %s is too old for this cluster: install version %s on it", r.Node, buildinfo.Short())
+		return answer, api.Errorf(http.StatusConflict,
+			"the ramd of node %s is too old for this cluster: install version %s on it", r.Node, buildinfo.Short())
 	}
 	m := raftstore.Member{Name: n.Name, Incarnation: r.Incarnation, Address: transport.Address(n.Host, n.Ports.Raft)}
 	if err := j.raft.AddNonvoter(ctx, m); err != nil {

@@ -89,7 +89,8 @@ func (m *membership) checkHost(ctx context.Context, c *spec.Cluster) (check stat
 	for _, n := range c.Notify {
 		if err := m.sender.Check(n); err != nil {
 			check.Findings = append(check.Findings, state.HostFinding{
-				Object: "notify " + n.Name, Attributes: []string{"url_file", "token_file", "command[0]"}, Text: fmt.Sprintf("notify %s: %s", n.Name, err),
+				Object: "notify " + n.Name, Attributes: []string{"url_file", "token_file", "command[0]"},
+				Text: fmt.Sprintf("notify %s: %s", n.Name, err),
 			})
 		}
 	}
@@ -107,7 +108,10 @@ func (m *membership) checkHook(c *spec.Cluster) (findings []state.HostFinding) {
 			_, err = os.Stat(command[0])
 		}
 		if err != nil {
-			findings = append(findings, state.HostFinding{Object: "pooler", Attributes: []string{"hook.hold[0]", "hook.resume[0]"}, Text: "pooler hook: " + err.Error()})
+			findings = append(findings, state.HostFinding{
+				Object:     "pooler",
+				Attributes: []string{"hook.hold[0]", "hook.resume[0]"}, Text: "pooler hook: " + err.Error(),
+			})
 		}
 	}
 	return findings
@@ -145,7 +149,8 @@ func (m *membership) askToCheckRestore(ctx context.Context, a state.Assignment) 
 	}
 	err := m.client.CallNode(ctx, ramdOf(m.store.Record().Members[a.Node]), peer.PathCheckRestore, a, &whyNot)
 	if err != nil {
-		m.log.Debug().Err(err).Str("of", a.Node).Msg("could not check whether a node can restore a backup; any problem will be reported by the restore")
+		m.log.Debug().Err(err).Str("of", a.Node).
+			Msg("could not check whether a node can restore a backup; any problem will be reported by the restore")
 	}
 	return whyNot
 }

@@ -126,7 +126,9 @@ func (j *joiner) checkKeyless(n spec.Node) error {
 func (j *joiner) missingKey(answers map[string]peer.NodeInfo) string {
 	for _, n := range j.start.Spec.Nodes {
 		if j.joining == nil && answers[n.Name].HasKey {
-			return fmt.Sprintf("this host has no cluster key, but the host of node %s has one: copy the file from there, usually %s, and start ramd again", n.Name, clusterkey.DefaultPath(j.start.Spec.Name))
+			return fmt.Sprintf("this host has no cluster key, but the host of node %s has one: "+
+				"copy the file from there, usually %s, and start ramd again", n.Name,
+				clusterkey.DefaultPath(j.start.Spec.Name))
 		}
 	}
 	return ""
@@ -157,13 +159,16 @@ func isUnproven(err error) bool {
 
 // unprovenKey returns the message for a non-member whose key does not match that of node, which may be a member.
 func unprovenKey(node, cluster string) string {
-	return fmt.Sprintf("the ramd of node %s could not be authenticated with this cluster key: copy the key file, usually %s, from the host that is a member to the other host (in either direction if the cluster is new), and restart ramd there",
+	return fmt.Sprintf("the ramd of node %s could not be authenticated with this cluster key: copy the key file, "+
+		"usually %s, from the host that is a member to the other host (in either direction if the cluster is new), "+
+		"and restart ramd there",
 		node, clusterkey.DefaultPath(cluster))
 }
 
 // refusedKey returns the message with which a member rejects a joining node that has a different key, or none.
 func refusedKey(member, node, cluster string) string {
-	return fmt.Sprintf("the ramd of node %[1]s could not be authenticated with the cluster key of the members: copy the key file of node %[2]s, usually %[3]s, to the host of node %[1]s, and restart ramd there",
+	return fmt.Sprintf("the ramd of node %[1]s could not be authenticated with the cluster key of the members: "+
+		"copy the key file of node %[2]s, usually %[3]s, to the host of node %[1]s, and restart ramd there",
 		node, member, clusterkey.DefaultPath(cluster))
 }
 
@@ -197,5 +202,8 @@ func certificatesInUse(c *transport.Credentials, now time.Time) []state.Certific
 	if err != nil {
 		return nil
 	}
-	return []state.Certificate{state.NewCertificate(state.ForMembers, "", e.Members, now), state.NewCertificate(state.ForClients, e.File, e.Clients, now)}
+	return []state.Certificate{
+		state.NewCertificate(state.ForMembers, "", e.Members, now),
+		state.NewCertificate(state.ForClients, e.File, e.Clients, now),
+	}
 }

@@ -95,7 +95,8 @@ func (d *Daemon) serveHealthPort(ctx context.Context) error {
 				now, _ = d.healthPort()
 			}
 		}()
-		err = serve(serving, d.credentials.WithTLS(listener, nil), d.limits.Handler(d.requestHandler()), clients.NewConnections(d.clientRules).Changed)
+		err = serve(serving, d.credentials.WithTLS(listener, nil), d.limits.Handler(d.requestHandler()),
+			clients.NewConnections(d.clientRules).Changed)
 		stop()
 		if err != nil {
 			d.log.Warn().Err(err).Msg("could not serve ports.health; reopening the listener")

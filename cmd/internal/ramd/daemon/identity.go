@@ -77,7 +77,8 @@ func (m *membership) restoreIdentity(rec *state.Record) error {
 	if m.identity.Token() != "" || !rec.Formed() {
 		return nil
 	}
-	m.log.Warn().Str("file", peer.IdentityPath(m.dataDir)).Msg("the cluster identity file is missing or damaged; restoring it from the Raft log")
+	m.log.Warn().Str("file", peer.IdentityPath(m.dataDir)).
+		Msg("the cluster identity file is missing or damaged; restoring it from the Raft log")
 	return m.identity.Update(func(id *peer.Identity) { *id = identityIn(rec, peer.Identity{}) })
 }
 
@@ -88,7 +89,8 @@ func (m *membership) checkIdentity() error {
 	if err != nil || !hasState || m.identity.Token() != "" {
 		return err
 	}
-	return fmt.Errorf("%s is missing or damaged, and cannot be restored from %s: rename that directory and restart ramd, so that the node joins its cluster as a new member",
+	return fmt.Errorf("%s is missing or damaged, and cannot be restored from %s: "+
+		"rename that directory and restart ramd, so that the node joins its cluster as a new member",
 		peer.IdentityPath(m.dataDir), filepath.Join(m.dataDir, "raft"))
 }
 

@@ -164,7 +164,8 @@ func (l *leaderLink) Forward(w http.ResponseWriter, r *http.Request) bool {
 			if isReplaced && l.Forward(w, r) {
 				return
 			}
-			api.WriteError(w, api.Errorf(http.StatusServiceUnavailable, "the leader at %s does not respond (%s): try again in a few seconds", leader.Addr, err))
+			api.WriteError(w, api.Errorf(http.StatusServiceUnavailable,
+				"the leader at %s does not respond (%s): try again in a few seconds", leader.Addr, err))
 		},
 	}
 	proxy.ServeHTTP(w, r.WithContext(ctx))

@@ -203,7 +203,10 @@ func (n noMembership) RamdHealth(context.Context) (api.RamdHealth, error) {
 	if n.isMember() {
 		return api.RamdHealth{Node: n.node, Cluster: n.cluster, Phase: "member", Reason: "this ramd is starting"}, nil
 	}
-	return api.RamdHealth{Node: n.node, Cluster: n.cluster, Phase: "forming", Reason: "the cluster has not been formed yet, or this ramd has not joined it"}, nil
+	return api.RamdHealth{
+		Node: n.node, Cluster: n.cluster, Phase: "forming",
+		Reason: "the cluster has not been formed yet, or this ramd has not joined it",
+	}, nil
 }
 
 // HolderOf implements httpapi.Access.

@@ -40,7 +40,10 @@ func LockDataDir(dataDir string, s Start) (release func(), err error) {
 		}
 		return nil, fmt.Errorf("%s already runs on %s: stop it, or give this one its own --data-dir", who, dataDir)
 	}
-	b, err := json.Marshal(statedir.Running{PID: os.Getpid(), Address: transport.Address(s.Node.Host, s.Node.Ports.API), Node: s.Node.Name, Cluster: s.Spec.Name, Started: time.Now()})
+	b, err := json.Marshal(statedir.Running{
+		PID: os.Getpid(), Address: transport.Address(s.Node.Host, s.Node.Ports.API),
+		Node: s.Node.Name, Cluster: s.Spec.Name, Started: time.Now(),
+	})
 	if err == nil {
 		err = writeInPlace(statedir.RunningPath(dataDir), b)
 	}
@@ -87,7 +90,8 @@ func FindRunning(dataDir string) (statedir.Running, error) {
 		return r, json.Unmarshal(b, &r)
 	}
 	if flock.Held(LockPath(dataDir)) {
-		return r, fmt.Errorf("a ramd runs on %s, but its address is not recorded there because the disk was full or the file was deleted: use ramctrl with --addr; "+
+		return r, fmt.Errorf("a ramd runs on %s, but its address is not recorded there because the disk was full or "+
+			"the file was deleted: use ramctrl with --addr; "+
 			"to stop ramd, send it SIGTERM", dataDir)
 	}
 	return r, fmt.Errorf("%w on %s", ErrNotRunning, dataDir)

@@ -187,7 +187,8 @@ func (m *membership) lead(ctx context.Context) error {
 // returns the current time: such a node may be partitioned for long, or may not have joined yet.
 func (m *membership) leaderSeen() time.Time {
 	now := time.Now()
-	if seen := m.lastLeader.lastSeen(now); slices.ContainsFunc(m.raft.Members(), func(o raftstore.Member) bool { return o.Voter && o.Name == m.start.Node.Name }) {
+	if seen := m.lastLeader.lastSeen(now); slices.ContainsFunc(m.raft.Members(),
+		func(o raftstore.Member) bool { return o.Voter && o.Name == m.start.Node.Name }) {
 		return seen
 	}
 	return now
@@ -244,7 +245,8 @@ func (m *membership) awaitNewTimeouts(ctx context.Context) error {
 			return nil
 		}
 		report := m.agent.CurrentReport()
-		if raftTimeouts(m.start.Spec, m.store.Record()) != m.raftTimeouts && report.Activity == nil && report.Job == nil && m.raft.HasQuorum() {
+		if raftTimeouts(m.start.Spec, m.store.Record()) != m.raftTimeouts && report.Activity == nil &&
+			report.Job == nil && m.raft.HasQuorum() {
 			m.log.Info().Msg("failover.detect has changed: reopening Raft with new timeouts")
 			return errOldTimeouts
 		}

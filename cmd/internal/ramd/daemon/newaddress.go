@@ -46,7 +46,9 @@ func (d *Daemon) awaitNewAddress(ctx context.Context, listening net.Addr) error 
 		}
 		if looks++; looks == addressLooks {
 			d.stopPostgres.Store(true)
-			return fmt.Errorf("host %s of node %s now has the address %s instead of %s: ramd and PostgreSQL must be restarted, which systemd and Docker do automatically", host, d.start.Node.Name, now, at.IP)
+			return fmt.Errorf("host %s of node %s now has the address %s instead of %s: "+
+				"ramd and PostgreSQL must be restarted, which systemd and Docker do automatically", host,
+				d.start.Node.Name, now, at.IP)
 		}
 	}
 	return nil
@@ -81,9 +83,10 @@ func raftPort(p spec.Ports) int { return p.Raft }
 // to returns a function that connects to one of the ports of members with dial.
 func (d memberDialer) to(port func(spec.Ports) int, dial transport.MemberDialer) transport.MemberDialer {
 	return func(ctx context.Context, addr, node string) (net.Conn, error) {
-		return transport.DialAny(ctx, addressesOf(node, addr, port, d.record().Spec, d.start), func(ctx context.Context, addr string) (net.Conn, error) {
-			return dial(ctx, addr, node)
-		})
+		return transport.DialAny(ctx, addressesOf(node, addr, port, d.record().Spec, d.start),
+			func(ctx context.Context, addr string) (net.Conn, error) {
+				return dial(ctx, addr, node)
+			})
 	}
 }
 

@@ -46,7 +46,11 @@ const (
 
 // openMembership assembles a membership. It lasts as long as ctx, which remove cancels. The caller must close it.
 func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseFunc) (*membership, error) {
-	m := &membership{start: d.start, dataDir: d.dataDir, opts: d.opts, logs: d.logs, log: d.log, audit: d.audit, credentials: d.credentials, leader: &leading{}, lastLeader: openLastLeader(d.dataDir), remove: remove, ended: make(chan struct{}), keyIDs: d.keyIDs()}
+	m := &membership{
+		start: d.start, dataDir: d.dataDir, opts: d.opts, logs: d.logs, log: d.log, audit: d.audit,
+		credentials: d.credentials, leader: &leading{}, lastLeader: openLastLeader(d.dataDir), remove: remove,
+		ended: make(chan struct{}), keyIDs: d.keyIDs(),
+	}
 	var err error
 	if m.identity, err = peer.OpenIdentity(d.dataDir); err != nil {
 		return nil, err
@@ -68,7 +72,8 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 		start: d.start, raft: m.raft, store: m.store, client: m.client, identity: m.identity, log: d.log, nonce: peer.NewSecret(),
 		dataDir: d.dataDir,
 		otherHasKey: func() bool {
-			return slices.ContainsFunc(slices.Collect(maps.Values(m.leader.Observed().Nodes)), func(v state.NodeView) bool { return v.Report.KeyID != "" })
+			return slices.ContainsFunc(slices.Collect(maps.Values(m.leader.Observed().Nodes)),
+				func(v state.NodeView) bool { return v.Report.KeyID != "" })
 		},
 	}
 	m.link = &leaderLink{start: d.start, store: m.store, raft: m.raft, leader: m.leader, client: m.client, identity: m.identity}
@@ -95,7 +100,8 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 	m.operator = &operator.Backend{
 		Store: m.store, Leader: m.leader, Repositories: repos,
 		StartSpec: d.start.Spec, StartSource: d.start.loaded.Text(), Notifier: m.notifier,
-		Raft: m.raftStatus, LastReport: m.agent.CurrentReport, Push: push, PushPause: m.pushPause, TryStart: m.askToTryStart, CheckHosts: m.checkHosts, AskPrimary: m.askPrimary,
+		Raft: m.raftStatus, LastReport: m.agent.CurrentReport, Push: push, PushPause: m.pushPause,
+		TryStart: m.askToTryStart, CheckHosts: m.checkHosts, AskPrimary: m.askPrimary,
 		RemoveKept: m.removeKeptOn, CheckRestore: m.askToCheckRestore,
 	}
 	m.gitSource = gitsource.New(gitsource.Config{

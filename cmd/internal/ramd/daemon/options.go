@@ -99,9 +99,12 @@ func (o Options) Read(ctx context.Context) (Start, error) {
 func (o Options) startAlone() (Start, error) {
 	switch {
 	case o.Address == "" || o.Node != "" || o.Watch:
-		return Start{}, errors.New("no spec given: use --spec cluster.hcl or RAMD_SPEC. To try ram on one host, --address is enough: ramd start --node-id 1 --address 127.0.0.1")
+		return Start{}, errors.New("no spec given: use --spec cluster.hcl or RAMD_SPEC. To try ram on one host, " +
+			"--address is enough: ramd start --node-id 1 --address 127.0.0.1")
 	case o.NodeID > 1:
-		return Start{}, fmt.Errorf("no spec given: without one, ramd can only start a new cluster, as node 1. Node %d needs the spec of its cluster: ramctrl history REV prints it there; copy it to this host, and use --spec", o.NodeID)
+		return Start{}, fmt.Errorf("no spec given: without one, ramd can only start a new cluster, as node 1. "+
+			"Node %d needs the spec of its cluster: ramctrl history REV prints it there; copy it to this host, "+
+			"and use --spec", o.NodeID)
 	}
 	c, err := ramdconf.Alone(o.ClusterName, o.Address, o.Port)
 	if err != nil {
@@ -128,7 +131,8 @@ func (o Options) find(s Start) (Start, error) {
 // chooseNode returns the node selected by the flags, or by default the one whose host is a local address.
 func (o Options) chooseNode(c *spec.Cluster) (spec.Node, error) {
 	if o.ClusterName != "" && o.ClusterName != c.Name {
-		return spec.Node{}, fmt.Errorf("the spec is for cluster %q, but --cluster-name or RAMD_CLUSTER_NAME is %q: use another spec, or omit the name", c.Name, o.ClusterName)
+		return spec.Node{}, fmt.Errorf("the spec is for cluster %q, but --cluster-name or RAMD_CLUSTER_NAME is %q: "+
+			"use another spec, or omit the name", c.Name, o.ClusterName)
 	}
 	if o.Node != "" {
 		n, ok := c.Node(o.Node)
@@ -179,7 +183,8 @@ func (o Options) nodeDescribed(c *spec.Cluster) (spec.Node, error) {
 	case 0:
 		return spec.Node{}, fmt.Errorf("the spec has no such node: %w", problem)
 	}
-	return spec.Node{}, fmt.Errorf("could not determine the local node: nodes %s all match the flags: use --node or RAMD_NODE", NodeNames(&spec.Cluster{Nodes: found}))
+	return spec.Node{}, fmt.Errorf("could not determine the local node: nodes %s all match the flags: "+
+		"use --node or RAMD_NODE", NodeNames(&spec.Cluster{Nodes: found}))
 }
 
 // nodeWithAddress returns the only node whose host is an address of this machine.
@@ -194,9 +199,13 @@ func nodeWithAddress(c *spec.Cluster, isOwn func(host string) bool) (spec.Node, 
 	case 1:
 		return here[0], nil
 	case 0:
-		return spec.Node{}, fmt.Errorf("could not determine the local node: none of the nodes %s has a host that is an address of this machine: use --node or RAMD_NODE, or correct the spec", NodeNames(c))
+		return spec.Node{}, fmt.Errorf("could not determine the local node: "+
+			"none of the nodes %s has a host that is an address of this machine: use --node or RAMD_NODE, "+
+			"or correct the spec", NodeNames(c))
 	}
-	return spec.Node{}, fmt.Errorf("could not determine the local node: the hosts of nodes %s are all addresses of this machine: use --node or RAMD_NODE", NodeNames(&spec.Cluster{Nodes: here}))
+	return spec.Node{}, fmt.Errorf("could not determine the local node: "+
+		"the hosts of nodes %s are all addresses of this machine: use --node or RAMD_NODE",
+		NodeNames(&spec.Cluster{Nodes: here}))
 }
 
 // isOwnAddress reports whether a host name or IP address resolves to one of this machine's addresses.

@@ -89,7 +89,8 @@ func (m *membership) takeReport(ctx context.Context, r state.Report) (agent.Inst
 		if err := m.raft.VerifyLeader(ctx); err != nil {
 			return agent.Instructions{}, errNoLeader
 		}
-		return agent.Instructions{}, api.Errorf(http.StatusGone, "node %s (incarnation %s) is not a member of cluster %q", r.Node, r.Incarnation, rec.Cluster)
+		return agent.Instructions{}, api.Errorf(http.StatusGone,
+			"node %s (incarnation %s) is not a member of cluster %q", r.Node, r.Incarnation, rec.Cluster)
 	}
 	if caller := peer.CallerOf(ctx); caller.Addr != "" && caller.Node == "" {
 		return agent.Instructions{}, api.Errorf(http.StatusUnauthorized, "the report of node %s is not authenticated", r.Node)
@@ -166,7 +167,8 @@ func (p poolers) CheckpointPrimary(ctx context.Context) {
 		err = p.client.CallNode(limited, ramdOf(rec.Members[rec.Primary]), peer.PathCheckpoint, struct{}{}, nil)
 	}
 	if err != nil && ctx.Err() == nil {
-		p.log.Warn().Err(err).Str("primary", rec.Primary).Msg("could not checkpoint the primary before a planned change; the change may take long enough for pooler clients to notice")
+		p.log.Warn().Err(err).Str("primary", rec.Primary).Msg("could not checkpoint the primary before a planned " +
+			"change; the change may take long enough for pooler clients to notice")
 		// If the server has exited, give the leader time to notice, so that it does not hold clients for it.
 		clock.Sleep(limited, reportInterval)
 	}
@@ -280,7 +282,8 @@ func (p poolers) tellAll(ctx context.Context, rec *state.Record, hold bool) (ope
 			defer mu.Unlock()
 			open = append(open, said.Open...)
 			if err != nil {
-				p.log.Warn().Err(err).Str("pooler", node).Bool("hold", hold).Msg("a pooler does not take part in a planned change of the primary, and its clients may notice it")
+				p.log.Warn().Err(err).Str("pooler", node).Bool("hold", hold).
+					Msg("a pooler does not take part in a planned change of the primary, and its clients may notice it")
 			}
 		})
 	}

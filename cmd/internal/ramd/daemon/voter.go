@@ -278,7 +278,8 @@ func (v *voter) noteImpostor(node string, err error) {
 	if !errors.As(err, &unproven) {
 		v.impostors.Delete(node)
 	} else if _, known := v.impostors.Swap(node, true); !known {
-		v.log.Warn().Err(err).Str("of", node).Msg("could not authenticate the server on a member's port: it may be another process, a ramd of another cluster or of an earlier version, or a clock may be wrong")
+		v.log.Warn().Err(err).Str("of", node).Msg("could not authenticate the server on a member's port: " +
+			"it may be another process, a ramd of another cluster or of an earlier version, or a clock may be wrong")
 	}
 }
 

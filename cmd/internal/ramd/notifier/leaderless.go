@@ -45,7 +45,9 @@ func (n *Notifier) WatchLeader(ctx context.Context, leaderSeen func() time.Time)
 
 // tellWhile calls tell concurrently for each block and waits while the condition holds. It then cancels the calls, and
 // returns the blocks for which tell returned true.
-func (n *Notifier) tellWhile(ctx context.Context, holds func() bool, blocks []spec.Notify, tell func(context.Context, spec.Notify) bool) (told []spec.Notify) {
+func (n *Notifier) tellWhile(
+	ctx context.Context, holds func() bool, blocks []spec.Notify, tell func(context.Context, spec.Notify) bool,
+) (told []spec.Notify) {
 	ctx, end := context.WithCancel(ctx)
 	defer end()
 	var telling sync.WaitGroup
@@ -107,7 +109,8 @@ func (n *Notifier) tellUntilItWorks(ctx context.Context, block spec.Notify, mess
 			return true
 		}
 		if failures == 1 && ctx.Err() == nil {
-			n.cfg.Logger.Warn().Err(err).Str("notify", block.Name).Msg("could not notify a receiver of the Raft leader's availability; retrying")
+			n.cfg.Logger.Warn().Err(err).Str("notify", block.Name).
+				Msg("could not notify a receiver of the Raft leader's availability; retrying")
 		}
 		if !clock.Sleep(ctx, notify.RetryDelay(failures)) {
 			return false

@@ -77,7 +77,8 @@ func Run(ctx context.Context, cfg Config) error {
 	signals, err := fsnotify.NewWatcher()
 	if err != nil {
 		// The host may have run out of inotify instances (fs.inotify.max_user_instances). Fall back to polling.
-		cfg.Logger.Warn().Err(err).Str("file", cfg.Path).Dur("interval", pollInterval).Msg("file system notifications are unavailable; polling the spec file instead")
+		cfg.Logger.Warn().Err(err).Str("file", cfg.Path).Dur("interval", pollInterval).
+			Msg("file system notifications are unavailable; polling the spec file instead")
 		return run(ctx, cfg, &fsnotify.Watcher{})
 	}
 	defer signals.Close()
@@ -295,7 +296,8 @@ func (w *watcher) setBaseline(now filechange.Baseline) {
 	}
 	w.baseline = now
 	if err := saveBaseline(w.DataDir, now); err != nil {
-		w.Logger.Warn().Err(err).Msg("could not save which version the spec file holds; after a restart of ramd its next edit may need ramctrl apply")
+		w.Logger.Warn().Err(err).Msg("could not save which version the spec file holds; " +
+			"after a restart of ramd its next edit may need ramctrl apply")
 	}
 }
 
