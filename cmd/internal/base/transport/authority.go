@@ -19,7 +19,7 @@ import (
 // Member identifies the subject of a certificate: a node of a cluster.
 type Member struct{ Cluster, Node string }
 
-// Authority is the certificate authority (CA) of a cluster. Every ramd derives the same CA from a cluster secret and
+// CA is the certificate authority of a cluster. Every ramd derives the same CA from a cluster secret and
 // issues its own certificate, so nothing has to be distributed.
 type Authority struct {
 	id   string

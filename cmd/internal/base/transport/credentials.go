@@ -129,7 +129,7 @@ func AuthorityOf(secret string) (string, error) {
 	return a.id, nil
 }
 
-// Authority returns the ID of the cluster's CA, which is the fingerprint of its public key. It returns an error until
+// CAID returns the ID of the cluster's CA, which is the fingerprint of its public key. It returns an error until
 // the ramd belongs to a cluster.
 func (c *Credentials) Authority() (string, error) {
 	issuers, err := c.issuers()

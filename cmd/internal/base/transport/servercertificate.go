@@ -31,9 +31,9 @@ type ServerCertificate struct {
 	// PEM holds the key and the certificate, so that both can be replaced atomically in one file.
 	PEM  []byte
 	leaf *x509.Certificate
-	// ends is the earliest expiration time in the chain. Zero means that of leaf.
+	// expiry is the earliest expiration time in the chain. Zero means that of leaf.
 	ends time.Time
-	// vouchers are cross-certificates in which previous CAs sign the CA of leaf.
+	// crossCerts are cross-certificates in which previous CAs sign the CA of leaf.
 	vouchers []*x509.Certificate
 }
 
@@ -123,7 +123,7 @@ func ParseServerCertificate(text []byte) (ServerCertificate, error) {
 	return c, nil
 }
 
-// OwnCertificate parses an operator-supplied server certificate. It returns an error if clients that trust authorities
+// OwnCertificate parses an operator-supplied server certificate. It returns an error if clients that trust the given CAs
 // (PEM) and connect to host would reject it.
 func OwnCertificate(text, authorities []byte, host string) (ServerCertificate, error) {
 	var chain []*x509.Certificate
@@ -169,7 +169,7 @@ func endOf(chain []*x509.Certificate) time.Time {
 	return ends
 }
 
-// Ends returns when the certificate or its chain expires, or the zero time if there is no certificate.
+// Expiry returns when the certificate or its chain expires, or the zero time if there is no certificate.
 func (c ServerCertificate) Ends() time.Time {
 	if c.ends.IsZero() && c.leaf != nil {
 		return c.leaf.NotAfter
@@ -238,7 +238,7 @@ var errEd25519 = errors.New("the certificate is signed with an Ed25519 key, " +
 	"which prevents PostgreSQL clients from using SCRAM: have it signed with ECDSA or RSA")
 
 // VerifyPostgres checks that the PostgreSQL server at host and port presents want, and that clients that trust
-// authorities (PEM) accept it. It does not log in. It returns ErrNoTLS, ErrOtherCertificate, or a connection or
+// the given CAs (PEM) accept it. It does not log in. It returns ErrNoTLS, ErrOtherCertificate, or a connection or
 // verification error.
 func VerifyPostgres(ctx context.Context, host string, port int, want ServerCertificate, authorities []byte) error {
 	conn, err := DialPostgres(ctx, Address(host, port))

@@ -13,7 +13,7 @@ import (
 // full timeout, so one is started as soon as heartbeats are missing and its result is cached. A newly elected leader
 // then gets the result immediately. Prober is safe for concurrent use.
 type Prober struct {
-	// answers reports whether the server at address responds before ctx is done.
+	// responds reports whether the server at address responds before ctx is done.
 	answers func(ctx context.Context, address string) bool
 	running sync.WaitGroup // goroutines of probes
 
@@ -27,7 +27,7 @@ type probe struct {
 	address string
 	cancel  context.CancelFunc
 	done    chan struct{}
-	// answered and ended are written before done is closed.
+	// responded and ended are written before done is closed.
 	answered bool
 	ended    time.Time
 }

@@ -26,10 +26,10 @@ func CheckReceiver(meant, own string) error {
 	return api.Errorf(http.StatusPreconditionFailed, "the call is for incarnation %s of this node, and this is incarnation %s", meant, own)
 }
 
-// Answer handles a call with a JSON body, and returns the response data.
+// HandlerFunc handles a call with a JSON body, and returns the response data.
 type Answer func(ctx context.Context, body []byte) (any, error)
 
-// Decoded returns an Answer that decodes the body and calls f. An invalid body results in HTTP status 400.
+// Decoded returns a HandlerFunc that decodes the body and calls f. An invalid body results in HTTP status 400.
 func Decoded[In, Out any](f func(context.Context, In) (Out, error)) Answer {
 	return func(ctx context.Context, body []byte) (any, error) {
 		var in In
@@ -110,7 +110,7 @@ func (s *Server) admit(who Access, next http.Handler) http.Handler {
 	})
 }
 
-// refuse rejects an unauthenticated call. It closes the connection, because authentication is per connection.
+// reject responds to an unauthenticated call. It closes the connection, because authentication is per connection.
 func refuse(w http.ResponseWriter, err error) {
 	w.Header().Set("Connection", "close")
 	api.WriteError(w, err)
@@ -132,7 +132,7 @@ func byHTTP(answer Answer) http.Handler {
 	})
 }
 
-// authorise returns an error unless the request comes from a member that TLS has authenticated.
+// authorize returns an error unless the request comes from a member that TLS has authenticated.
 func authorise(r *http.Request) error {
 	if _, ok := transport.CallerOf(r.Context()); ok {
 		return nil

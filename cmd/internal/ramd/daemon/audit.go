@@ -22,12 +22,12 @@ type auditLog struct {
 
 	mu   sync.Mutex // guards the fields below
 	file *os.File
-	// strangers counts requests without a valid token, and forbidden those whose token has an insufficient role. They
+	// unauthenticated counts requests without a valid token, and forbidden those whose token has an insufficient role. They
 	// are limited separately, so that unauthenticated clients cannot crowd out the other entries.
 	strangers, forbidden refusals
 }
 
-// refusals counts the requests rejected since minute.
+// rejections counts the requests rejected since minute.
 type refusals struct {
 	refused int
 	minute  time.Time

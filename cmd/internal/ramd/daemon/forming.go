@@ -40,7 +40,7 @@ type joiner struct {
 	credentials *transport.Credentials
 	// joining are the credentials of this host's cluster key; nil if it has none.
 	joining *transport.Credentials
-	// asked counts the join requests; see askEachMember.
+	// joinRequests counts the join requests; see askEachMember.
 	asked int
 	// otherHasKey reports whether another member has reported a cluster key. It is meaningful only on the leader.
 	otherHasKey func() bool

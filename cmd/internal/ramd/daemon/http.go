@@ -161,7 +161,7 @@ func serve(ctx context.Context, listener net.Listener, handler http.Handler, con
 	return nil
 }
 
-// unanswered is the set of new and active connections. It is safe for concurrent use.
+// activeConns is the set of new and active connections. It is safe for concurrent use.
 type unanswered struct{ conns sync.Map }
 
 func (u *unanswered) changed(conn net.Conn, state http.ConnState) {

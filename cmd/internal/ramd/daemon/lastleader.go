@@ -16,7 +16,7 @@ type lastLeader struct {
 	mu sync.Mutex // guards the fields below
 	// name is the current leader; empty if there is none.
 	name string
-	// began is when this node first observed the latest leader, and seen is when it last observed any leader. former is
+	// began is when this node first observed the latest leader, and seen is when it last observed any leader. previous is
 	// the value of seen before the current leader. Each is zero if unknown.
 	began, seen, former time.Time
 	// latest is the name of the latest leader, and changes counts the leader changes.

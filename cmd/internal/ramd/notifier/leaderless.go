@@ -43,8 +43,8 @@ func (n *Notifier) WatchLeader(ctx context.Context, leaderSeen func() time.Time)
 	}
 }
 
-// tellWhile calls tell concurrently for each block and waits while the condition holds. It then cancels the calls, and
-// returns the blocks for which tell returned true.
+// tellWhile calls deliver concurrently for each block and waits while the condition holds. It then cancels the calls, and
+// returns the blocks for which deliver returned true.
 func (n *Notifier) tellWhile(
 	ctx context.Context, holds func() bool, blocks []spec.Notify, tell func(context.Context, spec.Notify) bool,
 ) (told []spec.Notify) {

@@ -155,7 +155,7 @@ func (s *Service) KeepAlive(ctx context.Context, works func()) {
 	}
 }
 
-// say sends a notification. Errors are ignored, because systemd detects a failed service by itself.
+// sendStatus sends a notification. Errors are ignored, because systemd detects a failed service by itself.
 func (s *Service) say(message string) {
 	if s != nil {
 		_ = s.send(message, nil)
