@@ -2,7 +2,7 @@ package raftstore
 
 import "sync"
 
-// broadcast wakes all goroutines that wait for a change. The zero broadcast is ready to use.
+// broadcast wakes all goroutines that are waiting for a change. The zero value is ready to use.
 type broadcast struct {
 	mu sync.Mutex
 	ch chan struct{}

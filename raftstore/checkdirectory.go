@@ -13,20 +13,19 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// storedSnapshot is the directory of one snapshot. Its name consists of the three numbers.
+// storedSnapshot identifies a snapshot directory, whose name has the form term-index-millis.
 type storedSnapshot struct {
 	name                string
 	term, index, millis uint64
 }
 
-// checkDirectory checks before Raft starts that the snapshots and the log together are complete.
-// It returns the newest undamaged snapshot, or the zero one if there is none, and an index up to
-// which the log is known to be committed because a snapshot that is damaged now covered it.
-// Damaged snapshots are moved to another place, since hashicorp/raft would rely on them.
+// checkDirectory verifies, before Raft starts, that the snapshots and the log together are complete. It returns the
+// newest intact snapshot (the zero value if there is none) and the highest index covered by a damaged snapshot, up to
+// which the log is known to be committed. Damaged snapshots are moved aside so that hashicorp/raft does not use them.
 //
-// hashicorp/raft does not check this. It skips a snapshot that it cannot read, and then panics if
-// the log does not begin where an older snapshot ends. With an empty log it is worse: the node
-// continues as a member that has forgotten what it acknowledged.
+// hashicorp/raft has no such check. It skips an unreadable snapshot and then panics if the log does not continue an
+// older one. If the log is empty, the outcome is worse: the node continues as a member that has lost entries it
+// acknowledged.
 func checkDirectory(d *directory, snapshots *raft.FileSnapshotStore, logs raft.LogStore, codec snapshotCodec, logger zerolog.Logger) (whole storedSnapshot, committed uint64, err error) {
 	stored, err := listSnapshots(d.file(snapshotsDir))
 	if err != nil {
@@ -61,8 +60,8 @@ func checkDirectory(d *directory, snapshots *raft.FileSnapshotStore, logs raft.L
 	return whole, committed, nil
 }
 
-// listSnapshots returns the complete snapshots, newest first. It removes those that a process that
-// ended has not finished.
+// listSnapshots returns the complete snapshots, newest first. It removes unfinished snapshots left by an earlier
+// process.
 func listSnapshots(path string) ([]storedSnapshot, error) {
 	entries, err := os.ReadDir(path)
 	if err != nil {
@@ -87,7 +86,7 @@ func listSnapshots(path string) ([]storedSnapshot, error) {
 	return stored, nil
 }
 
-// checkSnapshot reads a snapshot as a restore would.
+// checkSnapshot verifies that a snapshot can be opened and decoded.
 func checkSnapshot(snapshots *raft.FileSnapshotStore, name string, codec snapshotCodec) error {
 	_, source, err := snapshots.Open(name)
 	if err != nil {
@@ -98,8 +97,8 @@ func checkSnapshot(snapshots *raft.FileSnapshotStore, name string, codec snapsho
 	return err
 }
 
-// checkLogCovers checks that the log continues the snapshot that ends at start. If a damaged snapshot
-// covered the log up to the index lost, the log has to hold these entries too.
+// checkLogCovers verifies that the log continues the snapshot that ends at index start. If a damaged snapshot covered
+// entries up to index lost, the log must contain those entries too.
 func checkLogCovers(logs raft.LogStore, start, lost uint64) error {
 	first, err := logs.FirstIndex()
 	if err != nil {

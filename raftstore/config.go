@@ -10,91 +10,89 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// Config configures Open. Dir, Cluster, Name, Bind, Machine and Secret are required.
+// Config configures Open. Dir, Cluster, Name, Bind, Machine, Secret, Listen and Dial are required.
 type Config struct {
-	// Dir is a directory for the store alone. Open creates it, with mode 0700.
+	// Dir is the directory for the store's exclusive use. Open creates it with mode 0700.
 	Dir string
 
-	// Cluster and Name are the names of the cluster and of this node. Open refuses a directory
-	// that was made with other names. Name must not contain '#', '@' or spaces.
+	// Cluster and Name are the names of the cluster and of this node. Open rejects a directory that was created with
+	// different names. Name must not contain '#', '@' or white space.
 	Cluster, Name string
 
 	// Bind is the host:port to listen on. Advertise is the host:port at which
 	// the other members reach this one; empty means the listener's address.
 	Bind, Advertise string
 
-	// Version is the version of ramd. It is written into snapshots, so that a ramd that is too
-	// old for a snapshot can name the version that wrote it.
+	// Version is the ramd version. It is stored in snapshots, so that a ramd that is too old to read a snapshot can
+	// report which version wrote it.
 	Version string
 
 	// Machine is the state machine that commands are applied to. It must be empty: Open restores it.
 	Machine Machine
 
-	// Secret returns the secret that all members share, at least 16 random bytes. While it
-	// returns nil, no Raft connection is made or accepted. It is called for each new
-	// connection, from several goroutines.
+	// Secret returns the secret shared by all members, at least 16 random bytes. While it returns nil, no Raft
+	// connection is opened or accepted. It must be safe for concurrent use.
 	Secret func() []byte
-	// OtherSecret returns a second secret that is valid while the members change from one to the other. Before
-	// one of them uses the new secret as Secret, all must have it. It may be nil, and return nil.
+	// OtherSecret returns a second secret that is also accepted during a secret rotation. All members must accept the
+	// new secret before any member returns it from Secret. OtherSecret may be nil or return nil.
 	OtherSecret func() []byte
 
 	Logger     zerolog.Logger
 	Timeouts   Timeouts
 	Compaction Compaction
-	// ChooseTimeouts replaces Timeouts, unless it is nil. It is called when the Machine has been restored,
-	// so that the timeouts can depend on its state.
+	// ChooseTimeouts, if not nil, overrides Timeouts. It is called after the Machine has been restored, so that the
+	// timeouts can depend on its state.
 	ChooseTimeouts func() Timeouts
 
-	// Listen and Dial make the connections to other members, for instance with TLS. Addresses
-	// are host:port. Dial gets the name of the node that is expected there.
+	// Listen and Dial create the connections between members and may add TLS. Addresses have the form host:port. Dial
+	// also receives the name of the node expected at the address.
 	Listen func(address string) (net.Listener, error)
 	Dial   func(ctx context.Context, address, node string) (net.Conn, error)
-	// NodeOf returns the node that the other end of an accepted connection has proven to be; empty if it has
-	// proven nothing. A member must not speak for another one. It is called after the first bytes were read,
-	// and may be nil.
+	// NodeOf, if not nil, returns the authenticated node name of the client of an accepted connection, or "" if the
+	// client is unauthenticated. It prevents one member from impersonating another. It is called after the first bytes
+	// have been read.
 	NodeOf func(net.Conn) string
 
-	// OnCommit is called with the duration of each Propose whose command was committed, possibly from several
-	// goroutines at once. It may be nil.
+	// OnCommit, if not nil, is called with the latency of each Propose whose command was committed. It must be safe for
+	// concurrent use.
 	OnCommit func(time.Duration)
 
-	// tick replaces clock.Ticker.Wait unless it is nil. Tests set it, because synctest cannot control a kernel timer.
+	// tick, if not nil, replaces clock.Ticker.Wait. Tests set it because synctest cannot control a kernel timer.
 	tick func(ctx context.Context, interval time.Duration) bool
 }
 
-// Timeouts are Raft's. Shorter ones replace a failed leader sooner and cost more CPU in an idle
-// cluster. A zero field means its default. Lease must not be longer than Heartbeat, and
-// Heartbeat not longer than Election.
+// Timeouts holds the Raft timeouts. Shorter timeouts replace a failed leader sooner but use more CPU in an idle
+// cluster. A zero field selects its default. The values must satisfy Lease <= Heartbeat <= Election.
 type Timeouts struct {
-	// Heartbeat is how long a follower hears nothing from the leader before it starts an
-	// election; default 1 s.
+	// Heartbeat is how long a follower waits for contact from the leader before it starts an election. The default is 1
+	// s.
 	Heartbeat time.Duration
-	// Election is how long a candidate waits for votes; default 1 s.
+	// Election is how long a candidate waits for votes. The default is 1 s, or Heartbeat if that is longer.
 	Election time.Duration
-	// Lease is how long a leader continues without contact to a majority; default 500 ms.
+	// Lease is how long a leader remains leader without contact with a majority. The default is 500 ms, or Heartbeat if
+	// that is shorter.
 	Lease time.Duration
-	// Commit is how long it takes at most until a follower learns that an entry is committed
-	// when no other entry follows it; default 500 ms. Shorter ones cost CPU on every idle node.
+	// Commit is the interval at which an idle leader sends its commit index to the followers; hashicorp/raft adds a
+	// random delay of up to the same length. The default is 500 ms. Shorter values use more CPU on every idle node.
 	Commit time.Duration
-	// Handshake is how long the handshake of a new connection may take; default 5 s.
+	// Handshake limits the handshake of a new connection. The default is 5 s.
 	Handshake time.Duration
 }
 
-// Compaction says when a snapshot replaces the log. A zero field means its default.
+// Compaction controls when the log is compacted into a snapshot. A zero field selects its default.
 type Compaction struct {
-	// Threshold is the number of log entries after which the next snapshot is written;
-	// default 4096.
+	// Threshold is the number of new log entries that triggers a snapshot. The default is 4096.
 	Threshold uint64
-	// Trailing is the number of entries before a snapshot that stay in the log, for members
-	// that are slightly behind; default 4096.
+	// Trailing is the number of entries kept in the log after a snapshot, for members that lag slightly. The default is
+	// 4096.
 	Trailing uint64
-	// Interval is the shortest time between two checks of the threshold, and half of the
-	// longest; default 30 s.
+	// Interval controls how often Threshold is checked: at random intervals between Interval and twice Interval. The
+	// default is 30 s.
 	Interval time.Duration
 }
 
-// minSecret is the length of the shortest secret, in bytes, that cannot be guessed by somebody
-// who has recorded a handshake.
+// minSecret is the minimum length of a secret in bytes. A shorter secret could be brute-forced from a recorded
+// handshake.
 const minSecret = 16
 
 func (c Config) withDefaults() Config {
@@ -142,6 +140,6 @@ func (c Config) validate() error {
 	return nil
 }
 
-// rpcTimeout limits one request to another member and its answer. It is short enough that a
-// member that was unresponsive is soon contacted again, and long enough for a slow disk.
+// rpcTimeout limits one round trip to another member. It is short enough to retry an unresponsive member soon, and long
+// enough for a slow disk.
 func (t Timeouts) rpcTimeout() time.Duration { return max(3*t.Election, 2*time.Second) }

@@ -12,16 +12,16 @@ import (
 	"github.com/ramhq/ram/pg/clock"
 )
 
-// followerContacts records the answers of the other members to this node as the leader of a Raft
-// term. Times are those of clock.SinceBoot.
+// followerContacts tracks the followers' responses to this node during one Raft term as leader. Times are
+// clock.SinceBoot values.
 type followerContacts struct {
 	mu      sync.Mutex
 	term    uint64
-	contact map[raft.ServerID]time.Duration // when the last request that the member answered was sent
-	entry   map[raft.ServerID]uint64        // the last log entry that the member is known to have
+	contact map[raft.ServerID]time.Duration // send time of the latest request that the member responded to
+	entry   map[raft.ServerID]uint64        // index of the last log entry that the member is known to have
 }
 
-// record notes a member's answer to a request. An answer of another term does not count.
+// record records a member's response to a request. Responses from a different term are ignored.
 func (f *followerContacts) record(id raft.ServerID, asked *raft.AppendEntriesRequest, answer *raft.AppendEntriesResponse, sent time.Duration) {
 	if answer.Term != asked.Term {
 		return
@@ -32,12 +32,12 @@ func (f *followerContacts) record(id raft.ServerID, asked *raft.AppendEntriesReq
 		f.term, f.contact, f.entry = asked.Term, map[raft.ServerID]time.Duration{}, map[raft.ServerID]uint64{}
 	}
 	f.contact[id] = max(f.contact[id], sent)
-	if answer.Success { // a heartbeat carries no entry, so that nothing changes
+	if answer.Success { // a heartbeat carries no entries and leaves the index unchanged
 		f.entry[id] = max(f.entry[id], asked.PrevLogEntry+uint64(len(asked.Entries)))
 	}
 }
 
-// lastEntry returns the index of the last entry that a member is known to have from this leader.
+// lastEntry returns the index of the last entry that a member has acknowledged in the given term.
 func (f *followerContacts) lastEntry(term uint64, id raft.ServerID) uint64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -47,7 +47,7 @@ func (f *followerContacts) lastEntry(term uint64, id raft.ServerID) uint64 {
 	return f.entry[id]
 }
 
-// lastContacts returns when the members last answered this leader; zero means never in this term.
+// lastContacts returns the time of the last contact with each member, or zero if there was none in the given term.
 func (f *followerContacts) lastContacts(term uint64, members []raft.ServerID) []time.Duration {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -60,8 +60,9 @@ func (f *followerContacts) lastContacts(term uint64, members []raft.ServerID) []
 	return times
 }
 
-// SinceQuorumContact returns the time since a majority last confirmed this node as the leader. Until then
-// there was no other leader. It is the longest Duration if this node is not the leader.
+// SinceQuorumContact returns the time since a majority last confirmed this node as the leader. No other leader existed
+// at the time of that confirmation. It returns the maximum Duration if this node is not the leader or has not been
+// confirmed yet.
 func (s *Store) SinceQuorumContact() time.Duration {
 	if at := s.quorumContactAt(clock.SinceBoot()); at != 0 {
 		return clock.SinceBoot() - at
@@ -69,8 +70,8 @@ func (s *Store) SinceQuorumContact() time.Duration {
 	return math.MaxInt64
 }
 
-// quorumContactAt returns when a majority of the voters last confirmed this node as the leader.
-// Zero means never, or that it is not the leader.
+// quorumContactAt returns when a majority of the voters last confirmed this node as the leader. It returns zero if that
+// has not happened or this node is not the leader.
 func (s *Store) quorumContactAt(now time.Duration) time.Duration {
 	term := s.raft.CurrentTerm()
 	if s.raft.State() != raft.Leader {
@@ -87,7 +88,7 @@ func (s *Store) quorumContactAt(now time.Duration) time.Duration {
 			others = append(others, server.ID)
 		}
 	}
-	needed := voters/2 + 1 - (voters - len(others)) // so many of the others make a majority with this node
+	needed := voters/2 + 1 - (voters - len(others)) // the number of other voters needed for a majority
 	if needed <= 0 {
 		return now
 	}
@@ -96,14 +97,16 @@ func (s *Store) quorumContactAt(now time.Duration) time.Duration {
 	return times[len(times)-needed]
 }
 
-// verifyRetryDelay is the pause before VerifyLeader asks again.
+// verifyRetryDelay is the delay between attempts in VerifyLeader.
 const verifyRetryDelay = time.Millisecond
 
-// VerifyLeader returns nil when a majority has confirmed this node as the leader since the call.
+// VerifyLeader blocks until a majority has confirmed this node as the leader, counting only requests sent after the
+// call began. It returns a *NotLeaderError if this node is not the leader, ErrClosed if the store is closed, or the
+// error of ctx.
 //
-// The function of the same name in hashicorp/raft is not enough. It also counts members without a
-// vote, and answers to requests that were sent before the call. A leader that reads such an answer
-// late would be confirmed although another one was elected long ago.
+// Raft.VerifyLeader of hashicorp/raft is not sufficient, because it also counts nonvoters and responses to earlier
+// requests. A leader that read such a response late would be confirmed long after another was elected. See section 8 of
+// https://raft.github.io/raft.pdf.
 func (s *Store) VerifyLeader(ctx context.Context) error {
 	for called := clock.SinceBoot(); ; {
 		if err := s.call(ctx, func() raft.Future { return s.raft.VerifyLeader() }); err != nil {

@@ -15,8 +15,7 @@ import (
 	"github.com/ramhq/ram/pg/flock"
 )
 
-// directoryFormat is the format of the directory that this code writes. It reads this one and
-// all older ones.
+// directoryFormat is the directory format version that this package writes. Older versions can also be read.
 const directoryFormat = 1
 
 const (
@@ -35,20 +34,20 @@ type identity struct {
 	Incarnation string `json:"incarnation"`
 }
 
-// directory is the store's directory. This process holds its lock.
+// directory is the store's directory, locked by this process.
 type directory struct {
 	path string
 	identity
 	lock *os.File
 }
 
-// openDirectory locks the directory and checks that it belongs to the node. It creates a
-// directory that does not exist, with a new incarnation.
+// openDirectory locks the directory and verifies that it belongs to the node. If the directory does not exist, it is
+// created with a new incarnation.
 func openDirectory(path, cluster, node string) (_ *directory, err error) {
 	if err := os.MkdirAll(path, 0o700); err != nil {
 		return nil, fmt.Errorf("raft directory: %w", err)
 	}
-	// The replicated state holds secrets, and hashicorp/raft writes snapshots that everybody may read.
+	// The replicated state contains secrets, and hashicorp/raft writes world-readable snapshots.
 	if err := os.Chmod(path, 0o700); err != nil {
 		return nil, fmt.Errorf("raft directory: %w", err)
 	}
@@ -77,7 +76,7 @@ func (d *directory) close() { _ = d.lock.Close() }
 
 func (d *directory) file(name string) string { return filepath.Join(d.path, name) }
 
-// lockDirectory locks the directory until the file is closed or this process ends.
+// lockDirectory locks the directory until the returned file is closed or the process exits.
 func lockDirectory(path string) (*os.File, error) {
 	lock, err := os.OpenFile(filepath.Join(path, lockFile), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
@@ -94,7 +93,8 @@ func lockDirectory(path string) (*os.File, error) {
 	return nil, fmt.Errorf("lock raft directory %s: %w", path, err)
 }
 
-// ClusterOf returns the name of the cluster to which a raft directory belongs.
+// ClusterOf returns the name of the cluster that a raft directory belongs to. The error wraps fs.ErrNotExist if the
+// directory has no identity file, ErrDamaged if that file is invalid, and ErrNewerFormat if a newer ramd wrote it.
 func ClusterOf(dir string) (string, error) {
 	id, err := readIdentity(dir)
 	return id.Cluster, err
@@ -106,7 +106,7 @@ func readIdentity(path string) (identity, error) {
 	if err != nil {
 		return id, fmt.Errorf("raft directory: %w", err)
 	}
-	// The format is decoded first and alone, because a newer format may have other fields.
+	// Decode only the format first, because a newer format may have different fields.
 	var format struct{ Format int }
 	if err := json.Unmarshal(text, &format); err != nil {
 		return id, fmt.Errorf("raft directory %s: %s is not readable (%v): %w; %s", path, identityFile, err, ErrDamaged, rejoinAdvice(path))
@@ -121,13 +121,13 @@ func readIdentity(path string) (identity, error) {
 	return id, nil
 }
 
-// rejoinAdvice tells an operator what to do with a directory that cannot be used any more.
+// rejoinAdvice returns the operator instructions for an unusable directory.
 func rejoinAdvice(path string) string {
 	return "stop ramd, rename " + path + " and start ramd again: the node rejoins and receives the cluster state from the others"
 }
 
-// createIdentity writes the identity of a new raft directory. It refuses a directory that already
-// holds a log: that one had an identity, and a new one would make the node forget its votes.
+// createIdentity writes the identity of a new raft directory. It rejects a directory that already contains a log or
+// snapshots: such a directory had an identity before, and under a new one the node would lose its votes.
 func createIdentity(path, cluster, node string) (identity, error) {
 	for _, name := range []string{logFile, snapshotsDir} {
 		if _, err := os.Lstat(filepath.Join(path, name)); err == nil {
@@ -176,7 +176,7 @@ func writeDurably(path string, content []byte) error {
 	return syncDirectory(filepath.Dir(path))
 }
 
-// syncDirectory flushes the names in a directory to disk, so that they survive a power failure.
+// syncDirectory flushes a directory's entries to disk, so that they survive a power failure.
 func syncDirectory(path string) error {
 	directory, err := os.Open(path)
 	if err != nil {
@@ -185,8 +185,9 @@ func syncDirectory(path string) error {
 	return errors.Join(directory.Sync(), directory.Close())
 }
 
-// checkLog returns an error if the log was lost. hashicorp/raft would begin an empty one, and this member would forget its
-// votes and what it has acknowledged. The log is made before the other files, so that a new directory may lack it.
+// checkLog returns an error if the log was lost. hashicorp/raft would start an empty log, and this member would lose
+// its votes and the entries it acknowledged. The log is created before the other files, so it may be missing only if
+// they are too.
 func (d *directory) checkLog() error {
 	if info, err := os.Stat(d.file(logFile)); err == nil && info.Size() > 0 {
 		return nil
@@ -199,9 +200,9 @@ func (d *directory) checkLog() error {
 	return nil
 }
 
-// RenameRemoved renames the raft directory of a removed member to dir.removed-N and returns the new path.
-// The next Open makes a new directory with a new incarnation. If there is no directory, the path is
-// empty. It fails with ErrLocked while a store has the directory open.
+// RenameRemoved renames the raft directory of a removed member to dir.removed-N and returns the new path, or "" if dir
+// does not exist. The next Open creates a new directory with a new incarnation. RenameRemoved returns ErrLocked if a
+// store has the directory open.
 func RenameRemoved(dir string) (aside string, err error) {
 	if _, err := os.Lstat(dir); errors.Is(err, fs.ErrNotExist) {
 		return "", nil

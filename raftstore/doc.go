@@ -1,8 +1,9 @@
-// Package raftstore replicates the state of a cluster between its ramds, with
-// hashicorp/raft and a bbolt log. The Machine, which is Raft's state machine, gives the
-// commands their meaning. The caller decides who may be a member.
+// Package raftstore replicates the cluster state between ramd processes, using hashicorp/raft and a bbolt log. Commands
+// are opaque to the package; a Machine, Raft's state machine, interprets them. The caller decides which nodes may
+// become members.
 //
-// A Store owns one directory (Dir), one listener and a handful of goroutines;
-// Open starts them and Close ends them all. Every method of Store is safe for
-// concurrent use.
+// A Store owns one directory, one listener and a few goroutines, which Open acquires and Close releases. All methods of
+// Store are safe for concurrent use.
+//
+// The Raft algorithm is described in https://raft.github.io/raft.pdf.
 package raftstore

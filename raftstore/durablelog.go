@@ -14,11 +14,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// cachedEntries is the number of the newest log entries that are kept in memory for followers.
+// cachedEntries is the number of recent log entries cached in memory for replication.
 const cachedEntries = 512
 
-// durableLog is what Raft keeps on disk besides snapshots: the log, the term and the vote, and the
-// index up to which the log was applied.
+// durableLog is Raft's persistent state apart from snapshots: the log, the current term, the vote and the last applied
+// index.
 type durableLog struct {
 	*raft.LogCache
 	stable  *raftboltdb.BoltStore
@@ -29,8 +29,8 @@ func openDurableLog(d *directory) (*durableLog, error) {
 	bolt, err := raftboltdb.New(raftboltdb.Options{
 		Path: d.file(logFile),
 		BoltOptions: &bbolt.Options{
-			Timeout:        time.Second, // no other process should hold this lock: this one has locked the directory
-			NoFreelistSync: true,        // halves the writes; the list is made again when the file is opened
+			Timeout:        time.Second, // no contention is expected, because this process has locked the directory
+			NoFreelistSync: true,        // halves the writes; the freelist is rebuilt on open
 			FreelistType:   bbolt.FreelistMapType,
 		},
 	})
@@ -51,11 +51,12 @@ func openDurableLog(d *directory) (*durableLog, error) {
 	return j, nil
 }
 
-// logReserve is how much disk space the log has beyond what it uses. hashicorp/raft ends the process when it cannot write
-// its term or its log, and on a full disk operators need ramd to see what takes the space. An idle cluster writes little.
+// logReserve is the disk space, in bytes, preallocated beyond the end of the log. hashicorp/raft panics when it cannot
+// write its term or log, and on a full disk operators need ramd to find out what is using the space. An idle cluster
+// writes little.
 const logReserve = 4 << 20
 
-// reserveSpace has the file system keep space for the log. If it cannot, the log does without.
+// reserveSpace preallocates logReserve bytes for the log. Errors are ignored.
 func reserveSpace(path string) {
 	file, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
@@ -78,13 +79,13 @@ func (j *durableLog) close() error {
 // appliedRecordSize is the size of the file "applied": index, term and a checksum of both.
 const appliedRecordSize = 8 + 8 + 4
 
-// saveApplied saves the index of the last applied entry. That entry is committed, and was flushed
-// to this node's disk before. The index itself is not flushed: if a power failure loses it, the next
-// start only applies fewer entries before it has a leader.
+// saveApplied saves the index of the last applied entry, which is committed and already flushed to this node's disk.
+// The index itself is not flushed: if a power failure loses it, the next start merely applies fewer entries before a
+// leader is elected.
 func (j *durableLog) saveApplied(index uint64) error {
 	var entry raft.Log
 	if err := j.GetLog(index, &entry); err != nil {
-		return nil // the last entry of a snapshot, which contains the index itself
+		return nil // the entry is the last one of a snapshot, which stores the index itself
 	}
 	var note [appliedRecordSize]byte
 	binary.BigEndian.PutUint64(note[:], index)
@@ -94,12 +95,12 @@ func (j *durableLog) saveApplied(index uint64) error {
 	return err
 }
 
-// knownCommitted returns the index that saveApplied saved before this process started: the log is
-// committed up to there. It returns 0 if no valid index was saved.
+// knownCommitted returns the index that saveApplied stored before this process started, or 0 if there is no valid one.
+// The log is committed up to that index.
 //
-// The saved index counts only if the log has an entry with this index and this term. An applied entry
-// keeps both for ever, and two logs that agree on one entry agree on all entries before it (Raft's
-// Log Matching property). So the index is right whatever has happened to the disk.
+// The index is valid only if the log has an entry with the saved index and term. An applied entry never changes either,
+// and two logs that agree on one entry agree on all preceding entries, so the index is correct whatever happened to the
+// disk. This is the Log Matching Property; see section 5.3 of https://raft.github.io/raft.pdf.
 func (j *durableLog) knownCommitted() uint64 {
 	var note [appliedRecordSize]byte
 	if _, err := j.applied.ReadAt(note[:], 0); err != nil {

@@ -9,46 +9,44 @@ import (
 )
 
 var (
-	// ErrIncompatible means that a newer ramd wrote the log or a snapshot. A Machine returns it,
-	// wrapped or not, from Apply or Restore. The store then applies nothing more and stops.
+	// ErrIncompatible indicates that a newer ramd wrote the log or a snapshot. A Machine returns it, possibly wrapped,
+	// from Apply or Restore. The store then stops without applying further entries.
 	ErrIncompatible = errors.New("a newer ramd wrote the cluster's raft log; upgrade ramd on this node")
 
 	// ErrNotLeader matches every *NotLeaderError.
 	ErrNotLeader = errors.New("this node is not the leader")
 
-	// ErrOutcomeUnknown means that the caller stopped waiting, or that this node lost leadership,
-	// before a proposed command was committed. The command may have been applied, may still be
-	// applied later, or never.
+	// ErrOutcomeUnknown indicates that the caller stopped waiting, or this node lost leadership, before a proposed
+	// command was committed. The command may have been applied, may be applied later, or may never be applied.
 	ErrOutcomeUnknown = errors.New("the command may or may not have been applied; check the cluster's state before you repeat it")
 
-	// ErrClosed is returned by every call on a store that was closed.
+	// ErrClosed is returned by calls on a closed store.
 	ErrClosed = errors.New("the raft store is closed")
 
-	// ErrHasState is the error of Bootstrap on a node that already has a log, a vote or a snapshot.
+	// ErrHasState is returned by Bootstrap on a node that already has a log, a vote or a snapshot.
 	ErrHasState = errors.New("this node already belongs to a cluster; it cannot be bootstrapped again")
 
-	// ErrLocked means that another process has the directory open.
+	// ErrLocked indicates that another process has the directory open.
 	ErrLocked = errors.New("another ramd is already using it; stop that ramd, or give this one its own --data-dir")
 
-	// ErrForeign means that the directory belongs to another node or cluster.
+	// ErrForeign indicates that the directory belongs to another node or cluster.
 	ErrForeign = errors.New("it was made for another node")
 
-	// ErrNewerFormat means that a newer ramd made the directory.
+	// ErrNewerFormat indicates that a newer ramd created the directory.
 	ErrNewerFormat = errors.New("it was written by a newer ramd")
 
-	// ErrDamaged means that files of the directory are damaged or missing and cannot be replaced by
-	// the others.
+	// ErrDamaged indicates that files in the directory are corrupt or missing, and that the remaining files cannot make
+	// up for them.
 	ErrDamaged = errors.New("it is damaged")
 )
 
-// NotLeaderError is the error of calls that only the leader can serve. It names the leader.
+// NotLeaderError is returned when a call that requires leadership is made on another node.
 type NotLeaderError struct {
-	// Leader is the leader's node name and Address its raft address. Both are empty while this node
-	// knows no leader.
+	// Leader and Address are the leader's node name and raft address. Both are empty if the leader is unknown.
 	Leader, Address string
 }
 
-// Error names the leader when it is known.
+// Error returns a message that includes the leader, if known.
 func (e *NotLeaderError) Error() string {
 	if e.Leader == "" {
 		return ErrNotLeader.Error() + ", and it knows no leader at the moment; try again"
@@ -59,8 +57,8 @@ func (e *NotLeaderError) Error() string {
 // Is makes errors.Is(err, ErrNotLeader) true.
 func (e *NotLeaderError) Is(target error) bool { return target == ErrNotLeader }
 
-// translate turns an error of hashicorp/raft into one of this package. A node that has just lost
-// leadership gets the same error as one that never led.
+// translate converts a hashicorp/raft error to an error of this package. A node that has just lost leadership gets the
+// same error as any follower.
 func (s *Store) translate(err error) error {
 	switch {
 	case err == nil:
@@ -77,8 +75,7 @@ func (s *Store) translate(err error) error {
 	}
 }
 
-// notLeader returns a *NotLeaderError. It names no leader while this node itself is losing or
-// transferring leadership.
+// notLeader returns a *NotLeaderError. Its fields are empty while this node is losing or transferring leadership.
 func (s *Store) notLeader() error {
 	name, address, ok := s.Leader()
 	if !ok || name == s.name {

@@ -9,18 +9,18 @@ import (
 	"io"
 )
 
-// Every new connection begins with a handshake, before Raft's own protocol:
+// Every connection begins with a handshake that precedes the Raft protocol:
 //
 //	client  clientHello  version, cluster, from, to, nonce
 //	server  serverHello  version, status, nonce, proof
 //	client  proof
 //	server  status
 //
-// Each side proves that it knows the secret without sending it. A proof covers both nonces, both
-// member IDs, the cluster and the side that sends it, so that nobody can replay or reflect it.
+// Each side proves possession of the secret without sending it. A proof is an HMAC-SHA256 over both nonces, both member
+// IDs, the cluster name and the sender's side, which prevents replay and reflection attacks.
 //
-// The client names the incarnation that it wants. A node that has lost its disk listens at its old
-// address, and must not vote or acknowledge entries as the member that it was before.
+// The client specifies the incarnation that it expects. A node that has lost its disk still listens on its old address,
+// and must not vote or acknowledge entries as its previous incarnation.
 const (
 	handshakeMagic   = "ram-raft"
 	handshakeVersion = 1
@@ -28,7 +28,7 @@ const (
 	proofSize        = sha256.Size
 )
 
-// handshakeStatus is the server's answer to a client.
+// handshakeStatus is the status code that the server returns to a client.
 type handshakeStatus byte
 
 const (
@@ -40,7 +40,7 @@ const (
 	wrongSecret
 )
 
-// Errors of a handshake, as operators read them in the log.
+// Handshake errors. They appear in the log and are worded for operators.
 var (
 	errNoSecret     = errors.New("this node has not received the cluster's raft secret yet")
 	errOtherNode    = errors.New("the other side speaks for another node than it has proven to be")
@@ -67,7 +67,7 @@ func (v handshakeStatus) err() error {
 	}
 }
 
-// refusedError is the error of a connection that failed in the handshake, not in the network.
+// refusedError reports a connection that failed during the handshake, as opposed to a failed dial.
 type refusedError struct {
 	peer string
 	err  error
@@ -79,7 +79,7 @@ func (e *refusedError) Error() string {
 
 func (e *refusedError) Unwrap() error { return e.err }
 
-// clientHello is the first message of a handshake. From and to are member IDs.
+// clientHello is the first message of a handshake. The from and to fields are member IDs.
 type clientHello struct {
 	cluster, from, to string
 	nonce             [nonceSize]byte
@@ -124,7 +124,7 @@ func readString(r io.Reader) (string, error) {
 	return string(text), err
 }
 
-// serverHello is the server's first answer. Nonce and proof are zero unless the status is accepted.
+// serverHello is the response to a clientHello. The nonce and proof are zero unless the status is accepted.
 type serverHello struct {
 	version byte
 	status  handshakeStatus
@@ -149,20 +149,20 @@ func readServerHello(r io.Reader) (c serverHello, err error) {
 	return c, nil
 }
 
-// side is the side that sends a proof. It makes the two proofs of a handshake different.
+// side identifies the sender of a proof, so that the two proofs of a handshake differ.
 type side string
 
 const (
-	// The texts are part of the proofs, so they must not change.
+	// These strings are inputs to the proofs and must not change.
 	clientSide side = "dialer"
 	serverSide side = "acceptor"
 )
 
-// prove returns the proof of this side that it knows the secret.
+// prove computes this side's proof of possession of the secret.
 func (s side) prove(secret []byte, h clientHello, answer [nonceSize]byte) (proof [proofSize]byte) {
 	mac := hmac.New(sha256.New, secret)
 	for _, field := range []string{handshakeMagic, string(s), h.cluster, h.from, h.to, string(h.nonce[:]), string(answer[:])} {
-		// The length comes before each field, so that two different handshakes never hash the same bytes.
+		// Length-prefix each field, so that different handshakes never hash the same bytes.
 		mac.Write([]byte{byte(len(field))})
 		mac.Write([]byte(field))
 	}
@@ -170,15 +170,15 @@ func (s side) prove(secret []byte, h clientHello, answer [nonceSize]byte) (proof
 	return proof
 }
 
-// endpoint is what this node says about itself in every handshake.
+// endpoint holds this node's identity and secrets for handshakes.
 type endpoint struct {
 	cluster, id string
 	secret      func() []byte
-	// otherSecret returns a second valid secret while the secret is being replaced. It may be nil.
+	// otherSecret returns a second valid secret during a secret rotation. It may be nil.
 	otherSecret func() []byte
 }
 
-// usableSecret returns the secret, or nil while there is none or it is too short.
+// usableSecret returns the secret, or nil if it is missing or too short.
 func (e endpoint) usableSecret() []byte {
 	if secret := e.secret(); len(secret) >= minSecret {
 		return secret
@@ -186,7 +186,7 @@ func (e endpoint) usableSecret() []byte {
 	return nil
 }
 
-// clientHandshake does the handshake on a connection that this node has made.
+// clientHandshake performs the handshake on an outgoing connection.
 func (e endpoint) clientHandshake(conn io.ReadWriter, to string, secret []byte) error {
 	h := clientHello{cluster: e.cluster, from: e.id, to: to}
 	_, _ = rand.Read(h.nonce[:]) // never fails
@@ -214,13 +214,13 @@ func (e endpoint) clientHandshake(conn io.ReadWriter, to string, secret []byte) 
 	return handshakeStatus(last[0]).err()
 }
 
-// accepts reports whether a secret is valid now.
+// accepts reports whether secret is currently valid.
 func (e endpoint) accepts(secret []byte) bool {
 	return hmac.Equal(secret, e.secret()) || e.otherSecret != nil && hmac.Equal(secret, e.otherSecret())
 }
 
-// provenSecret returns the valid secret that the server has proven to know; nil if it knows none. Before all
-// members have changed to a new secret, that may be another one than this node would use as the server.
+// provenSecret returns the valid secret that matches the server's proof, or nil if none does. During a secret rotation,
+// it may differ from the secret that this node would use as a server.
 func (e endpoint) provenSecret(secret []byte, h clientHello, answer serverHello) []byte {
 	valid := [][]byte{secret}
 	if e.otherSecret != nil {
@@ -234,8 +234,8 @@ func (e endpoint) provenSecret(secret []byte, h clientHello, answer serverHello)
 	return nil
 }
 
-// serverHandshake does the handshake on a connection that this node has accepted. It returns the
-// member ID that the client claims to have, also with an error.
+// serverHandshake performs the handshake on an incoming connection. It returns the member ID claimed by the client,
+// even on error.
 func (e endpoint) serverHandshake(conn io.ReadWriter) (from string, err error) {
 	h, version, err := readClientHello(conn)
 	if err != nil {
@@ -254,7 +254,7 @@ func (e endpoint) serverHandshake(conn io.ReadWriter) (from string, err error) {
 	}
 	var proof [proofSize]byte
 	if _, err := io.ReadFull(conn, proof[:]); err != nil {
-		// The client closes the connection here when it does not accept the server's proof.
+		// The client closes the connection at this point if it rejects the server's proof.
 		return h.from, fmt.Errorf("%w: %w", errWrongSecret, err)
 	}
 	if want := clientSide.prove(secret, h, answer.nonce); !hmac.Equal(want[:], proof[:]) {
@@ -283,7 +283,7 @@ func (e endpoint) answer(h clientHello, version byte, secret []byte) handshakeSt
 	}
 }
 
-// refusalReason describes, for this node's own log, why it has refused a client.
+// refusalReason returns the reason for rejecting a client, for the local log.
 func refusalReason(v handshakeStatus, h clientHello, e endpoint) error {
 	switch v {
 	case otherCluster:
@@ -297,7 +297,7 @@ func refusalReason(v handshakeStatus, h clientHello, e endpoint) error {
 	}
 }
 
-// strangerError is a refusal whose text quotes a client that has proven nothing.
+// strangerError is a rejection whose message includes input from an unauthenticated client.
 type strangerError struct {
 	status handshakeStatus
 	text   string

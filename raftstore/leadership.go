@@ -15,8 +15,8 @@ import (
 	"github.com/ramhq/ram/pg/clock"
 )
 
-// leadership is one period in which this node leads, or does not. The number tells a leadership from
-// the next one of the same node, even if nobody has noticed the time between them.
+// leadership describes a period during which this node is, or is not, the leader. The number distinguishes consecutive
+// periods as leader, even for an observer that missed the gap between them.
 type leadership struct {
 	number  uint64
 	leading bool
@@ -41,17 +41,16 @@ func (s *Store) setLeading(leading bool) {
 	s.changes.notify()
 }
 
-// A leader sends heartbeatsPerTimeout heartbeats within a follower's heartbeat timeout. They go
-// through the main loop of hashicorp/raft and are late when it waits for a disk. For that case its own
-// heartbeats continue, raftHeartbeatFactor times less often than usual: at 0.35 to 0.7 of the timeout.
+// A leader sends heartbeatsPerTimeout heartbeats per follower heartbeat timeout. These pass through the main loop of
+// hashicorp/raft and are delayed when it blocks on disk I/O. As a fallback, the library's own heartbeats continue,
+// slowed by raftHeartbeatFactor to one every 0.35 to 0.7 timeouts.
 const (
 	heartbeatsPerTimeout = 3
 	raftHeartbeatFactor  = 3.5
 )
 
-// runHeartbeats sends heartbeats to all members at the same time while this node leads.
-// hashicorp/raft has one timer for each member, and these timers would use most of the CPU time of an
-// idle cluster.
+// runHeartbeats sends heartbeats to all members at once while this node is the leader. hashicorp/raft uses one timer
+// per member, and those timers would account for most of the CPU time of an idle cluster.
 func (s *Store) runHeartbeats() {
 	for closing := false; !closing; {
 		changed := s.leadershipChanges.changed()
@@ -78,7 +77,7 @@ func (s *Store) sendHeartbeats(ctx context.Context) {
 		tick = s.tick
 	}
 	for tick(ctx, s.timeouts.Heartbeat/heartbeatsPerTimeout) {
-		s.raft.VerifyLeader() // sends a heartbeat to every member; the result is of no interest here
+		s.raft.VerifyLeader() // sends a heartbeat to every member; the result is not needed
 	}
 }
 
@@ -108,15 +107,14 @@ func (s *Store) currentLeadership() leadership {
 	return s.leadership
 }
 
-// Lead calls lead whenever this node becomes the leader. It returns nil when ctx ends, and the reason
-// when the store stops.
+// Lead calls lead each time this node becomes the leader. It returns nil when ctx is done, and the value of Err when
+// the store stops.
 //
-// Before each call the Machine has applied everything that earlier leaders committed. The context of
-// lead ends when this node loses leadership, and the next call waits until lead has returned.
+// Before each call, the Machine has applied all entries committed by earlier leaders. The context passed to lead is
+// canceled when this node loses leadership. Calls never overlap.
 //
-// If lead returns nil, it is called again only in the next leadership. If it returns a
-// *NotLeaderError while this node still leads, it is called again. Any other error ends Lead, which
-// returns it.
+// If lead returns nil, it is not called again until this node is next elected. If it returns ErrNotLeader or ErrClosed
+// while this node is still the leader, it is retried. Lead returns any other error.
 func (s *Store) Lead(ctx context.Context, lead func(ctx context.Context) error) error {
 	for {
 		changed := s.leadershipChanges.changed()
@@ -129,7 +127,7 @@ func (s *Store) Lead(ctx context.Context, lead func(ctx context.Context) error) 
 			case s.currentLeadership() != now:
 				continue
 			case errors.Is(err, ErrNotLeader), errors.Is(err, ErrClosed):
-				// Leadership is being transferred, which may still fail, or the store is closing.
+				// A leadership transfer is in progress and may still fail, or the store is closing.
 				again = time.After(leadRetryDelay)
 			case err != nil:
 				return err
@@ -146,10 +144,10 @@ func (s *Store) Lead(ctx context.Context, lead func(ctx context.Context) error) 
 	}
 }
 
-// leadRetryDelay is the pause before Lead calls lead again in the same leadership.
+// leadRetryDelay is the delay before Lead retries lead within one period of leadership.
 const leadRetryDelay = 50 * time.Millisecond
 
-// leadOnce calls lead with a context that ends with the given leadership.
+// leadOnce calls lead with a context that is canceled when the given period of leadership is over.
 func (s *Store) leadOnce(ctx context.Context, now leadership, lead func(ctx context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var watching sync.WaitGroup
@@ -179,20 +177,20 @@ func (s *Store) waitLeadershipEnds(ctx context.Context, now leadership) {
 	}
 }
 
-// IsLeader reports whether this node believes that it is the leader. A leader that is cut off from
-// the others believes so for up to Timeouts.Lease. VerifyLeader asks the others.
+// IsLeader reports whether this node is in the leader state. A partitioned leader remains in that state for up to
+// Timeouts.Lease; use VerifyLeader to confirm leadership with a majority.
 func (s *Store) IsLeader() bool { return s.raft.State() == raft.Leader }
 
-// Leader returns the name and the raft address of the leader that this node knows. Ok is false
-// while it knows none.
+// Leader returns the name and raft address of the current leader as seen by this node. The ok result is false if the
+// leader is unknown.
 func (s *Store) Leader() (name, address string, ok bool) {
 	addr, id := s.raft.LeaderWithID()
 	name, _ = splitID(string(id))
 	return name, string(addr), name != ""
 }
 
-// LeaderContact returns the time since this node last heard from a leader, and zero on the leader
-// itself. Ok is false if it has not heard from one since Open.
+// LeaderContact returns the time since the last contact with a leader, or zero on the leader itself. The ok result is
+// false if there has been no contact since Open.
 func (s *Store) LeaderContact() (age time.Duration, ok bool) {
 	if s.IsLeader() {
 		return 0, true
@@ -204,8 +202,8 @@ func (s *Store) LeaderContact() (age time.Duration, ok bool) {
 	return time.Since(last), true
 }
 
-// HasQuorum reports whether this node is the leader, or has heard from one within the last election
-// timeout. It is meant for display: a decision needs VerifyLeader.
+// HasQuorum reports whether this node is the leader or has had contact with one within the last election timeout. It is
+// intended for display; base decisions on VerifyLeader.
 func (s *Store) HasQuorum() bool {
 	if s.IsLeader() {
 		return true
@@ -215,10 +213,12 @@ func (s *Store) HasQuorum() bool {
 	return known && ok && age <= s.timeouts.Election
 }
 
-// TransferLeadership transfers leadership to the named voter, or to the one with the most log entries
-// if the name is empty. It returns when this node no longer leads, which may be before the other node
-// does. It fails if the other node has not caught up within an election timeout, or not begun its election
-// within another one. It does nothing if the named node is the leader already.
+// TransferLeadership transfers leadership to the named voter or, if to is empty, to the voter with the longest log. It
+// returns once this node is no longer the leader, which may be before the target is elected. Transferring to this node
+// is a no-op.
+//
+// It returns a *NotLeaderError if this node is not the leader. It also fails if the target is not a voter, does not
+// catch up within one election timeout, or does not start its election within a second one.
 func (s *Store) TransferLeadership(ctx context.Context, to string) error {
 	if !s.IsLeader() {
 		return s.whyNotLeader()
@@ -243,15 +243,15 @@ func (s *Store) TransferLeadership(ctx context.Context, to string) error {
 	return s.transferTo(ctx, term, server)
 }
 
-// allEntries is the weight of a transfer in Store.appending.
+// allEntries is the weight with which a leadership transfer acquires Store.appending.
 const allEntries = math.MaxInt64
 
-// transferTo transfers leadership as Raft.LeadershipTransfer of hashicorp/raft does. The original has a
-// bug (seen with 1.8.0): if two transfers of one term time out because the other node does not answer,
-// the second never ends, and this node then refuses all proposals whenever it leads.
+// transferTo reimplements Raft.LeadershipTransfer of hashicorp/raft, which has a bug (seen in 1.8.0): if two transfers
+// in one term time out on an unresponsive target, the second never completes, and from then on the node rejects all
+// proposals whenever it is the leader.
 //
-// Entries that are on their way are committed first, and new ones wait (Ongaro's dissertation, section
-// 3.10). Otherwise nobody could say whether a command that met the transfer was applied.
+// In-flight entries are committed first, and new entries wait. Otherwise the outcome of a command proposed during the
+// transfer would be unknown. See section 3.10 of https://github.com/ongardie/dissertation.
 func (s *Store) transferTo(ctx context.Context, term uint64, to raft.Server) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -261,12 +261,12 @@ func (s *Store) transferTo(ctx context.Context, term uint64, to raft.Server) err
 		return fmt.Errorf("transfer raft leadership to %s: %w", memberOf(to).Name, context.Cause(ctx))
 	}
 	defer s.appending.Release(allEntries)
-	answer := make(chan error, 1) // the request cannot be cancelled, so nobody may be left to read this
+	answer := make(chan error, 1) // buffered: the request cannot be canceled and may outlive this call
 	for sent := false; s.IsLeader() && s.raft.CurrentTerm() == term; {
 		// A node that lacks log entries would not be elected.
 		if !sent && s.transport.contacts.lastEntry(term, to.ID) >= s.raft.LastIndex() && timeout.Stop() {
 			sent = true
-			timeout.Reset(s.timeouts.Election) // entries must not be appended while its election is about to begin
+			timeout.Reset(s.timeouts.Election) // keep blocking new entries until the target starts its election
 			go func() { answer <- s.sendTimeoutNow(to) }()
 		}
 		select {
@@ -286,17 +286,16 @@ func (s *Store) transferTo(ctx context.Context, term uint64, to raft.Server) err
 
 const transferPoll = 2 * time.Millisecond
 
-// sendTimeoutNow asks a voter to start an election at once. This is Raft's TimeoutNow request, which
-// a leader sends to its successor.
+// sendTimeoutNow sends Raft's TimeoutNow request, which makes a voter start an election immediately.
 func (s *Store) sendTimeoutNow(voter raft.Server) error {
 	self := s.Self().server()
 	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(self.ID), Addr: []byte(self.Address)}
 	return s.transport.TimeoutNow(voter.ID, voter.Address, &raft.TimeoutNowRequest{RPCHeader: header}, &raft.TimeoutNowResponse{})
 }
 
-// StartElection makes this node start an election now if it is a follower. Without it a follower
-// notices the loss of the leader only after one to three heartbeat timeouts. Call it only when the
-// leader is known to have failed: the election replaces also a leader that works.
+// StartElection makes this node start an election immediately if it is a follower. Otherwise a follower detects the
+// loss of the leader only after one to three heartbeat timeouts. Call it only when the leader is known to have failed,
+// because the election also deposes a healthy leader.
 func (s *Store) StartElection() error {
 	if s.raft.State() != raft.Follower {
 		return nil
@@ -304,8 +303,8 @@ func (s *Store) StartElection() error {
 	return s.sendTimeoutNow(s.Self().server())
 }
 
-// whyNotLeader returns the error for calls that need the leader: the store has stopped, or another
-// node leads.
+// whyNotLeader returns the error for a call that requires leadership: the store's error if it has stopped, and
+// otherwise a *NotLeaderError.
 func (s *Store) whyNotLeader() error {
 	if err := s.Err(); err != nil {
 		return err

@@ -14,8 +14,8 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// raftLogger writes the log of hashicorp/raft into ramd's. The store logs changes of leadership itself,
-// so raft's infos and warnings become debug messages. Its errors become warnings, since it tries again.
+// raftLogger adapts ramd's logger for hashicorp/raft. The store logs leadership changes itself, so the library's info
+// and warning messages are logged at debug level. Its errors are logged as warnings, because it retries.
 type raftLogger struct {
 	logger  zerolog.Logger
 	name    string
@@ -31,10 +31,10 @@ func newRaftLogger(logger zerolog.Logger) *raftLogger {
 type repeatFilter struct {
 	mu         sync.Mutex
 	lastLogged map[string]time.Time
-	closed     atomic.Bool // some of raft's goroutines log once more after it has shut down
+	closed     atomic.Bool // some of raft's goroutines still log after shutdown
 }
 
-// repeatInterval is how long a warning is not logged again.
+// repeatInterval is how long duplicates of a warning are suppressed.
 const repeatInterval = time.Minute
 
 func (r *repeatFilter) isRepeat(what string, now time.Time) bool {
@@ -50,7 +50,7 @@ func (r *repeatFilter) isRepeat(what string, now time.Time) bool {
 	return false
 }
 
-// close suppresses all further messages, also those of loggers made by With and Named.
+// close suppresses all further messages, including those of loggers derived by With and Named.
 func (l *raftLogger) close() { l.filter.closed.Store(true) }
 
 // level returns the level at which a message of hashicorp/raft is logged.
@@ -70,8 +70,8 @@ func (l *raftLogger) level(level hclog.Level, msg string, args []any) zerolog.Le
 	}
 }
 
-// isRepeat reports whether operators know of an error already: a refused connection, which the stream
-// logs, a connection that this node has closed, or the same message about the same member.
+// isRepeat reports whether an error is redundant: a rejected connection, which the stream logs itself; a connection
+// that this node closed; or a duplicate message about the same member.
 func (l *raftLogger) isRepeat(msg string, args []any) bool {
 	what := msg
 	for i := 0; i+1 < len(args); i += 2 {
@@ -142,7 +142,7 @@ func (l *raftLogger) ResetNamed(name string) hclog.Logger {
 	return &child
 }
 
-// SetLevel does nothing: the zerolog.Logger has the level.
+// SetLevel is a no-op; the level is that of the zerolog.Logger.
 func (l *raftLogger) SetLevel(hclog.Level) {}
 
 func (l *raftLogger) GetLevel() hclog.Level {

@@ -10,38 +10,38 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Machine is Raft's state machine: the replicated state, and what each command changes in it. The
-// store calls one method at a time. A Machine that other goroutines read needs its own lock.
+// Machine is Raft's replicated state machine. The store calls one method at a time. A Machine that other goroutines
+// read must do its own locking.
 type Machine interface {
-	// Apply applies the committed command at a log index. It must be deterministic. An error means
-	// that the command was rejected and has changed nothing; Propose returns it. Only an error that
-	// is ErrIncompatible stops the store. Apply must not keep or change the command's bytes.
+	// Apply applies the committed command at a log index. It must be deterministic. An error means that the command was
+	// rejected and changed nothing; Propose returns that error. Only ErrIncompatible stops the store. Apply must not
+	// retain or modify command.
 	Apply(index uint64, command []byte) (result any, err error)
 
 	// Snapshot returns the complete state in an encoding that Restore reads.
 	Snapshot() ([]byte, error)
 
-	// Restore replaces the complete state. If it fails, it must not have changed anything.
+	// Restore replaces the complete state. On error, it must leave the state unchanged.
 	Restore(snapshot []byte) error
 }
 
-// applyResult is what Machine.Apply returned.
+// applyResult holds the results of Machine.Apply.
 type applyResult struct {
 	result any
 	err    error
 }
 
-// fsm is the raft.FSM that passes commands and snapshots on to a Machine.
+// fsm adapts a Machine to raft.FSM.
 //
-// When the Machine cannot read a command or an undamaged snapshot, the fsm has failed: it applies,
-// restores and writes nothing more. Otherwise Raft would count the command as applied and write a
-// snapshot without its effect, or continue with a snapshot that ends before the log begins.
+// If the Machine cannot read a command or an intact snapshot, the fsm fails permanently and no longer applies commands
+// or restores or writes snapshots. Otherwise Raft would count the command as applied and write a snapshot without its
+// effect, or continue from a snapshot that ends before the log begins.
 //
-// At start-up the store restores and replays, not hashicorp/raft. The latter replays only what a new
-// leader has confirmed, and its option RestoreCommittedLogs loses the members when it replays the
-// entry that names them. This has two effects. Raft delivers entries again that were already replayed;
-// they are skipped. And a snapshot may contain later entries than the index in its name says, so its
-// header has the right index.
+// At startup the store, not hashicorp/raft, restores the snapshot and replays the log. The library replays only entries
+// that a new leader has confirmed, and its RestoreCommittedLogs option loses the membership when it replays a
+// configuration entry. This has two consequences. First, Raft redelivers entries that were already replayed, and the
+// fsm skips them. Second, a snapshot may contain entries beyond the index in its name, so its header stores the correct
+// index.
 type fsm struct {
 	machine Machine
 	codec   snapshotCodec
@@ -68,7 +68,7 @@ func (a *fsm) fail(err error) {
 	}
 }
 
-// failure returns why the fsm has failed, or nil.
+// failure returns the error with which the fsm failed, or nil.
 func (a *fsm) failure() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -86,7 +86,7 @@ func (a *fsm) Apply(entry *raft.Log) any {
 		return applyResult{err: err}
 	}
 	if entry.Index <= a.applied.Load() {
-		return applyResult{} // it was replayed at start-up, and nobody waits for the result
+		return applyResult{} // already replayed at startup; no caller is waiting for the result
 	}
 	result, err := a.machine.Apply(entry.Index, entry.Data)
 	if errors.Is(err, ErrIncompatible) {
@@ -98,15 +98,15 @@ func (a *fsm) Apply(entry *raft.Log) any {
 	return applyResult{result: result, err: err}
 }
 
-// StoreConfiguration implements raft.ConfigurationStore. A change of the members is not passed on to
-// the Machine, but counts as applied.
+// StoreConfiguration implements raft.ConfigurationStore. A membership change is not passed to the Machine, but advances
+// the applied index.
 func (a *fsm) StoreConfiguration(index uint64, _ raft.Configuration) {
 	if a.failure() == nil && index > a.applied.Load() {
 		a.setApplied(index)
 	}
 }
 
-// replay applies the log entries from one index to another, both included, before Raft runs.
+// replay applies the log entries in the inclusive range [from, to]. It is called before Raft starts.
 func (a *fsm) replay(logs raft.LogStore, from, to uint64) error {
 	for index := from; index <= to && a.failure() == nil; index++ {
 		var entry raft.Log
@@ -136,14 +136,14 @@ func (a *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	return encodedSnapshot(content), err
 }
 
-// Restore implements raft.FSM. A snapshot that is older than the Machine's state changes nothing.
+// Restore implements raft.FSM. A snapshot older than the Machine's state is ignored.
 func (a *fsm) Restore(source io.ReadCloser) error {
 	if err := a.failure(); err != nil {
 		return err
 	}
 	index, payload, err := a.codec.decode(source)
 	if err != nil && !errors.Is(err, ErrIncompatible) && !errors.Is(err, ErrForeign) {
-		return err // it was damaged on its way, and the leader sends it again
+		return err // corrupted in transit; the leader will resend it
 	}
 	if err == nil && index > a.applied.Load() {
 		if err = a.machine.Restore(payload); err != nil {

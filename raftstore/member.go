@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Member is one node as a member of the Raft group.
+// Member is a member of the Raft group.
 type Member struct {
 	// Name is the node's name in the spec.
 	Name string
@@ -18,15 +18,15 @@ type Member struct {
 	Incarnation string
 	// Address is the host:port at which the other members reach the node.
 	Address string
-	// Voter is false for a member that only receives the log.
+	// Voter is false for a member that replicates the log but does not vote.
 	Voter bool
 }
 
-// ID returns the member's Raft server ID, which consists of name and incarnation. A node that has lost
-// its raft directory is therefore a new member: it has forgotten its votes and its log.
+// ID returns the member's Raft server ID, "name#incarnation". A node that has lost its raft directory, and with it its
+// votes and log, is therefore a new member.
 func (m Member) ID() string { return m.Name + idSeparator + m.Incarnation }
 
-// nameIn returns the name in the ID of a member.
+// nameIn returns the name part of a member ID.
 func nameIn(id string) string {
 	name, _, _ := strings.Cut(id, idSeparator)
 	return name
@@ -34,8 +34,7 @@ func nameIn(id string) string {
 
 const (
 	idSeparator = "#"
-	// maxNameLength leaves room for the incarnation within the 255 bytes that a string of the
-	// handshake may have.
+	// maxNameLength leaves room for the incarnation within the 255-byte limit on handshake strings.
 	maxNameLength = 200
 )
 

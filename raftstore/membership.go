@@ -10,23 +10,23 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Members returns all members, sorted by name, according to the newest configuration in this node's
-// log. On a follower the configuration may be old, or not committed and therefore be undone later.
+// Members returns all members, sorted by name, according to the latest configuration in this node's log. On a follower
+// that configuration may be stale, or uncommitted and later discarded.
 func (s *Store) Members() []Member {
 	return membersOf(s.configuration().Servers)
 }
 
-// IsMember reports whether Members contains this node with its present incarnation. A node that was
-// removed while it was down does not learn it from its own log: ask the leader for its Members.
+// IsMember reports whether Members contains this node's current incarnation. The log of a node that was removed while
+// it was down does not show the removal; query the leader's Members to detect it.
 func (s *Store) IsMember() bool {
 	return slices.ContainsFunc(s.Members(), func(m Member) bool { return m.ID() == string(s.id) })
 }
 
 func (s *Store) configuration() raft.Configuration {
-	return s.raft.GetConfiguration().Configuration() // does not wait and never fails
+	return s.raft.GetConfiguration().Configuration() // never blocks or fails
 }
 
-// memberHosts returns the hosts of all members, each once, as their addresses name them.
+// memberHosts returns the distinct host parts of the members' addresses.
 func (s *Store) memberHosts() []string {
 	var hosts []string
 	for _, server := range s.configuration().Servers {
@@ -51,9 +51,9 @@ func (s *Store) voterNames() []string {
 	return names
 }
 
-// Bootstrap creates a new Raft group with the given members, among them this node. All of them become
-// voters, whatever Voter says. Call it on one of the nodes, or on several with the same members. On a
-// node that already has state it fails with ErrHasState and changes nothing.
+// Bootstrap creates a new Raft group from the given members, which must include this node. All of them become voters,
+// regardless of Member.Voter. Call it on one node, or on several with the same members. If the node already has state,
+// Bootstrap changes nothing and returns ErrHasState.
 func (s *Store) Bootstrap(ctx context.Context, members []Member) error {
 	voters := slices.Clone(members)
 	for i := range voters {
@@ -77,17 +77,17 @@ func (s *Store) Bootstrap(ctx context.Context, members []Member) error {
 	return err
 }
 
-// AddVoter makes a node a voting member at its address. Only the leader can do it. It does nothing if
-// the node is one already.
+// AddVoter adds member as a voter, or updates the existing member. It is idempotent. It returns a *NotLeaderError if
+// this node is not the leader, and fails if another member has the same address.
 //
-// An earlier incarnation of the same node is removed first: it can never answer again, but still counts
-// when a majority is calculated. The caller has to make sure that the request came from the node itself.
+// Any previous incarnation of the node is removed first, because it can never respond again but still counts toward the
+// size of a majority. The caller must verify that the request came from the node itself.
 func (s *Store) AddVoter(ctx context.Context, member Member) error {
 	member.Voter = true
 	return s.addMember(ctx, member)
 }
 
-// AddNonvoter is like AddVoter, but the member has no vote. A member that had one loses it.
+// AddNonvoter is like AddVoter, but adds a nonvoter. An existing voter is demoted.
 func (s *Store) AddNonvoter(ctx context.Context, member Member) error {
 	member.Voter = false
 	return s.addMember(ctx, member)
@@ -113,17 +113,17 @@ func (s *Store) addMember(ctx context.Context, member Member) error {
 	return s.ensureMember(ctx, member)
 }
 
-// Promote makes the named member a voter. Only the leader can do it. It does nothing if the member is
-// one already.
+// Promote makes the named member a voter. It is idempotent. It returns a *NotLeaderError if this node is not the
+// leader, and fails if there is no such member.
 func (s *Store) Promote(ctx context.Context, name string) error { return s.setVote(ctx, name, true) }
 
-// Demote takes the vote from the named member. Only the leader can do it. It does nothing if the member
-// has no vote. If the leader itself is named, it transfers leadership and returns a *NotLeaderError:
-// ask the next leader.
+// Demote makes the named member a nonvoter. It is idempotent. It returns a *NotLeaderError if this node is not the
+// leader. If name is the leader itself, Demote transfers leadership and returns a *NotLeaderError; retry on the new
+// leader.
 func (s *Store) Demote(ctx context.Context, name string) error { return s.setVote(ctx, name, false) }
 
-// SetAddress changes the host:port at which the other members reach the named one, after its ramd was
-// restarted there. Only the leader can do it.
+// SetAddress changes the host:port of the named member after its ramd was restarted on a new address. It returns a
+// *NotLeaderError if this node is not the leader, and fails if there is no such member.
 func (s *Store) SetAddress(ctx context.Context, name, address string) error {
 	return s.change(ctx, name, func(m *Member) { m.Address = address })
 }
@@ -132,7 +132,6 @@ func (s *Store) setVote(ctx context.Context, name string, voter bool) error {
 	return s.change(ctx, name, func(m *Member) { m.Voter = voter })
 }
 
-// change changes the named member.
 func (s *Store) change(ctx context.Context, name string, change func(*Member)) error {
 	s.membership.Lock()
 	defer s.membership.Unlock()
@@ -148,7 +147,7 @@ func (s *Store) change(ctx context.Context, name string, change func(*Member)) e
 	return fmt.Errorf("node %s is not a raft member; add it first", name)
 }
 
-// ensureMember adds or changes a member so that it is as given, and waits until that is committed.
+// ensureMember adds or updates a member and waits until the configuration is committed.
 func (s *Store) ensureMember(ctx context.Context, member Member) error {
 	if !s.IsLeader() {
 		return s.whyNotLeader()
@@ -179,9 +178,9 @@ func (s *Store) ensureMember(ctx context.Context, member Member) error {
 	})
 }
 
-// RemoveMember removes a node in every incarnation. Only the leader can do it. It does nothing if the
-// node is not a member. If the leader itself is named, it transfers leadership and returns a
-// *NotLeaderError: ask the next leader.
+// RemoveMember removes all incarnations of the named node. It is idempotent. It returns a *NotLeaderError if this node
+// is not the leader. If name is the leader itself, RemoveMember transfers leadership and returns a *NotLeaderError;
+// retry on the new leader.
 func (s *Store) RemoveMember(ctx context.Context, name string) error {
 	s.membership.Lock()
 	defer s.membership.Unlock()

@@ -9,13 +9,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Propose replicates a command. It returns the result of Machine.Apply once a majority has the command
-// on disk and this node has applied it. The command must not be changed afterwards.
+// Propose replicates a command. It returns the result of Machine.Apply once a majority has the command on disk and this
+// node has applied it. The caller must not modify command afterwards. During a leadership transfer, Propose waits for
+// the transfer to finish.
 //
-// If this node is not the leader, the error is a *NotLeaderError, and the command will never be
-// applied. During a transfer of leadership it waits for the end of that. If leadership is lost otherwise,
-// ctx ends or the store closes in the meantime, the error is ErrOutcomeUnknown. Any other error is that of
-// Machine.Apply.
+// If this node is not the leader, Propose returns a *NotLeaderError, and the command will never be applied. If
+// leadership is lost, ctx is done or the store is closed after the command was submitted, it returns ErrOutcomeUnknown;
+// before submission, it returns the error of ctx or of the store. Any other error comes from Machine.Apply.
 func (s *Store) Propose(ctx context.Context, command []byte) (result any, err error) {
 	if !s.IsLeader() {
 		return nil, s.whyNotLeader()
@@ -44,12 +44,12 @@ func (s *Store) Propose(ctx context.Context, command []byte) (result any, err er
 	return nil, fmt.Errorf("%w (%w)", ErrOutcomeUnknown, s.translate(err))
 }
 
-// commitNotice is the pause after which the followers are told of the last commit.
+// commitNotice is the idle time after which followers are notified of the last commit.
 const commitNotice = 100 * time.Millisecond
 
-// announceCommits lets the followers apply the last of a series of commands soon. hashicorp/raft tells them
-// that an entry is committed with the next one, or after up to twice Timeouts.Commit. So an empty entry
-// follows when no other has for commitNotice.
+// announceCommits makes followers apply the last command of a burst promptly. hashicorp/raft sends the commit index
+// only with the next entry, or after up to twice Timeouts.Commit. announceCommits therefore appends an empty entry once
+// no command has been committed for commitNotice.
 func (s *Store) announceCommits() {
 	for {
 		select {
@@ -67,13 +67,13 @@ func (s *Store) announceCommits() {
 			}
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), s.timeouts.rpcTimeout())
-		_ = s.Barrier(ctx) // if this node leads no more, the next leader's first entry tells the followers
+		_ = s.Barrier(ctx) // if leadership was lost, the next leader's first entry has the same effect
 		cancel()
 	}
 }
 
-// Barrier returns when this leader's Machine has applied every command that was committed before the
-// call.
+// Barrier blocks until the Machine has applied every command committed before the call. It returns a *NotLeaderError if
+// this node is not the leader.
 func (s *Store) Barrier(ctx context.Context) error {
 	return s.appendEntry(ctx, func() raft.Future { return s.raft.Barrier(0) })
 }
@@ -95,28 +95,28 @@ func (s *Store) Snapshot(ctx context.Context) error {
 	return s.translate(err)
 }
 
-// Applied returns the index of the last log entry that was applied, and zero if there is none. It grows
-// with every command and every change of the members.
+// Applied returns the index of the last applied log entry, or zero if there is none. It increases with every command
+// and every membership change.
 func (s *Store) Applied() uint64 { return s.fsm.applied.Load() }
 
-// Changed returns a channel that is closed when an entry is applied, the members or the leader change,
-// or the store stops. Call it before you read the state; otherwise you miss a change in between.
+// Changed returns a channel that is closed when an entry is applied, the membership or the leader changes, or the store
+// stops. To avoid missing a change, call it before reading the state.
 func (s *Store) Changed() <-chan struct{} { return s.changes.changed() }
 
-// call makes a request to Raft and waits for its answer. It is for requests that can be repeated safely.
+// call submits a request to Raft and waits for the result. The request must be safe to retry.
 func (s *Store) call(ctx context.Context, begin func() raft.Future) error {
 	_, err := s.await(ctx, begin)
 	return s.translate(err)
 }
 
-// appendEntry is call for a request that appends an entry to the log.
+// appendEntry is like call, for a request that appends a log entry.
 func (s *Store) appendEntry(ctx context.Context, begin func() raft.Future) error {
 	_, err := s.awaitEntry(ctx, begin)
 	return s.translate(err)
 }
 
-// awaitEntry is await for a request that appends an entry to the log. It first waits until no transfer of
-// leadership is in progress.
+// awaitEntry is like await, for a request that appends a log entry. It first waits for any leadership transfer to
+// finish.
 func (s *Store) awaitEntry(ctx context.Context, begin func() raft.Future) (begun bool, err error) {
 	if err := s.appending.Acquire(ctx, 1); err != nil {
 		return false, err
@@ -125,9 +125,9 @@ func (s *Store) awaitEntry(ctx context.Context, begin func() raft.Future) (begun
 	return s.await(ctx, begin)
 }
 
-// await calls begin, which makes a request to Raft, and waits for the answer, the end of ctx or the end
-// of the store. Begun is false if the request was not made. Raft's futures ignore contexts, so a goroutine
-// waits for each. Close waits for these goroutines, even if their caller has returned.
+// await calls begin, which submits a request to Raft, and waits until the request completes, ctx is done or the store
+// stops. The begun result is false if the request was not submitted. Raft's futures do not support contexts, so each is
+// awaited by a goroutine. Close waits for those goroutines even if their callers have returned.
 func (s *Store) await(ctx context.Context, begin func() raft.Future) (begun bool, err error) {
 	if err := ctx.Err(); err != nil {
 		return false, err

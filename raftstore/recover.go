@@ -16,19 +16,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ErrNoState means that a directory holds nothing from which a new group could be made.
+// ErrNoState indicates that a directory contains no state from which to create a new group.
 var ErrNoState = errors.New("it holds no log and no snapshot of a cluster")
 
-// Recovery is the raft directory of a stopped member whose group has lost its majority for ever. It serves
-// to make a new group from it, as RecoverCluster of hashicorp/raft does. OpenForRecovery returns one. Its
-// methods must be called from one goroutine. While it is open, no Store can open the directory.
+// Recovery creates a new Raft group from the directory of a stopped member whose group has permanently lost its
+// majority, like RecoverCluster of hashicorp/raft. Use OpenForRecovery to obtain one. It is not safe for concurrent
+// use. While it is open, no Store can open the directory.
 //
-// The Machine has the whole log, including entries that this member does not know to be committed. Some of
-// them may be committed and acknowledged, and would be lost if they were left out.
+// The whole log is applied to the Machine, including entries not known to be committed. Some of those may have been
+// committed and acknowledged, and omitting them would lose them.
 type Recovery struct {
 	// Cluster is the cluster's name.
 	Cluster string
-	// Self is this node as a member of the old group. Its address is empty if Members does not contain it.
+	// Self is this node as a member of the old group. Its address is empty if it is not in Members.
 	Self Member
 	// Members are the members of the newest configuration in the log, sorted by name.
 	Members []Member
@@ -37,18 +37,17 @@ type Recovery struct {
 	// Last is the index of the last log entry and LastTerm its term. Committed is the last index that is
 	// known to be committed.
 	Last, LastTerm, Committed uint64
-	// Written is when the leader wrote the last entry, by its clock; zero if that is not known.
+	// Written is when the leader appended the last entry, by the leader's clock. It is zero if unknown.
 	Written time.Time
 
 	store   *Store
 	dir     string
-	version string // of ramd
+	version string // ramd version
 }
 
-// OpenForRecovery reads the directory of a stopped member into an empty Machine. It leaves the directory so that
-// the member can still be started as before. Only a recovery that was killed halfway is finished or undone
-// first. The error is ErrNoState if there is nothing to recover from, and ErrLocked while a store has the
-// directory open.
+// OpenForRecovery loads the directory of a stopped member into an empty Machine. It first completes or rolls back an
+// interrupted recovery, if any; apart from that, the member can still be started as before. It returns ErrNoState if
+// there is nothing to recover from, and ErrLocked if a store has the directory open.
 func OpenForRecovery(dir, version string, machine Machine, logger zerolog.Logger) (_ *Recovery, err error) {
 	if err := finishRecovery(dir); err != nil {
 		return nil, err
@@ -127,15 +126,15 @@ func (r *Recovery) readSnapshot() (configuration raft.Configuration, err error) 
 	return newest.Configuration, nil
 }
 
-// readLog reads the log entries after the snapshot and applies those that the Machine does not have yet.
-// Entries before the snapshot may be missing, if this node was once so far behind that it received a snapshot.
+// readLog reads the log entries after the snapshot and applies those that the Machine lacks. Entries before the
+// snapshot may be missing if this node once lagged far enough to be sent a snapshot.
 func (r *Recovery) readLog(configuration raft.Configuration) (raft.Configuration, error) {
 	s := r.store
 	last, err := s.log.LastIndex()
 	if err != nil {
 		return configuration, fmt.Errorf("raft log: %w", err)
 	}
-	// The entries that are applied from here on may not be committed, so their index must not be saved.
+	// The remaining entries may be uncommitted, so their index must not be saved.
 	s.fsm.onApplied = func(uint64) {}
 	first := r.Last + 1
 	for index := first; index <= last; index++ {
@@ -173,17 +172,16 @@ func (r *Recovery) Others() []Member {
 	return others
 }
 
-// NewGroup is a new group with this node as its only voter. It is not in use until it has replaced
-// the old group.
+// NewGroup is a new Raft group with this node as its only voter. It takes effect when Activate is called.
 type NewGroup struct {
 	// Self is this node with its new incarnation.
 	Self    Member
 	remains *Recovery
 }
 
-// CreateGroup makes a new group in a directory beside the old one. Its only voter is this node, with a new
-// incarnation. The state of the new group is what content returns, in the Machine's encoding. The old
-// directory stays in use until the new one replaces it.
+// CreateGroup creates a new group in a directory next to the old one. Its only voter is this node, with a new
+// incarnation and the given host:port. The content function returns the initial state, encoded as by Machine.Snapshot.
+// The old directory remains in use until NewGroup.Activate is called.
 func (r *Recovery) CreateGroup(address string, content func(self Member) ([]byte, error)) (_ *NewGroup, err error) {
 	path := r.dir + recoveringSuffix
 	if err := os.Mkdir(path, 0o700); err != nil {
@@ -215,8 +213,8 @@ func (r *Recovery) CreateGroup(address string, content func(self Member) ([]byte
 	return next, syncDirectory(filepath.Dir(r.dir))
 }
 
-// write makes the new log and its first snapshot. Index and term are higher than all of the old group, so
-// that nothing of the old group ever counts as newer.
+// write creates the new log and its first snapshot. The index and term exceed those of the old group, so that no state
+// of the old group can be considered newer.
 func (n *NewGroup) write(d *directory, payload []byte) error {
 	index, term := n.remains.Last+1, max(n.remains.Term, n.remains.LastTerm)+1
 	j, err := openDurableLog(d)
@@ -246,8 +244,8 @@ func (n *NewGroup) write(d *directory, payload []byte) error {
 	return syncDirectory(d.path)
 }
 
-// Activate puts the new directory in the place of the old one, which it renames. It returns the old one's new
-// path. If the process is killed meanwhile, one of the two is in use and undamaged.
+// Activate replaces the old directory with the new one. It renames the old directory to dir.lost-N and returns that
+// path. If the process is killed during the call, one of the two directories remains in use and intact.
 func (n *NewGroup) Activate() (aside string, err error) {
 	dir := n.remains.dir
 	if aside, err = freeName(dir + ".lost-"); err != nil {
@@ -269,7 +267,7 @@ func (r *Recovery) exchange(aside string) error {
 		}
 		err = os.Rename(next, aside)
 	case errors.Is(err, unix.EINVAL), errors.Is(err, unix.ENOSYS), errors.Is(err, unix.EOPNOTSUPP):
-		// This file system cannot exchange two names. For a moment there is no directory of this name.
+		// The file system does not support an atomic exchange, so the directory is briefly absent.
 		if err = os.Rename(r.dir, aside); err == nil {
 			err = os.Rename(next, r.dir)
 		}
@@ -284,10 +282,10 @@ func (r *Recovery) exchange(aside string) error {
 func (r *Recovery) Close() error { return r.store.stop() }
 
 const (
-	// recoveringSuffix is the end of the new directory's name until it replaces the old one. Then it is, for a
-	// moment, the end of the old one's name.
+	// recoveringSuffix is appended to the name of the new directory until it replaces the old one. After the exchange,
+	// the old directory briefly has that name.
 	recoveringSuffix = ".recovering"
-	// recoveryMarkFile is a file in directories that were made by a recovery. It names the old member.
+	// recoveryMarkFile marks a directory created by a recovery. It contains the ID of the old member.
 	recoveryMarkFile = "recovered.json"
 )
 
@@ -296,8 +294,9 @@ type recoveryMark struct {
 	From string `json:"from"`
 }
 
-// finishRecovery finishes a recovery that was killed while it exchanged the two directories, and removes the new
-// directory of one that was killed before. The new directory is the one whose recoveryMarkFile names the member of the other.
+// finishRecovery completes a recovery that was killed while exchanging the two directories, or removes the new
+// directory if it was killed earlier. The new directory is the one whose recoveryMarkFile contains the member ID of the
+// other.
 func finishRecovery(dir string) error {
 	next := dir + recoveringSuffix
 	if _, err := os.Lstat(next); errors.Is(err, fs.ErrNotExist) {
@@ -324,9 +323,8 @@ func finishRecovery(dir string) error {
 	return syncDirectory(filepath.Dir(dir))
 }
 
-// directoryOrigin says to which member a raft directory belongs (id), and from which member a recovery has
-// made it (from). Both are empty if the directory does not say. An empty directory has neither an identity
-// nor a log.
+// directoryOrigin holds the member that a raft directory belongs to (id) and the member that it was recovered from
+// (from). Each is "" if unknown. A directory is empty if it has neither an identity file nor a log.
 type directoryOrigin struct {
 	absent, empty bool
 	id, from      string

@@ -13,15 +13,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// snapshotFormat is the format of the snapshots that this code writes. It reads this one and all older
-// ones.
+// snapshotFormat is the snapshot format version that this package writes. Older versions can also be read.
 const snapshotFormat = 1
 
-// maxSnapshotHeader is the greatest length of a header in bytes. Without it a damaged snapshot could be
-// read to its end in search of one.
+// maxSnapshotHeader limits the header length in bytes, so that a corrupt snapshot is not read to its end in search of a
+// header.
 const maxSnapshotHeader = 4096
 
-// snapshotHeader is the first line of a snapshot, in JSON. The Machine's bytes follow.
+// snapshotHeader is the first line of a snapshot, in JSON. The encoded Machine state follows it.
 type snapshotHeader struct {
 	Format  int    `json:"format"`
 	Writer  string `json:"writer"`
@@ -32,10 +31,10 @@ type snapshotHeader struct {
 	SHA256 string `json:"sha256"`
 }
 
-// snapshotCodec adds the header to snapshots and checks it. Writer is the version of this ramd.
+// snapshotCodec adds and verifies snapshot headers. The writer field is the version of this ramd.
 type snapshotCodec struct{ cluster, writer string }
 
-// encode returns the header followed by the Machine's bytes.
+// encode returns the header followed by payload.
 func (i snapshotCodec) encode(index uint64, payload []byte) ([]byte, error) {
 	sum := sha256.Sum256(payload)
 	header, err := json.Marshal(snapshotHeader{
@@ -48,8 +47,8 @@ func (i snapshotCodec) encode(index uint64, payload []byte) ([]byte, error) {
 	return bytes.Join([][]byte{header, payload}, []byte{'\n'}), nil
 }
 
-// decode returns the Machine's bytes and the index of the last entry that they include. It fails if the
-// snapshot is damaged or belongs to another cluster.
+// decode returns the encoded Machine state and the index of the last entry that it includes. It returns ErrDamaged if
+// the snapshot is corrupt, ErrIncompatible if its format is too new, and ErrForeign if it belongs to another cluster.
 func (i snapshotCodec) decode(source io.Reader) (index uint64, payload []byte, err error) {
 	reader := bufio.NewReaderSize(source, maxSnapshotHeader)
 	line, err := reader.ReadSlice('\n')

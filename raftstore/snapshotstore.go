@@ -7,9 +7,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// snapshotStore is hashicorp/raft's snapshot store with a close that waits for a snapshot that is being
-// written. Raft.Shutdown does not wait, and the snapshot would be written after this process has
-// unlocked the directory.
+// snapshotStore extends hashicorp/raft's snapshot store with a close method that waits for snapshots in progress.
+// Raft.Shutdown does not wait for them, so they could otherwise be written after the directory has been unlocked.
 type snapshotStore struct {
 	*raft.FileSnapshotStore
 	writing sync.WaitGroup
@@ -33,7 +32,7 @@ func (s *snapshotStore) Create(version raft.SnapshotVersion, index, term uint64,
 	return &pendingSnapshot{SnapshotSink: sink, done: sync.OnceFunc(s.writing.Done)}, nil
 }
 
-// close refuses new snapshots and waits up to limit until none is being written.
+// close rejects new snapshots and waits up to limit for those in progress.
 func (s *snapshotStore) close(limit time.Duration) {
 	s.mu.Lock()
 	s.closed = true

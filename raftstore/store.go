@@ -12,11 +12,11 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
-// keptSnapshots is how many snapshots are kept: the newest, and one more in case the newest is damaged.
+// keptSnapshots is the number of snapshots retained: the newest, and a fallback in case it is corrupt.
 const keptSnapshots = 2
 
-// Store is one node's replica of the cluster's state, and the node as a member of the Raft group. Open
-// returns one; the zero Store cannot be used.
+// Store is one node's replica of the cluster state and its member of the Raft group. Use Open to create one; the zero
+// value is not usable.
 type Store struct {
 	name      string
 	id        raft.ServerID
@@ -33,32 +33,35 @@ type Store struct {
 	raft      *raft.Raft
 
 	changes           broadcast // see Changed
-	leadershipChanges broadcast // this node has become the leader, or is the leader no more
+	leadershipChanges broadcast // notified when this node gains or loses leadership
 
-	proposed    chan struct{}         // holds a value after a command was committed; see announceCommits
-	raftLeading chan bool             // hashicorp/raft sends here whether this node leads
-	raftLeader  chan raft.Observation // hashicorp/raft sends here when it learns of another leader
-	ended       chan struct{}         // closed to end the background goroutines
+	proposed    chan struct{}         // signaled after a command is committed; see announceCommits
+	raftLeading chan bool             // receives leadership changes of this node from hashicorp/raft
+	raftLeader  chan raft.Observation // receives leader observations from hashicorp/raft
+	ended       chan struct{}         // closed to stop the background goroutines
 	background  sync.WaitGroup
 
-	// appending keeps new log entries and a transfer of leadership apart: each entry holds a weight of one until
-	// it is committed, and a transfer holds allEntries.
+	// appending makes log appends and leadership transfers mutually exclusive. Each entry holds a weight of one until
+	// it is committed; a transfer holds allEntries.
 	appending *semaphore.Weighted
 
-	membership sync.Mutex // held during a change of the members
+	membership sync.Mutex // held during a membership change
 	onCommit   func(time.Duration)
 
-	mu           sync.Mutex // guards what follows
+	mu           sync.Mutex // guards the following fields
 	leadership   leadership
-	pendingCalls sync.WaitGroup // calls that wait for Raft; grows only with mu held and before closing
+	pendingCalls sync.WaitGroup // calls waiting for Raft; incremented only with mu held and closing false
 	closing      bool
-	stopped      chan struct{} // closed when Raft no longer runs
+	stopped      chan struct{} // closed when Raft has stopped
 	stop         func() error
 }
 
-// Open opens the directory or makes a new one, restores the Machine and starts Raft. The Machine then has
-// everything that this node knows to be committed, which may be less than the cluster has, but never more.
-// A node that is not a member yet waits for Bootstrap, or for the leader to add it.
+// Open opens or creates the directory, restores the Machine and starts Raft. On return, the Machine has applied all
+// entries that this node knows to be committed; it may be behind the cluster, but never ahead. A node that is not yet a
+// member waits for Bootstrap or for the leader to add it.
+//
+// If the directory cannot be used, the error wraps ErrLocked, ErrForeign, ErrNewerFormat, ErrIncompatible or ErrDamaged
+// where one of these applies.
 func Open(ctx context.Context, cfg Config) (_ *Store, err error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.validate(); err != nil {
@@ -192,7 +195,7 @@ func (s *Store) watchRaft() {
 		case <-failed:
 			failed = nil
 			s.logger.Error().Err(s.fsm.failure()).Msg("raft has stopped on this node, because ramd cannot apply the cluster's log")
-			// stop waits for this goroutine, so that it has to run on another one.
+			// stop waits for this goroutine, so it must run on another one.
 			go func() { _ = s.stop() }()
 		case <-s.ended:
 			return
@@ -200,8 +203,8 @@ func (s *Store) watchRaft() {
 	}
 }
 
-// Run waits. It returns nil when ctx ends, or the reason when the store has stopped by itself, such as
-// ErrIncompatible. The store works without a call of Run.
+// Run blocks until ctx is done, in which case it returns nil, or until the store stops, in which case it returns the
+// value of Err. Calling Run is optional.
 func (s *Store) Run(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
@@ -211,7 +214,8 @@ func (s *Store) Run(ctx context.Context) error {
 	}
 }
 
-// Err returns why the store has stopped: nil while it runs, ErrClosed after Close.
+// Err returns nil while the store is running, ErrClosed after Close, and otherwise the error that stopped the store,
+// such as ErrIncompatible.
 func (s *Store) Err() error {
 	select {
 	case <-s.stopped:
@@ -221,7 +225,7 @@ func (s *Store) Err() error {
 	}
 }
 
-// stopReason returns the error of all calls after the store has stopped.
+// stopReason returns the error for all calls made after the store has stopped.
 func (s *Store) stopReason() error {
 	if s.fsm != nil {
 		if err := s.fsm.failure(); err != nil {
@@ -231,12 +235,12 @@ func (s *Store) stopReason() error {
 	return ErrClosed
 }
 
-// Close transfers leadership if this node leads and another voter can take over. Then it ends all
-// goroutines and connections and unlocks the directory. Calls that are waiting return ErrClosed. It takes
-// up to a few election timeouts. A second call does nothing.
+// Close transfers leadership if this node is the leader and there is another voter. It then stops all goroutines,
+// closes all connections and unlocks the directory. Pending calls return ErrClosed. Close may take a few election
+// timeouts. It is idempotent.
 func (s *Store) Close() error { return s.stop() }
 
-// shutdown does the work of stop, which calls it once.
+// shutdown implements stop, which calls it once.
 func (s *Store) shutdown() error {
 	s.mu.Lock()
 	s.closing = true
@@ -268,13 +272,13 @@ func (s *Store) shutdown() error {
 	return nil
 }
 
-// finishCalls transfers leadership and waits for the calls that are in progress, because hashicorp/raft
-// does not answer requests that are still queued when it shuts down. A leader without a majority steps
-// down when its lease ends, which answers all calls too.
+// finishCalls transfers leadership and waits for pending calls, because hashicorp/raft never completes requests that
+// are still queued at shutdown. A leader without a majority steps down when its lease expires, which also completes all
+// calls.
 func (s *Store) finishCalls() {
 	if s.raft.State() == raft.Leader && s.otherVoters() {
 		s.setHeartbeatRate(false)
-		_ = s.TransferLeadership(context.Background(), "") // fails after two election timeouts at the latest
+		_ = s.TransferLeadership(context.Background(), "") // bounded by two election timeouts
 	}
 	s.waitCalls(2*s.timeouts.Election + s.timeouts.Lease)
 }
@@ -293,7 +297,7 @@ func (s *Store) waitCalls(limit time.Duration) {
 	}
 }
 
-// beginCall counts a call that waits for Raft. It returns false if the store is closing.
+// beginCall registers a pending call. It returns false if the store is closing.
 func (s *Store) beginCall() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -319,13 +323,13 @@ func (s *Store) ID() string {
 	return Member{Name: s.directory.Node, Incarnation: s.directory.Incarnation}.ID()
 }
 
-// Incarnation returns the ID of the directory: 8 hexadecimal characters.
+// Incarnation returns the random ID of the directory, 8 hexadecimal digits.
 func (s *Store) Incarnation() string { return s.directory.Incarnation }
 
 // Address returns the host:port at which the other members reach this node.
 func (s *Store) Address() string { return s.stream.Addr().String() }
 
-// Self returns this node as a member that others can add. Voter is false.
+// Self returns this node as a Member that can be passed to AddVoter or AddNonvoter. Its Voter field is false.
 func (s *Store) Self() Member {
 	return Member{Name: s.name, Incarnation: s.Incarnation(), Address: s.Address()}
 }

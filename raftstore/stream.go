@@ -13,8 +13,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// stream implements raft.StreamLayer with connections that have passed the handshake. It keeps a list of
-// all connections in both directions, which Close closes: raft's transport closes only those in its pool.
+// stream implements raft.StreamLayer with connections authenticated by the handshake. It tracks all incoming and
+// outgoing connections so that Close can close them; raft's transport closes only those in its pool.
 type stream struct {
 	endpoint
 	advertised    address
@@ -62,7 +62,7 @@ func (s *stream) accept() {
 	for s.done.Err() == nil {
 		conn, err := s.listener.Accept()
 		if err != nil {
-			// No file descriptor is free, or the listener is closed. Trying again at once would not help.
+			// Out of file descriptors, or the listener is closed. An immediate retry would not help.
 			select {
 			case <-time.After(100 * time.Millisecond):
 			case <-s.done.Done():
@@ -77,8 +77,8 @@ func (s *stream) accept() {
 	}
 }
 
-// authenticate does the handshake on an incoming connection and passes it on to Raft. raw is the same
-// connection as the listener has returned it.
+// authenticate performs the handshake on an incoming connection and hands it to Raft. The raw argument is the same
+// connection as returned by the listener, without wrappers.
 func (s *stream) authenticate(conn, raw net.Conn, host string) {
 	_ = conn.SetDeadline(time.Now().Add(s.timeout))
 	from, err := s.serverHandshake(conn)
@@ -117,7 +117,7 @@ func (s *stream) Accept() (net.Conn, error) {
 // Addr implements net.Listener. It returns the address that other members use.
 func (s *stream) Addr() net.Addr { return s.advertised }
 
-// Dial implements raft.StreamLayer for a target made by targetOf.
+// Dial implements raft.StreamLayer. The target must come from targetOf.
 func (s *stream) Dial(target raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	id, addr, ok := strings.Cut(string(target), targetSeparator)
 	if !ok {
@@ -180,11 +180,11 @@ func (s *stream) Close() error {
 type trackedConn struct {
 	net.Conn
 	stream *stream
-	// provenBy is the secret that the client has proven to know; nil if this node is the client.
+	// provenBy is the secret that the client authenticated with. It is nil for outgoing connections.
 	provenBy []byte
 }
 
-// Read implements net.Conn. It ends a connection whose client knows only a secret that was replaced since.
+// Read implements net.Conn. It closes the connection if the client's secret has since been rotated out.
 func (c *trackedConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if err == nil && c.provenBy != nil && !c.stream.accepts(c.provenBy) {

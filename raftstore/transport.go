@@ -12,27 +12,25 @@ import (
 // targetSeparator separates a member's ID from its address in the targets that targetOf returns.
 const targetSeparator = "@"
 
-// targetOf returns a target for Dial that consists of a member's ID and address. Requests of
-// hashicorp/raft do not name their receiver, and its pool identifies connections by their address only.
-// Without the ID, a node that has lost its raft directory would be asked to vote as the member that it
-// was before, and would do so.
+// targetOf returns a Dial target that combines a member's ID and address. hashicorp/raft requests do not identify their
+// receiver, and its connection pool is keyed by address only. Without the ID, a node that has lost its raft directory
+// would receive vote requests meant for its previous incarnation, and grant them.
 func targetOf(id raft.ServerID, address raft.ServerAddress) raft.ServerAddress {
 	return raft.ServerAddress(string(id) + targetSeparator + string(address))
 }
 
-// transport is hashicorp/raft's network transport, except that every request names the incarnation of
-// its receiver.
+// transport wraps hashicorp/raft's network transport so that every request is addressed to a specific incarnation.
 type transport struct {
 	*raft.NetworkTransport
 	gate     *heartbeatGate
 	contacts *followerContacts
 }
 
-// heartbeatGate stops the answers to heartbeats before the log is closed. Heartbeats are answered on the
-// goroutines of their connections, so that a slow disk does not delay them. Raft.Shutdown does not wait
-// for these goroutines, and a heartbeat with a new term writes to the log.
+// heartbeatGate stops heartbeat handling before the log is closed. Heartbeats are handled on their connections'
+// goroutines so that a slow disk does not delay them. Raft.Shutdown does not wait for those goroutines, and a heartbeat
+// with a new term writes to the log.
 type heartbeatGate struct {
-	mu     sync.RWMutex // held for reading while a heartbeat is answered
+	mu     sync.RWMutex // read-locked while a heartbeat is handled
 	closed bool
 }
 
@@ -68,17 +66,16 @@ func (t transport) SetHeartbeatHandler(answer func(raft.RPC)) {
 	t.NetworkTransport.SetHeartbeatHandler(t.gate.wrap(answer))
 }
 
-// Close implements raft.WithClose. Afterwards no connection is open, and none uses the log. A second call
-// does nothing.
+// Close implements raft.WithClose. After it returns, no connection is open or using the log. It is idempotent.
 func (t transport) Close() error {
 	t.gate.close()
 	return t.NetworkTransport.Close()
 }
 
-// AppendEntriesPipeline implements raft.Transport. It always fails, so that entries are sent without a
-// pipeline. When a follower refuses an entry, the goroutine that should close raft's pipeline may wait for
-// ever inside of it. That follower then receives heartbeats but no entries until the leader's process
-// ends, and Shutdown hangs (hashicorp/raft issue 612, seen with 1.8.0).
+// AppendEntriesPipeline implements raft.Transport. It always fails, which disables pipelining. When a follower rejects
+// an entry, the goroutine that should close raft's pipeline can deadlock inside it. That follower then receives
+// heartbeats but no entries until the leader's process exits, and Shutdown hangs. Seen in 1.8.0; see
+// https://github.com/hashicorp/raft/issues/612.
 func (t transport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
 	return nil, raft.ErrPipelineReplicationNotSupported
 }

@@ -11,18 +11,18 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// maxUnproven is the number of places for incoming connections whose handshake is not complete.
+// maxUnproven limits the number of incoming connections with an incomplete handshake.
 const maxUnproven = 64
 
-// errCrowded is why a connection was closed before its handshake was complete.
+// errCrowded reports that a connection was evicted before its handshake completed.
 var errCrowded = errors.New("too many connections that do not complete raft's handshake; does something else use this port, or is it open to strangers?")
 
-// unproven are the incoming connections whose handshake is not complete. Anybody can open one, so there are few
-// places. A new connection never waits for one: it takes that of another.
+// unproven tracks incoming connections with an incomplete handshake. Unauthenticated clients can open them, so their
+// number is limited. At the limit, a new connection evicts an existing one instead of waiting.
 type unproven struct {
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the following fields
 	conns []unprovenConn
-	// memberHosts returns the addresses of the members; nil until Raft runs.
+	// memberHosts returns the members' hosts. It is nil until Raft has started.
 	memberHosts func() []string
 }
 
@@ -31,14 +31,13 @@ type unprovenConn struct {
 	host string
 }
 
-// setMemberHosts sets the function that returns the addresses of the members.
 func (u *unproven) setMemberHosts(memberHosts func() []string) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.memberHosts = memberHosts
 }
 
-// add gives a connection a place, and closes the connection that loses its place for that.
+// add registers a connection. If that exceeds the limit, it evicts and closes one.
 func (u *unproven) add(conn io.Closer, host string) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -55,7 +54,7 @@ func (u *unproven) add(conn io.Closer, host string) {
 	u.conns = slices.Delete(u.conns, i, i+1)
 }
 
-// remove takes a connection's place away after its handshake. It returns false if another has got the place.
+// remove unregisters a connection after its handshake. It returns false if the connection was evicted.
 func (u *unproven) remove(conn io.Closer) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -66,15 +65,15 @@ func (u *unproven) remove(conn io.Closer) bool {
 	return i >= 0
 }
 
-// toClose returns the index of the connection that loses its place: the oldest one of the host that has most of
-// them, and one of a member's host only if there are no others. The connections are in the order in which they came.
+// toClose returns the index of the connection to evict: the oldest one from the host with the most connections.
+// Connections from member hosts are chosen only if there are no others. The conns slice is in arrival order.
 func toClose(conns []unprovenConn, memberHosts []string) int {
 	count := map[string]int{}
 	for _, c := range conns {
 		count[c.host]++
 	}
 	for _, host := range memberHosts {
-		count[host] -= len(conns) // below that of every other host
+		count[host] -= len(conns) // rank members below all other hosts
 	}
 	index := 0
 	for i, c := range conns {
@@ -85,20 +84,20 @@ func toClose(conns []unprovenConn, memberHosts []string) int {
 	return index
 }
 
-// refusals logs why connections failed: each kind of reason once for a peer until a connection has succeeded, and
-// so many lines a minute in all. Strangers choose addresses, and words that are in the reasons.
+// refusals logs rejected connections. Each kind of reason is logged once per peer until a connection succeeds. The
+// total is also rate-limited, because unauthenticated clients control their addresses and parts of the reasons.
 type refusals struct {
 	logger zerolog.Logger
 
-	mu     sync.Mutex        // guards what follows
+	mu     sync.Mutex        // guards the following fields
 	kinds  map[string]string // by peer
-	minute time.Time         // when the present minute began
-	lines  int               // in this minute
+	minute time.Time         // start of the current minute
+	lines  int               // logged in the current minute
 }
 
 const (
-	maxRefusals       = 1024 // peers whose last refusal is remembered
-	maxRefusalsLogged = 30   // lines a minute
+	maxRefusals       = 1024 // number of peers whose last rejection is stored
+	maxRefusalsLogged = 30   // lines per minute
 )
 
 func (r *refusals) failed(peer, id string, reason error) {
@@ -134,7 +133,8 @@ func (r *refusals) succeeded(peer string) {
 	}
 }
 
-// kindOf returns what two refusals for the same cause have in common. The texts of network errors contain ports.
+// kindOf returns a key that is equal for rejections with the same cause. It omits variable parts, such as the port
+// numbers in network errors.
 func kindOf(reason error) string {
 	var network *net.OpError
 	var stranger *strangerError
