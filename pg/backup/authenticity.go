@@ -14,30 +14,31 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// age encrypts for a public key, which says nothing about who has encrypted. So everything that ram writes with
-// a key file also has an authentication code, an HMAC-SHA-256 with a key that is derived from the secret in that
-// file. It covers the full name of the object and the system identifier of the cluster, so that objects can be
-// neither exchanged for each other nor taken from another cluster.
+// age encrypts to a public key and therefore does not authenticate the writer. When a key file is configured, objects
+// also carry a message authentication code (MAC): an HMAC-SHA-256 under a key derived from the secret in that file. The
+// MAC covers the object's full name and the cluster's system identifier, so that objects cannot be swapped or copied
+// from another cluster.
 //
-//	encrypted objects   a stanza in age's header has the code of the file key. age authenticates each chunk
-//	                    of the content with that key, so nothing is returned that is not authentic
-//	records             the last member but one has the code of the text before it
+// In an encrypted object, a stanza in the age header holds the MAC of the file key. age authenticates each chunk with
+// the file key, so a reader never returns unauthenticated content. See https://age-encryption.org/v1.
+//
+// In a JSON record, the second-to-last member holds the MAC of the preceding text.
 
 const (
-	// codeStanza is the type of the stanza with the authentication code. The age program ignores it.
+	// codeStanza is the type of the header stanza that holds the MAC. The age command ignores it.
 	codeStanza = "ram-hmac-sha256"
 
 	codeOfFileKey = "file key"
 	codeOfRecord  = "record"
 )
 
-// origin is what an authentication code says about an object besides its content.
+// origin is the context that a MAC binds to an object's content.
 type origin struct {
 	system pg.SystemID // of the cluster that owns the repository
 	object string      // the full name
 }
 
-// code returns the authentication code of some content.
+// code returns the MAC of content.
 func (o origin) code(key []byte, kind string, content []byte) []byte {
 	mac := hmac.New(sha256.New, key)
 	for _, field := range []string{kind, o.system.String(), o.object} {
@@ -47,7 +48,7 @@ func (o origin) code(key []byte, kind string, content []byte) []byte {
 	return mac.Sum(nil)
 }
 
-// authenticationKey derives the key for authentication codes from an identity.
+// authenticationKey derives the MAC key from an identity.
 func authenticationKey(identity age.Identity) ([]byte, error) {
 	secret, ok := identity.(fmt.Stringer)
 	if !ok {
@@ -56,7 +57,7 @@ func authenticationKey(identity age.Identity) ([]byte, error) {
 	return hkdf.Key(sha256.New, []byte(secret.String()), nil, "ram repository authentication", sha256.Size)
 }
 
-// origin returns the origin of an object of this repository.
+// origin returns the origin of an object in this repository.
 func (r *Repository) origin(ctx context.Context, object string) (origin, error) {
 	if id := r.system.Load(); id != 0 {
 		return origin{pg.SystemID(id), object}, nil
@@ -72,7 +73,7 @@ func (r *Repository) origin(ctx context.Context, object string) (origin, error) 
 	return origin{owner.SystemID, object}, nil
 }
 
-// authenticRecipient adds the authentication code to what a recipient writes into the header.
+// authenticRecipient wraps an age.Recipient and adds the MAC stanza to the header.
 type authenticRecipient struct {
 	age.Recipient
 	key    []byte
@@ -99,11 +100,11 @@ func (r authenticRecipient) WrapWithLabels(fileKey []byte) (stanzas []*age.Stanz
 	return append(stanzas, &age.Stanza{Type: codeStanza, Body: code}), labels, nil
 }
 
-// authenticIdentity decrypts an object only if its authentication code is valid.
+// authenticIdentity is an age.Identity that decrypts an object only if its MAC is valid.
 type authenticIdentity struct {
 	keys   keyring
 	origin origin
-	// orNone also accepts an object without an authentication code.
+	// orNone also accepts objects without a MAC.
 	orNone bool
 }
 
@@ -138,11 +139,12 @@ func (i authenticIdentity) check(stanzas []*age.Stanza, code []byte) error {
 	return errNoCode
 }
 
-// asidePrefix is where SetAside puts copies.
+// asidePrefix is the prefix of the copies made by SetAside.
 const asidePrefix = "refused/"
 
-// SetAside keeps a copy of an object that is damaged or not authentic, before the caller replaces it. ram does not
-// read the copy again.
+// SetAside saves a copy of a damaged or unauthenticated object under "refused/", before the caller replaces the object.
+// ram never reads the copy. The name has no encoding extensions. SetAside returns ErrNotFound if there is no such
+// object.
 func (r *Repository) SetAside(ctx context.Context, name string) error {
 	object, err := r.Stat(ctx, name)
 	if err != nil {
@@ -164,7 +166,7 @@ func (r *Repository) SetAside(ctx context.Context, name string) error {
 	return to.commit()
 }
 
-// Reasons why something is not authentic. Each says what to do.
+// Authentication failures. Each message includes the remedy.
 var (
 	errNoCode = fmt.Errorf("%w: an earlier version of ram wrote it, or somebody without the key; "+
 		"to restore from it nevertheless, set allow_unauthenticated = true in the encryption block and name the backup", ErrUnauthenticated)

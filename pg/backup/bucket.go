@@ -12,16 +12,16 @@ import (
 	"github.com/ramhq/ram/pg/backup/objstore"
 )
 
-// bucket is a store in an object store.
+// bucket implements store on an object store.
 type bucket struct {
 	place    string
 	prefix   string // ends in a slash, or is empty
 	client   objstore.Bucket
 	patience patience
-	// atOnce is how many parts of one object are sent at the same time.
+	// atOnce is the number of parts of one object that are uploaded concurrently.
 	atOnce int
-	// unconditional is set when the server has shown that it cannot create an object
-	// on condition that there is none; then the object is looked for instead.
+	// unconditional is set once the server has rejected a conditional create as unsupported. From then on, an existence
+	// check replaces the condition.
 	unconditional atomic.Bool
 }
 
@@ -35,7 +35,7 @@ func openBucket(l location, retry Retry) (*bucket, error) {
 		b.prefix += "/"
 	}
 	if l.scheme == "gs" {
-		b.atOnce = 1 // Google takes the parts of an object in their order
+		b.atOnce = 1 // Google Cloud Storage requires the parts in order
 	}
 	b.retryOutages(retry)
 	return b, nil
@@ -46,7 +46,7 @@ func (b *bucket) close() error {
 	return nil
 }
 
-// failure says what an error of the object store means to callers.
+// failure converts an object store error to an error of this package.
 func (b *bucket) failure(ctx context.Context, name string, err error) error {
 	if cause := context.Cause(ctx); cause != nil && !errors.Is(cause, errNoAnswer) {
 		return fmt.Errorf("object %s in %s: %w", name, b.place, cause)
@@ -141,7 +141,7 @@ func (b *bucket) remove(ctx context.Context, name string) error {
 	return err
 }
 
-// exists looks for an object, for servers without conditional requests.
+// exists reports whether an object exists. It is used for servers without conditional requests.
 func (b *bucket) exists(ctx context.Context, name string) (bool, error) {
 	objects, err := b.list(ctx, name)
 	return slices.ContainsFunc(objects, func(o storedObject) bool { return o.name == name }), err

@@ -10,31 +10,31 @@ import (
 )
 
 const (
-	// uploadPart is how much one request carries. S3 takes 10,000 of them for one
-	// object, so that 80 GB fit.
+	// uploadPart is the part size in bytes. S3 allows 10,000 parts per object, which limits objects to about 80 GB. See
+	// https://docs.aws.amazon.com/AmazonS3/latest/userguide/qfacts.html.
 	uploadPart = 8 << 20
-	// firstBuffer is the size of an object's buffer in the beginning: most are small.
+	// firstBuffer is the initial buffer size in bytes. Most objects are small.
 	firstBuffer = 64 << 10
-	// partsAtOnce is how many requests one object has under way. Each holds a part
-	// in memory, beside the one that is being written.
+	// partsAtOnce is the number of concurrent requests per object. Each holds one part in memory, in addition to the
+	// part being filled.
 	partsAtOnce = 2
-	// cancelTimeout limits the attempt to remove the parts of an upload that failed.
+	// cancelTimeout limits the cleanup of a failed upload.
 	cancelTimeout = 10 * time.Second
 )
 
-// parts sends what is written to it. What fits in one part goes with one request.
+// parts is an io.Writer that performs a multipart upload. Content that fits in one part is sent in a single request.
 type parts struct {
 	ctx     context.Context // of the upload
 	client  objstore.Bucket
 	key     string
 	options objstore.WriteOptions
-	part    []byte // what has not been sent
-	number  int    // of the parts that were sent, or are being sent
+	part    []byte // buffered data not yet sent
+	number  int    // number of parts sent or in flight
 
-	upload  objstore.Upload // nil before the first part is full
-	sending *errgroup.Group // of the parts
-	ended   context.Context // ends when a part has failed
-	free    chan []byte     // buffers of parts that were sent
+	upload  objstore.Upload // nil until the first part is full
+	sending *errgroup.Group // requests in flight
+	ended   context.Context // canceled when a part fails
+	free    chan []byte     // buffers available for reuse
 }
 
 func (b *bucket) parts(ctx context.Context, key string, o objstore.WriteOptions) *parts {
@@ -45,7 +45,7 @@ func (b *bucket) parts(ctx context.Context, key string, o objstore.WriteOptions)
 	return p
 }
 
-// Write is io.Writer's. The last part stays in memory until finish.
+// Write implements io.Writer. The last part stays in memory until finish is called.
 func (p *parts) Write(content []byte) (int, error) {
 	written := 0
 	for written < len(content) {
@@ -64,7 +64,7 @@ func (p *parts) Write(content []byte) (int, error) {
 	return written, nil
 }
 
-// send begins to send the part that is full. It waits while too many are on their way.
+// send starts uploading the current part, which is full. It blocks while too many parts are in flight.
 func (p *parts) send() error {
 	if p.upload == nil {
 		upload, err := p.client.Begin(p.ctx, p.key, p.options)
@@ -97,7 +97,7 @@ func (p *parts) send() error {
 	return nil
 }
 
-// finish makes the object visible, if the context has not ended.
+// finish completes the upload and makes the object visible, unless the context is done.
 func (p *parts) finish() error {
 	if err := p.ctx.Err(); err != nil {
 		return err
@@ -111,14 +111,14 @@ func (p *parts) finish() error {
 	return p.upload.Finish(p.ctx, p.number+1, p.part)
 }
 
-// cancel removes what was sent, as far as the server lets it. The context of the upload
-// has ended, or finish has failed.
+// cancel removes the uploaded parts on a best-effort basis. It is called after the upload's context is done or finish
+// has failed.
 func (p *parts) cancel() {
 	if p.upload == nil {
 		return
 	}
-	_ = p.sending.Wait() // why the upload failed has been returned
+	_ = p.sending.Wait() // the upload's error has already been returned
 	ctx, stop := context.WithTimeout(context.WithoutCancel(p.ctx), cancelTimeout)
 	defer stop()
-	_ = p.upload.Cancel(ctx) // the bucket's own rule removes parts that are left
+	_ = p.upload.Cancel(ctx) // the bucket's lifecycle rule removes any remaining parts
 }

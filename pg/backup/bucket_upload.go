@@ -9,17 +9,17 @@ import (
 )
 
 var (
-	// errConflict: two are creating the object at this moment; the next attempt tells
-	// who was first.
+	// errConflict indicates that another request is creating the object concurrently. A retry shows which one
+	// succeeded.
 	errConflict = fmt.Errorf("%w: another request creates it at this moment", ErrUnavailable)
-	// errNoConditions: the next attempt goes without a condition.
+	// errNoConditions indicates that the server does not support conditional creation. The next attempt is
+	// unconditional.
 	errNoConditions = fmt.Errorf("%w: the server cannot create an object only if there is none", ErrUnavailable)
 )
 
-// bucketUpload is an object on its way. The store makes it visible when commit has
-// told it that it is complete.
+// bucketUpload is an upload in progress. The object becomes visible only when commit completes it.
 type bucketUpload struct {
-	ctx      context.Context // of the upload: the caller's, watched, and cancelled by abort
+	ctx      context.Context // the caller's context with a per-step timeout; canceled by abort
 	watch    *watch
 	b        *bucket
 	name     string
@@ -39,9 +39,9 @@ func (b *bucket) create(ctx context.Context, name string, ifAbsent bool) (upload
 	return u, nil
 }
 
-// checkAbsent stands in for a condition that the server does not know. Between it
-// and the upload's end another may create the object: the layout leaves only writers
-// of one cluster to race, and only the holder of its term writes.
+// checkAbsent emulates IfAbsent for servers that do not support it. Another writer can create the object between the
+// check and the end of the upload. However, the repository layout confines that race to writers of one cluster, and
+// only the holder of the current term writes.
 func (u *bucketUpload) checkAbsent() error {
 	if !u.ifAbsent || !u.b.unconditional.Load() {
 		return nil
@@ -68,7 +68,7 @@ func (u *bucketUpload) failure(err error) error {
 	switch {
 	case u.ifAbsent && errors.Is(err, errNoConditions):
 		u.b.unconditional.Store(true)
-	case errors.Is(err, ErrNotFound): // only the bucket has to be there
+	case errors.Is(err, ErrNotFound): // for an upload, only the bucket can be missing
 		return u.b.noBucket()
 	}
 	return err
@@ -76,7 +76,7 @@ func (u *bucketUpload) failure(err error) error {
 
 func (u *bucketUpload) commit() error {
 	if err := u.checkAbsent(); err != nil {
-		return err // and abort follows
+		return err // the caller aborts
 	}
 	u.done = true
 	defer u.watch.cancel(nil)

@@ -12,11 +12,12 @@ import (
 	"github.com/ramhq/ram/pg/backup/ident"
 )
 
-// concurrentRecords is the number of records that are read or deleted at the same time.
+// concurrentRecords is the number of records that are read or deleted concurrently.
 const concurrentRecords = 8
 
-// Backups returns the catalog, oldest backup first, sorted by Started and ID. An entry that cannot be
-// read has Damaged set, and the start that its ID contains.
+// Backups returns the catalog, sorted by Started and then by ID. An entry that cannot be read does not cause an error:
+// it has Damaged set, and its start time is derived from its ID. The error wraps ErrUnavailable if the repository
+// cannot be accessed.
 func (r *Repository) Backups(ctx context.Context) ([]Entry, error) {
 	files, err := r.listFiles(ctx, "")
 	if err != nil {
@@ -51,7 +52,7 @@ func (r *Repository) Backups(ctx context.Context) ([]Entry, error) {
 	return entries, nil
 }
 
-// listFiles returns the file names of all backups by ID, or those of one backup.
+// listFiles returns the file names of one backup, or of all backups if id is empty, keyed by backup ID.
 func (r *Repository) listFiles(ctx context.Context, id string) (map[string][]string, error) {
 	prefix := backupsPrefix
 	if id != "" {
@@ -71,8 +72,8 @@ func (r *Repository) listFiles(ctx context.Context, id string) (map[string][]str
 	return files, nil
 }
 
-// readEntry reads the records of a backup. For a damaged record it returns an Entry with Damaged set,
-// for one that is not authentic an Entry with Unauthenticated set, and for a missing one the zero Entry.
+// readEntry reads the records of a backup. A damaged record yields an Entry with Damaged set, an unauthenticated record
+// one with Unauthenticated set, and a missing record the zero Entry.
 func (r *Repository) readEntry(ctx context.Context, id string, hasProof bool) (Entry, error) {
 	e, err := r.readEntryRecord(ctx, id)
 	switch {
@@ -92,7 +93,7 @@ func (r *Repository) readEntry(ctx context.Context, id string, hasProof bool) (E
 	return e, nil
 }
 
-// readEntryRecord reads the entry of a backup. If the error is ErrUnauthenticated, it also returns the entry.
+// readEntryRecord reads the entry of a backup. The entry is also returned with ErrUnauthenticated.
 func (r *Repository) readEntryRecord(ctx context.Context, id string) (Entry, error) {
 	var e Entry
 	err := r.readRecord(ctx, entryName(id), &e)
@@ -106,8 +107,8 @@ func (r *Repository) readEntryRecord(ctx context.Context, id string) (Entry, err
 	return e, err
 }
 
-// readProof reads the result of a backup's last verification. It is nil if there is none. An authentic
-// backup also has none if the result is not authentic: otherwise a stranger could declare it broken.
+// readProof reads the result of a backup's last verification, or returns nil if there is none. An unauthenticated
+// result for an authenticated backup is ignored; otherwise an attacker could mark the backup as broken.
 func (r *Repository) readProof(ctx context.Context, e Entry) (*Verification, error) {
 	p := &Verification{}
 	err := r.readRecord(ctx, proofName(e.ID), p)
@@ -126,8 +127,8 @@ func (r *Repository) readProof(ctx context.Context, e Entry) (*Verification, err
 	return p, nil
 }
 
-// Backup returns one entry of the catalog. It returns ErrNotFound if there is none, ErrDamaged or
-// ErrFormat if it cannot be read, and ErrUnauthenticated if no restore may use it.
+// Backup returns one catalog entry. It returns ErrNotFound if there is none, ErrDamaged or ErrFormat if the entry
+// cannot be read, and ErrUnauthenticated if it fails authentication and must not be restored.
 func (r *Repository) Backup(ctx context.Context, id string) (Entry, error) {
 	if err := ident.ValidID(id); err != nil {
 		return Entry{}, err
@@ -150,8 +151,8 @@ func (r *Repository) Publish(ctx context.Context, e Entry) error {
 	return r.writeRecord(ctx, entryName(e.ID), true, e)
 }
 
-// SaveVerification stores the result of a backup's verification and replaces an earlier one. It returns
-// ErrNotFound if there is no such backup.
+// SaveVerification stores the result of a backup's verification, replacing any previous result. It returns ErrNotFound
+// if there is no such backup.
 func (r *Repository) SaveVerification(ctx context.Context, id string, p Verification) error {
 	if _, err := r.Backup(ctx, id); err != nil && !unreadable(err) {
 		return err
@@ -185,8 +186,8 @@ func (r *Repository) DeleteBackup(ctx context.Context, id string) error {
 	return group.Wait()
 }
 
-// IncompleteBackups returns the sorted IDs of incomplete backups, which have objects but no catalog entry. Those
-// are interrupted backups, and the ones that are being taken at the moment.
+// IncompleteBackups returns the sorted IDs of backups that have objects but no catalog entry. Such backups were
+// interrupted or are still in progress.
 func (r *Repository) IncompleteBackups(ctx context.Context) ([]string, error) {
 	files, err := r.listFiles(ctx, "")
 	if err != nil {
@@ -202,14 +203,15 @@ func (r *Repository) IncompleteBackups(ctx context.Context) ([]string, error) {
 	return ids, nil
 }
 
-// damagedEntry returns what the ID tells about a backup whose record cannot be read.
+// damagedEntry returns the Entry of a backup whose record cannot be read, with the fields that can be derived from its
+// ID.
 func damagedEntry(id string, err error) Entry {
 	_, name, _ := strings.Cut(id, "-")
 	return Entry{ID: id, Name: name, Started: ident.Started(id), Damaged: err.Error()}
 }
 
-// refusedEntry returns what may be kept of an entry that is not authentic: numbers and times, which say how
-// much WAL the backup needs if an earlier version of ram has made it.
+// refusedEntry reduces an unauthenticated entry to its numbers and timestamps. They determine how much WAL the backup
+// needs, in case an earlier version of ram took it.
 func refusedEntry(id string, e Entry, err error) Entry {
 	_, name, _ := strings.Cut(id, "-")
 	return Entry{

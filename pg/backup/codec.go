@@ -20,11 +20,11 @@ const (
 	ageExt  = ".age"
 )
 
-// defaultChunk is the number of uncompressed bytes in a frame. A Writer needs memory for some two
-// chunks more than it has workers.
+// defaultChunk is the number of uncompressed bytes in a frame. A Writer holds about one chunk per worker in memory,
+// plus two.
 const defaultChunk = 1 << 20
 
-// plainName returns an object's name without the extensions of its encoding.
+// plainName returns an object's name without its encoding extensions.
 func plainName(object string) string {
 	name := strings.TrimSuffix(object, ageExt)
 	for _, ext := range []string{zstdExt, lz4Ext, gzipExt} {
@@ -35,9 +35,8 @@ func plainName(object string) string {
 	return object
 }
 
-// codec compresses chunks to frames. Standard tools can read a series of frames as one stream. Every
-// frame has a checksum of its content. A codec is safe for concurrent use. It keeps encoders and
-// buffers for reuse, because they are expensive to create.
+// codec compresses chunks into frames, each with a checksum of its content. Standard tools read a sequence of frames as
+// one stream. Encoders and buffers are pooled because they are expensive to create. A codec is safe for concurrent use.
 type codec struct {
 	ext      string
 	chunk    int // uncompressed bytes in a frame
@@ -47,7 +46,7 @@ type codec struct {
 	frames   sync.Pool // of *bytes.Buffer
 }
 
-// newCodec returns the codec for the name of a compression. The default is zstd.
+// newCodec returns the codec for the named compression method. The default is zstd.
 func newCodec(compression string) (*codec, error) {
 	c := &codec{chunk: defaultChunk}
 	switch compression {
@@ -58,7 +57,7 @@ func newCodec(compression string) (*codec, error) {
 	case "gzip":
 		c.ext, c.compress, c.encoders.New = gzipExt, (*codec).gzipMember, gzipEncoders(gzip.DefaultCompression)
 	case "none":
-		// The format is gzip without compression, because it has a checksum.
+		// Use gzip without compression, for its checksum.
 		c.ext, c.compress, c.encoders.New = gzipExt, (*codec).gzipMember, gzipEncoders(gzip.NoCompression)
 	default:
 		return nil, fmt.Errorf(`unknown compression %q; write "zstd", "lz4", "gzip" or "none"`, compression)
@@ -97,7 +96,7 @@ func gzipEncoders(level int) func() any {
 	}
 }
 
-// encoder returns an encoder from the pool. The pool has the error if an encoder cannot be created.
+// encoder returns an encoder from the pool. The pool yields an error value if it cannot create one.
 func encoder[E any](c *codec) (E, error) {
 	v := c.encoders.Get()
 	if e, ok := v.(E); ok {

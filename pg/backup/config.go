@@ -7,37 +7,35 @@ import (
 	"strings"
 )
 
-// Config says where a repository is and how objects are written to it: the
-// repository block of a spec.
+// Config specifies the location of a repository and how objects are written to it. It corresponds to the repository
+// block of a spec.
 type Config struct {
-	// URL is file:///srv/backups, s3://bucket/prefix?region=..., gs://bucket/prefix or
-	// azblob://container/prefix. Credentials never are in it: they come from the
-	// environment, from files or from the platform. README.md lists the parameters that
-	// may follow.
+	// URL has the form file:///srv/backups, s3://bucket/prefix?region=..., gs://bucket/prefix or
+	// azblob://container/prefix. It must not contain credentials, which come from the environment, files or the
+	// platform. README.md lists the query parameters.
 	URL string
-	// Compression is zstd, lz4, gzip or none; empty is zstd. It is how objects are
-	// written; those written otherwise are read all the same.
+	// Compression is "zstd" (the default), "lz4", "gzip" or "none". It applies to writes only; objects in any of these
+	// formats can be read.
 	Compression string
-	// KeyFile holds age identities, one in a line, as age-keygen writes them. The
-	// first encrypts; all decrypt. Empty: objects are not encrypted.
+	// KeyFile is the path of a file with age identities, one per line, as written by age-keygen. The first is used for
+	// encryption and all are used for decryption. If KeyFile is empty, objects are not encrypted.
 	KeyFile string
-	// AllowUnauthenticated makes a repository with a key also read what has no authentication
-	// code: objects of earlier versions of ram, and unencrypted ones.
+	// AllowUnauthenticated lets a repository with a key read objects that have no MAC: unencrypted objects, and objects
+	// written by earlier versions of ram.
 	AllowUnauthenticated bool
-	// Retry is how long requests wait for an object store that is unavailable.
+	// Retry controls how long requests are retried while an object store is unavailable.
 	Retry Retry
 }
 
 // location is a parsed Config.URL.
 type location struct {
 	scheme string
-	bucket string // of an object store
-	path   string // the directory, or the prefix in the bucket without slashes at its ends
+	bucket string // object stores only
+	path   string // the directory, or the prefix in the bucket without leading and trailing slashes
 	query  url.Values
 }
 
-// parseLocation reads a repository's URL. As validation of a spec does, it never
-// repeats more of a bad URL than its scheme.
+// parseLocation parses a repository URL. As in spec validation, errors quote only the scheme of an invalid URL.
 func parseLocation(text string) (location, error) {
 	u, err := url.Parse(text)
 	if err != nil || u.Scheme == "" {
@@ -63,7 +61,7 @@ func parseLocation(text string) (location, error) {
 	return l, nil
 }
 
-// String is the place without its parameters, for errors.
+// String returns the location without query parameters, for error messages.
 func (l location) String() string {
 	if l.scheme == "file" {
 		return l.path

@@ -18,8 +18,7 @@ type decoder interface {
 	decode(dst, frame []byte) ([]byte, error)
 }
 
-// decoders keeps unused decoders for reuse, because they are expensive to create. It is safe for
-// concurrent use.
+// decoders pools decoders, which are expensive to create. It is safe for concurrent use.
 type decoders struct{ zstd, lz4, gzip sync.Pool }
 
 func (d *decoders) pool(ext string) *sync.Pool {
@@ -34,7 +33,7 @@ func (d *decoders) pool(ext string) *sync.Pool {
 	return nil
 }
 
-// get returns a decoder for the extension of a compression.
+// get returns a decoder for a compression extension.
 func (d *decoders) get(ext string) (decoder, error) {
 	pool := d.pool(ext)
 	if pool == nil {
@@ -78,7 +77,7 @@ func (d gzipDecoder) decode(dst, frame []byte) ([]byte, error) {
 	return appendAll(dst, d.z)
 }
 
-// appendAll appends the content of a frame to dst. The content may have at most maxFrame bytes.
+// appendAll appends the content of a frame to dst. It fails if the result exceeds maxFrame bytes.
 func appendAll(dst []byte, r io.Reader) ([]byte, error) {
 	for {
 		if len(dst) == cap(dst) {

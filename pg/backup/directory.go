@@ -15,25 +15,24 @@ import (
 	"github.com/ramhq/ram/pg/flock"
 )
 
-// tempDir is the directory for objects that are being written. No object has a name that begins with a
-// dot.
+// tempDir holds objects that are being written. It cannot collide with an object, because object names never begin with
+// a dot.
 const tempDir = ".ram-tmp"
 
-// directory is a store in a local or mounted directory. Objects are files that only their owner can
-// read. They appear when they are complete and durable. No path leads out of the directory, even if it
-// contains links.
+// directory implements store on a local or mounted directory. Objects are files with mode 0600 that appear once they
+// are complete and durable. No path can escape the directory, even through symbolic links.
 type directory struct {
 	path  string
-	sweep sync.Once // deletes the files of killed writers before the first write
+	sweep sync.Once // removes stale temporary files before the first write
 }
 
 func newDirectory(path string) *directory { return &directory{path: path} }
 
 func (d *directory) close() error { return nil }
 
-// root opens the directory. It returns errNoRepository if the directory has no owner, because it is then
-// probably the mount point of a file system that is not mounted. The directory is opened for each use,
-// because the file system can be mounted again at any time.
+// root opens the directory. It returns errNoRepository if ram.json is missing, because the directory is then probably
+// the mount point of an unmounted file system. The directory is reopened for each operation, because the file system
+// can be remounted at any time.
 func (d *directory) root() (*os.Root, error) {
 	root, err := os.OpenRoot(d.path)
 	if err == nil {
@@ -50,7 +49,7 @@ func (d *directory) root() (*os.Root, error) {
 	return root, nil
 }
 
-// newRoot creates and opens the directory. It is for writing ram.json, which gives it an owner.
+// newRoot creates and opens the directory. It is used only to write ram.json.
 func (d *directory) newRoot() (*os.Root, error) {
 	if err := os.MkdirAll(d.path, 0o700); err != nil {
 		return nil, d.failure(ownerObject, err)
@@ -95,9 +94,9 @@ func (d *directory) open(ctx context.Context, name string) (io.ReadCloser, error
 	return &fileReader{ctx: ctx, d: d, name: name, f: f}, nil
 }
 
-// fileReader reads an object until its context ends.
+// fileReader reads an object until its context is done.
 type fileReader struct {
-	ctx  context.Context // of the call that opened it
+	ctx  context.Context // passed to open
 	d    *directory
 	name string
 	f    *os.File
@@ -168,7 +167,7 @@ func within(directory, prefix string) bool {
 	return strings.HasPrefix(directory, prefix) || strings.HasPrefix(prefix, directory)
 }
 
-// remove also deletes the directories that become empty.
+// remove deletes an object and any parent directories that become empty.
 func (d *directory) remove(ctx context.Context, name string) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -189,7 +188,7 @@ func (d *directory) remove(ctx context.Context, name string) error {
 	}
 	err = syncIn(root, dir)
 	for ; errors.Is(err, fs.ErrNotExist) && dir != "."; err = syncIn(root, dir) {
-		dir = path.Dir(dir) // another call has deleted this directory too
+		dir = path.Dir(dir) // a concurrent call has deleted this directory too
 	}
 	if err != nil {
 		return d.failure(name, err)
@@ -207,6 +206,6 @@ func syncIn(root *os.Root, dir string) error {
 	return f.Sync()
 }
 
-// lock protects a file that is being written from sweepLeftovers. If the file system supports it, the
-// lock is also effective for other hosts.
+// lock protects a file that is being written from sweepLeftovers. If the file system supports it, the lock also applies
+// across hosts.
 func lock(f *os.File) error { return flock.Lock(f, 0) }

@@ -14,13 +14,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// sweepAge is the minimum age of an unlocked file that is deleted. A writer may have created a younger
-// one and not locked it yet.
+// sweepAge is the minimum age at which an unlocked temporary file is deleted. A newer file may belong to a writer that
+// has not locked it yet.
 const sweepAge = time.Minute
 
 // fileUpload writes a temporary file and renames it when it is complete and durable.
 type fileUpload struct {
-	ctx      context.Context // of the call that began it
+	ctx      context.Context // passed to create
 	d        *directory
 	root     *os.Root
 	f        *os.File
@@ -66,8 +66,7 @@ func (u *fileUpload) openTemp() (*os.File, error) {
 	return f, nil
 }
 
-// sweepLeftovers deletes the temporary files of killed writers. It ignores errors, because such a file
-// does no harm.
+// sweepLeftovers deletes temporary files left by killed writers. It ignores errors, because such files are harmless.
 func sweepLeftovers(root *os.Root) {
 	entries, err := fs.ReadDir(root.FS(), tempDir)
 	if err != nil {
@@ -115,7 +114,7 @@ func (u *fileUpload) commit() error {
 	return nil
 }
 
-// place gives the file its name. It tries again if a concurrent deletion removes the directory.
+// place moves the file to its final name. It retries if a concurrent deletion removes the parent directory.
 func (u *fileUpload) place() error {
 	for attempt := 0; ; attempt++ {
 		err := u.makeDirs(path.Dir(u.name))
@@ -162,7 +161,8 @@ func (u *fileUpload) rename() error {
 	return u.renameNoReplace(err)
 }
 
-// renameNoReplace renames the file if the name does not exist, on file systems without hard links.
+// renameNoReplace renames the file unless the target exists. It is the fallback for file systems without hard links.
+// See RENAME_NOREPLACE in https://man7.org/linux/man-pages/man2/rename.2.html.
 func (u *fileUpload) renameNoReplace(linkErr error) error {
 	top, err := u.root.Open(".")
 	if err != nil {

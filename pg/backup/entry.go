@@ -11,22 +11,22 @@ import (
 type Entry struct {
 	Format int    `json:"format"` // set by Publish
 	ID     string `json:"id"`
-	Name   string `json:"name"` // from the schedule or the operator
+	Name   string `json:"name"` // set by the schedule or the operator
 
 	Cluster       string      `json:"cluster"`
-	Node          string      `json:"node"` // from which it was taken
-	Role          string      `json:"role"` // of the node: primary or standby
+	Node          string      `json:"node"` // the source node
+	Role          string      `json:"role"` // the source node's role: primary or standby
 	SystemID      pg.SystemID `json:"system_id"`
 	Version       int         `json:"version"` // major version of PostgreSQL
 	ServerVersion string      `json:"server_version"`
-	By            string      `json:"by"`            // who requested it
-	Job           uint64      `json:"job,omitempty"` // number of the cluster's job that took it
+	By            string      `json:"by"`            // the requester
+	Job           uint64      `json:"job,omitempty"` // number of the job that took the backup
 
 	Started     time.Time   `json:"started"`
 	Finished    time.Time   `json:"finished"`
 	Timeline    pg.Timeline `json:"timeline"`
 	StartLSN    pg.LSN      `json:"start_lsn"`
-	StopLSN     pg.LSN      `json:"stop_lsn"` // the earliest position to which it can be recovered
+	StopLSN     pg.LSN      `json:"stop_lsn"` // the earliest possible recovery target
 	SegmentSize int64       `json:"segment_size"`
 
 	Size        int64        `json:"size"`   // bytes before compression
@@ -40,18 +40,19 @@ type Entry struct {
 	// Verification is the result of the last verification, or nil. It is stored as a separate
 	// object.
 	Verification *Verification `json:"proof,omitempty"`
-	// Damaged is the reason why the entry's object cannot be read. Only ID, Name and
-	// Started, which come from the ID, are known then.
+	// Damaged, if not empty, is the reason why the entry cannot be read. In that case only ID, Name and Started are
+	// set; the last two are derived from the ID.
 	Damaged string `json:"damaged,omitempty"`
-	// Unauthenticated is set if the repository has a key, and nothing proves that somebody with that
-	// key published the backup. Only a restore that names it may use it.
+	// Unauthenticated is set if the repository has a key and the entry has no valid MAC. Such a backup is restored only
+	// if it is selected explicitly.
 	Unauthenticated bool `json:"-"`
-	// Refused is why no restore may use an unauthenticated backup. It is empty if the configuration of the
-	// repository allows that. A refused entry has no text, parts or tablespaces from the repository.
+	// Refused is the reason why an unauthenticated backup must not be restored. It is empty if
+	// Config.AllowUnauthenticated permits the restore. A rejected entry contains no strings, parts or tablespaces read
+	// from the repository.
 	Refused string `json:"-"`
 }
 
-// CheckUsable returns ErrDamaged or ErrUnauthenticated if nothing may be restored from the backup.
+// CheckUsable returns ErrDamaged or ErrUnauthenticated if the backup must not be restored.
 func (e Entry) CheckUsable() error {
 	switch {
 	case e.Damaged != "":
@@ -62,37 +63,37 @@ func (e Entry) CheckUsable() error {
 	return nil
 }
 
-// refusal is the text of an error that wraps ErrUnauthenticated.
+// refusal is an error message that wraps ErrUnauthenticated.
 type refusal string
 
 func (r refusal) Error() string { return string(r) }
 func (r refusal) Unwrap() error { return ErrUnauthenticated }
 
-// Part is a tar archive with a part of a backup's files.
+// Part is a tar archive that contains a subset of a backup's files.
 type Part struct {
 	Stored
-	Tablespace uint32 `json:"tablespace"` // its OID; zero for the data directory
+	Tablespace uint32 `json:"tablespace"` // tablespace OID; zero for the data directory
 	Files      int    `json:"files"`
 }
 
-// Tablespace is a tablespace of a backup.
+// Tablespace describes a tablespace in a backup.
 type Tablespace struct {
 	OID      uint32 `json:"oid"`
-	Location string `json:"location"` // its path on the node
+	Location string `json:"location"` // path on the source node
 }
 
 // Verification is the result of a verification, which restores the backup to a temporary server.
 type Verification struct {
 	Format   int           `json:"format"` // set when it is stored
-	At       time.Time     `json:"at"`     // when it ended
-	Node     string        `json:"node"`   // on which it ran
+	At       time.Time     `json:"at"`     // completion time
+	Node     string        `json:"node"`   // the node that ran it
 	OK       bool          `json:"ok"`
-	Error    string        `json:"error,omitempty"` // the reason if it is not OK
+	Error    string        `json:"error,omitempty"` // set if OK is false
 	Took     time.Duration `json:"took"`            // nanoseconds
 	Timeline pg.Timeline   `json:"timeline"`
 	// RestoredLSN is the position to which the restored server replayed WAL.
 	RestoredLSN      pg.LSN `json:"restored_lsn"`
-	Pages            int64  `json:"pages"`             // with a valid checksum
-	Indexes          int64  `json:"indexes"`           // that passed amcheck
-	AmcheckDatabases int    `json:"amcheck_databases"` // that have the extension amcheck
+	Pages            int64  `json:"pages"`             // pages with a valid checksum
+	Indexes          int64  `json:"indexes"`           // indexes that passed amcheck
+	AmcheckDatabases int    `json:"amcheck_databases"` // databases with the amcheck extension
 }

@@ -5,29 +5,27 @@ import (
 	"fmt"
 )
 
-// Errors that callers check with errors.Is. An error that wraps one of them also names the
-// object or the repository.
+// Sentinel errors, for use with errors.Is. Errors that wrap them add the name of the object or repository.
 var (
-	// ErrNotFound: the repository is available and does not have the object, backup or owner.
+	// ErrNotFound indicates that the repository is available but does not contain the object, backup or owner.
 	ErrNotFound = errors.New("not found")
-	// ErrExists: the object or backup to be created exists already.
+	// ErrExists indicates that the object or backup to be created already exists.
 	ErrExists = errors.New("exists already")
-	// ErrForeign: the repository belongs to another cluster.
+	// ErrForeign indicates that the repository belongs to another cluster.
 	ErrForeign = errors.New("the repository belongs to another cluster")
-	// ErrKey: the key is missing, invalid, or cannot decrypt the object.
+	// ErrKey indicates that the key is missing or invalid, or cannot decrypt the object.
 	ErrKey = errors.New("no key opens it")
-	// ErrUnauthenticated: the repository has a key, and nothing proves that somebody with that key wrote
-	// the object.
+	// ErrUnauthenticated indicates that the repository has a key and the object has no valid MAC under that key.
 	ErrUnauthenticated = errors.New("not authenticated")
-	// ErrDamaged: the object is truncated or was changed after it had been written.
+	// ErrDamaged indicates that the object is truncated or was modified after it was written.
 	ErrDamaged = errors.New("damaged")
-	// ErrFormat: a newer version of ram wrote it.
+	// ErrFormat indicates that a newer version of ram wrote the object.
 	ErrFormat = errors.New("written by a newer version of ram")
-	// ErrUnavailable: the repository cannot be reached or has refused the request, so nothing is
-	// known about the object. It can help to try again later.
+	// ErrUnavailable indicates that the repository is unreachable or rejected the request, so the state of the object
+	// is unknown. A later retry may succeed.
 	ErrUnavailable = errors.New("repository unavailable")
 )
 
-// errNoRepository: the directory has no owner. It was never claimed, or its file system is not
+// errNoRepository indicates that the directory has no ram.json: it was never claimed, or its file system is not
 // mounted.
 var errNoRepository = fmt.Errorf("%w: there is no %s in the directory; is its file system mounted?", ErrUnavailable, ownerObject)

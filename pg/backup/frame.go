@@ -7,9 +7,9 @@ import (
 	"hash/crc32"
 )
 
-// A stored object is a series of frames and an end mark. Each frame can be read by itself and has a
-// checksum. The length of a frame precedes it. So a reader can read and check the whole frame before
-// it returns any of its content. Standard tools skip the additional data, which has this format:
+// A stored object is a sequence of frames followed by an end mark. Each frame is self-contained, has a checksum and is
+// preceded by its length, so that a reader can verify the whole frame before it returns any content. Standard tools
+// skip the additional data, which has this format:
 //
 //	            before or in each frame                     the end mark
 //	zstd, lz4   skippable frame (0x184D2A50, 4 bytes):      skippable frame (0x184D2A5A, 20 bytes):
@@ -35,13 +35,15 @@ const (
 	markText    = "ram1"
 	markContent = 20
 
-	// frameMagic and markMagic are two of the sixteen magic numbers of frames that zstd and lz4 skip.
+	// frameMagic and markMagic are two of the sixteen magic numbers that zstd and lz4 reserve for skippable frames. See
+	// https://www.rfc-editor.org/rfc/rfc8878#section-3.1.2.
 	frameMagic = 0x184D2A50
 	markMagic  = 0x184D2A5A
-	// skippableHead is the length of the header before a frame of zstd or lz4.
+	// skippableHead is the length of the header that precedes a zstd or lz4 frame.
 	skippableHead = 12
 
-	// memberExtra is the beginning of a gzip member's extra field. The length of the member follows.
+	// memberExtra is the prefix of a gzip member's extra field; the member's length follows it. See
+	// https://www.rfc-editor.org/rfc/rfc1952#section-2.3.
 	memberExtra = "rz\x04\x00"
 	// memberHead is the length of a gzip member's header with this field, and memberSizeAt the offset
 	// of the member's length in it.
@@ -55,12 +57,12 @@ const (
 	gzipMarkEnd = "\x03\x00\x00\x00\x00\x00\x00\x00\x00\x00"
 )
 
-// maxFrame limits the size of a frame, so that a damaged length cannot exhaust the memory.
+// maxFrame limits the frame size in bytes, so that a corrupt length cannot exhaust memory.
 const maxFrame = 64 << 20
 
 var errNoFrame = errors.New("a frame has no valid header")
 
-// headSize returns the length of a header, which says what follows.
+// headSize returns the length of the header that introduces a frame or the end mark.
 func headSize(ext string) int {
 	if ext == gzipExt {
 		return memberHead
@@ -108,8 +110,7 @@ func checkSize(size int64) (int, bool, error) {
 	return int(size), false, nil
 }
 
-// appendSkippableHead appends the header before a frame of zstd or lz4. setSkippableSize sets the
-// length in it.
+// appendSkippableHead appends the header that precedes a zstd or lz4 frame. setSkippableSize fills in the length later.
 func appendSkippableHead(b []byte) []byte {
 	b = binary.LittleEndian.AppendUint32(b, frameMagic)
 	return binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint32(b, 4), 0)

@@ -15,13 +15,12 @@ import (
 	"github.com/ramhq/ram/pg/secretfile"
 )
 
-// keyring has the keys that decrypt objects, and the one that encrypts them. The zero keyring has
-// no keys.
+// keyring holds the decryption keys and the encryption key. The zero value has no keys.
 type keyring struct {
 	file       string
 	identities []age.Identity
 	recipient  age.Recipient
-	codeKeys   [][]byte // for authentication codes, one for each identity
+	codeKeys   [][]byte // MAC keys, one per identity
 }
 
 // readKey reads and checks a key file. Its errors wrap ErrKey and never contain parts of the file.
@@ -66,8 +65,9 @@ func recipientOf(identity age.Identity) (age.Recipient, error) {
 	return nil, errors.New("its first identity cannot encrypt; use one that age-keygen has made")
 }
 
-// KeyPrints returns a fingerprint of each key in the key file, in its order: the first key encrypts, and all of
-// them decrypt. Without a key file there are none. They tell nothing about the keys.
+// KeyPrints returns the fingerprints of the keys in the key file, in file order, or nil if there is no key file. The
+// first key is used for encryption. A fingerprint is 16 hexadecimal digits of the SHA-256 of the public key, and
+// reveals nothing about the secret key.
 func (r *Repository) KeyPrints() []string {
 	var prints []string
 	for _, identity := range r.key.identities {
@@ -79,16 +79,16 @@ func (r *Repository) KeyPrints() []string {
 	return prints
 }
 
-// ConfirmKey checks that this node has the same key as the other nodes. Otherwise they could not
-// restore what it stores. The first node that calls ConfirmKey creates a small object with its
-// key, and all nodes must be able to decrypt it. The error wraps ErrKey.
+// ConfirmKey verifies that this node has the same key as the other nodes, which could otherwise not restore its backups
+// and WAL. The first caller creates a small encrypted object, and every node must be able to decrypt it. ConfirmKey
+// returns ErrKey if this node cannot. It does nothing if the repository has no key.
 func (r *Repository) ConfirmKey(ctx context.Context) error {
 	if r.key.recipient == nil {
 		return nil
 	}
 	_, err := r.readAll(ctx, keyObject, r.orNone)
 	if errors.Is(err, ErrUnauthenticated) {
-		return r.write(ctx, keyObject, nil, false) // an earlier version wrote it; its content says nothing
+		return r.write(ctx, keyObject, nil, false) // written by an earlier version; the content is irrelevant
 	}
 	if errors.Is(err, ErrNotFound) {
 		if err = r.write(ctx, keyObject, nil, true); errors.Is(err, ErrExists) {
@@ -102,7 +102,7 @@ func (r *Repository) ConfirmKey(ctx context.Context) error {
 	return err
 }
 
-// ReencryptKeyCheck calls Reencrypt for the object that ConfirmKey uses.
+// ReencryptKeyCheck calls Reencrypt for the object used by ConfirmKey, if it exists.
 func (r *Repository) ReencryptKeyCheck(ctx context.Context) error {
 	if err := r.Reencrypt(ctx, keyObject); !errors.Is(err, ErrNotFound) {
 		return err
@@ -110,9 +110,9 @@ func (r *Repository) ReencryptKeyCheck(ctx context.Context) error {
 	return nil
 }
 
-// Reencrypt encrypts a small object for the current key if it was encrypted for an older one, so
-// that the older key can be deleted. An object that no key can decrypt stays as it is, and so does one that
-// is not authentic: this must not make it so.
+// Reencrypt re-encrypts a small object with the current key if it was encrypted with an older one, so that the older
+// key can be retired. It skips objects that no key can decrypt, and unauthenticated objects, which must not acquire a
+// valid MAC this way. It returns ErrNotFound if the repository has a key and no such object.
 func (r *Repository) Reencrypt(ctx context.Context, name string) error {
 	if r.key.recipient == nil {
 		return nil

@@ -20,23 +20,23 @@ const (
 
 var objectPattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*(/[A-Za-z0-9][A-Za-z0-9._-]*)*$`)
 
-// maxObjectName is the maximum length of a name. With the URL's prefix it is still below the
-// limits of file systems and object stores.
+// maxObjectName is the maximum length of an object name in bytes. It leaves room for the URL's prefix within the limits
+// of file systems and object stores.
 const maxObjectName = 400
 
-// PartName returns the name of the object with the n-th part of a backup, counted from 1.
+// PartName returns the object name of the n-th part of a backup, counting from 1.
 func PartName(id string, n int) string {
 	return fmt.Sprintf("%s%s/part-%05d.tar", backupsPrefix, id, n)
 }
 
-// ManifestName returns the name of the object with PostgreSQL's manifest of a backup.
+// ManifestName returns the object name of a backup's PostgreSQL backup manifest.
 func ManifestName(id string) string { return backupsPrefix + id + "/manifest" }
 
 func entryName(id string) string { return backupsPrefix + id + "/" + entryFile }
 func proofName(id string) string { return backupsPrefix + id + "/" + proofFile }
 
-// WALName returns the name of the object for a file that PostgreSQL archives. It is an error if
-// the file does not have a name that pg.ParseWALFile accepts.
+// WALName returns the object name of a file that PostgreSQL archives. It returns an error if pg.ParseWALFile rejects
+// the file name.
 func WALName(file string) (string, error) {
 	f, err := pg.ParseWALFile(file)
 	if err != nil {
@@ -48,8 +48,7 @@ func WALName(file string) (string, error) {
 	return walPrefix + file[:8] + "/" + file[:16] + "/" + file, nil
 }
 
-// validObject returns an error for a name that leads out of the repository, is hidden, or has
-// another meaning in some stores.
+// validObject rejects names that escape the repository, are hidden, or have a special meaning in some stores.
 func validObject(name string) error {
 	if len(name) > maxObjectName || !objectPattern.MatchString(name) {
 		return fmt.Errorf("%q is not the name of an object in a repository", name)
@@ -57,7 +56,7 @@ func validObject(name string) error {
 	return nil
 }
 
-// validPrefix returns an error for a prefix that no valid name has. The empty prefix is valid.
+// validPrefix rejects prefixes that cannot match a valid name. The empty prefix is valid.
 func validPrefix(prefix string) error {
 	if trimmed := strings.TrimSuffix(prefix, "/"); trimmed != "" && validObject(trimmed) != nil {
 		return fmt.Errorf("%q is not the prefix of objects in a repository", prefix)

@@ -9,8 +9,8 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// Owner is the cluster that a repository belongs to, similar to a stanza of pgBackRest. Other clusters
-// may read the repository, but not write to it.
+// Owner identifies the cluster that a repository belongs to, like a pgBackRest stanza. Other clusters may read the
+// repository but not write to it.
 type Owner struct {
 	Format    int         `json:"format"` // set by Claim and TakeOver
 	Cluster   string      `json:"cluster"`
@@ -34,9 +34,9 @@ func (r *Repository) Owner(ctx context.Context) (Owner, error) {
 	return o, err
 }
 
-// Claim makes a cluster the owner of the repository, if it has none. It returns nil if the cluster
-// owns the repository already, and ErrForeign if the owner has another system identifier or another
-// cluster identifier. If several clusters claim at the same time, one succeeds.
+// Claim makes a cluster the owner of an unowned repository. It returns nil if the cluster already owns the repository,
+// and ErrForeign if the owner has a different system identifier or cluster identifier. Of several concurrent claims,
+// only one succeeds.
 func (r *Repository) Claim(ctx context.Context, o Owner) error {
 	o.Format = formatVersion
 	if o.ClusterID == "" || o.SystemID == 0 {
@@ -71,9 +71,9 @@ func (r *Repository) foreignError(holder, o Owner) error {
 	return fmt.Errorf(text+"; give this cluster a repository URL of its own", ErrForeign)
 }
 
-// TakeOver makes a cluster the owner of the repository instead of another one. The other cluster must
-// not exist any more: two clusters that write would destroy each other's archive. Both must have the
-// same system identifier; otherwise the error is ErrForeign.
+// TakeOver transfers ownership of the repository to o. The previous owner must no longer exist, because two writers
+// would corrupt each other's archive. TakeOver returns ErrForeign if the two clusters have different system
+// identifiers.
 func (r *Repository) TakeOver(ctx context.Context, o Owner) error {
 	o.Format = formatVersion
 	holder, err := r.Owner(ctx)

@@ -7,28 +7,26 @@ import (
 	"time"
 )
 
-// patience is how long a store may take before it counts as not answering. Zero
-// values are not used.
+// patience holds the timeouts for store operations. Both must be nonzero.
 type patience struct {
-	request time.Duration // for a request that carries little: open, list, remove, or the next bytes of a reader
-	upload  time.Duration // for taking some megabytes, retries included
+	request time.Duration // for small requests: open, list, remove, or one Read
+	upload  time.Duration // for uploading a few megabytes, including retries
 }
 
 func defaultPatience() patience { return patience{request: 2 * time.Minute, upload: 5 * time.Minute} }
 
-// errNoAnswer is why a watch cancelled its context.
+// errNoAnswer is the cause with which a watch cancels its context.
 var errNoAnswer = errors.New("it does not answer")
 
-// A watch cancels a context when one thing takes too long. It is used by one
-// goroutine.
+// A watch cancels a context when a single step exceeds a timeout. It is not safe for concurrent use.
 type watch struct {
 	cancel context.CancelCauseFunc
 	timer  *time.Timer
 	limit  time.Duration
 }
 
-// watched returns a context for work of which each step, which is what runs between
-// begin and end, may take so long. The watch's cancel must be called.
+// watched returns a context that is canceled if any step, delimited by calls to begin and end, takes longer than limit.
+// The caller must call the watch's cancel function.
 func watched(ctx context.Context, limit time.Duration) (context.Context, *watch) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	timer := time.AfterFunc(limit, func() { cancel(errNoAnswer) })
@@ -39,7 +37,7 @@ func watched(ctx context.Context, limit time.Duration) (context.Context, *watch)
 func (w *watch) begin() { w.timer.Reset(w.limit) }
 func (w *watch) end()   { w.timer.Stop() }
 
-// watchedBody is a download of which each Read has a timeout.
+// watchedBody is a download with a timeout on each Read.
 type watchedBody struct {
 	ctx   context.Context // of the download
 	watch *watch

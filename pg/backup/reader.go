@@ -12,12 +12,12 @@ import (
 	"filippo.io/age"
 )
 
-// reader decrypts, decompresses and checks an object. It returns only checked content.
+// reader decrypts, decompresses and verifies an object. It returns only verified content.
 type reader struct {
 	r      *Repository
 	object string
 	source *source
-	ext    string // of the compression
+	ext    string // compression extension
 
 	compressed io.Reader
 	decoder    decoder
@@ -30,8 +30,7 @@ type reader struct {
 	plainCRC, frameCRC hash.Hash32
 }
 
-// source reads a stored object. It remembers a read error, so that explain can distinguish it from
-// damage.
+// source reads a stored object and saves any read error, so that explain can distinguish I/O errors from corruption.
 type source struct {
 	io.ReadCloser
 	err error
@@ -45,7 +44,7 @@ func (s *source) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// newReader returns a reader, whose Close also closes stored. After an error, stored stays open.
+// newReader returns a reader whose Close also closes stored. On error, stored remains open.
 func newReader(ctx context.Context, r *Repository, stored io.ReadCloser, object string, orNone bool) (_ *reader, err error) {
 	reader := &reader{r: r, object: object, source: &source{ReadCloser: stored}, plainCRC: newCRC(), frameCRC: newCRC()}
 	reader.ext = strings.TrimPrefix(strings.TrimSuffix(object, ageExt), plainName(object))
@@ -60,8 +59,8 @@ func newReader(ctx context.Context, r *Repository, stored io.ReadCloser, object 
 	return reader, nil
 }
 
-// decrypt returns the compressed stream, which is authentic if the repository has a key. With orNone, an
-// authentication code may be missing.
+// decrypt returns the compressed stream, which is authenticated if the repository has a key. If orNone is set, a
+// missing MAC is accepted.
 func (r *reader) decrypt(ctx context.Context, encrypted, orNone bool) (io.Reader, error) {
 	if !encrypted && r.r.key.recipient != nil && !orNone {
 		return nil, fmt.Errorf("object %s: %w", r.object, errNotEncrypted)
@@ -89,7 +88,7 @@ func (r *reader) decrypt(ctx context.Context, encrypted, orNone bool) (io.Reader
 	return compressed, nil
 }
 
-// explain returns the read error if there was one. Otherwise the object is damaged.
+// explain returns the source's read error if there was one, and otherwise wraps err in ErrDamaged.
 func (r *reader) explain(err error) error {
 	if r.source.err != nil {
 		return r.source.err
@@ -112,7 +111,7 @@ func (r *reader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// next reads and checks a frame. It returns io.EOF after the last one.
+// next reads and verifies a frame. It returns io.EOF after the last one.
 func (r *reader) next() error {
 	r.frame.Reset()
 	if err := r.readFrame(headSize(r.ext)); err != nil {
@@ -167,7 +166,7 @@ func (r *reader) checkEnd() error {
 	return io.EOF
 }
 
-// Close may be called before the end of the object.
+// Close implements io.Closer. It may be called before the end of the object.
 func (r *reader) Close() error {
 	if r.decoder != nil {
 		r.r.decoders.put(r.ext, r.decoder)

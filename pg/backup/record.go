@@ -15,20 +15,19 @@ import (
 // formatVersion is the format version of the records that this package writes.
 const formatVersion = 1
 
-// maxRecord limits the size of a record in bytes. The entry of a backup with 100,000 parts has 30 MB.
+// maxRecord limits the size of a record in bytes. The entry of a backup with 100,000 parts takes 30 MB.
 const maxRecord = 64 << 20
 
-// sumLine begins the last member of a record. It holds the SHA-256 of all bytes
-// before it, so that `head -n -2 backup.json | sha256sum` checks a record by hand.
+// sumLine is the prefix of a record's last member, which holds the SHA-256 of all preceding bytes. A record can
+// therefore be verified manually with `head -n -2 backup.json | sha256sum`.
 const sumLine = `  "sha256": "`
 
-// codeLine begins the member before that, if the repository has a key. It holds the authentication code of
-// all bytes before it.
+// codeLine is the prefix of the second-to-last member, which holds the MAC of all preceding bytes. It is present only
+// if the repository has a key.
 const codeLine = `  "hmac": "`
 
-// encodeRecord encodes a value as indented JSON, with a checksum as the last member. The value must
-// become a JSON object with at least one member. code returns the authentication code of a text; it is nil if
-// there is no key.
+// encodeRecord encodes v as indented JSON with a checksum as the last member. v must encode to a non-empty JSON object.
+// The code function computes the MAC, and is nil if there is no key.
 func encodeRecord(v any, code func(text []byte) []byte) ([]byte, error) {
 	text, err := json.MarshalIndent(v, "", "  ")
 	if err != nil {
@@ -42,8 +41,8 @@ func encodeRecord(v any, code func(text []byte) []byte) ([]byte, error) {
 	return append(text, (sumLine + hex.EncodeToString(sum[:]) + "\"\n}\n")...), nil
 }
 
-// checkRecord compares a record with its checksum. It returns the text that the authentication code covers,
-// and the code, which is nil if the record has none.
+// checkRecord verifies a record's checksum. It returns the text covered by the MAC, and the MAC itself, or nil if the
+// record has none.
 func checkRecord(text []byte) (covered, code []byte, err error) {
 	at := bytes.LastIndex(text, []byte(sumLine))
 	if at < 0 {
@@ -64,8 +63,8 @@ func checkRecord(text []byte) (covered, code []byte, err error) {
 	return text[:begin], code, nil
 }
 
-// decodeRecord reads what encodeRecord wrote and checkRecord has accepted. Its error wraps ErrDamaged, or
-// ErrFormat when a newer version wrote it.
+// decodeRecord decodes a record that checkRecord has accepted. It returns ErrFormat if a newer version wrote the
+// record, and ErrDamaged if it is malformed.
 func decodeRecord(text []byte, v any) error {
 	var head struct{ Format int }
 	if err := json.Unmarshal(text, &head); err != nil {
@@ -80,8 +79,8 @@ func decodeRecord(text []byte, v any) error {
 	return nil
 }
 
-// recordAttempts is the number of attempts to write a record. An attempt fails if another request
-// creates the record at the same time, or if the server does not support conditional requests.
+// recordAttempts is the maximum number of attempts to write a record. A write is retried if another request is creating
+// the record concurrently, or if the server does not support conditional requests.
 const recordAttempts = 5
 
 // writeRecord creates or replaces a record.
@@ -115,9 +114,9 @@ func (r *Repository) putRecord(ctx context.Context, name string, ifAbsent bool, 
 	return u.commit()
 }
 
-// recordCode returns the function that computes the authentication code of a record, or nil if it gets none.
-// The owner's record has none: it says which system identifier the codes of all others must have, so a forged
-// one only makes everything else look forged.
+// recordCode returns the function that computes a record's MAC, or nil if the record is written without one. The owner
+// record has no MAC. It supplies the system identifier that all other MACs cover, so forging it only makes all other
+// objects fail authentication.
 func (r *Repository) recordCode(ctx context.Context, name string) (func(text []byte) []byte, error) {
 	if r.key.recipient == nil || name == ownerObject {
 		return nil, nil
@@ -126,11 +125,11 @@ func (r *Repository) recordCode(ctx context.Context, name string) (func(text []b
 	return func(text []byte) []byte { return origin.code(r.key.codeKeys[0], codeOfRecord, text) }, err
 }
 
-// largeRecord is the size in bytes from which on only one record is in memory at a time. Strangers may have
-// written many.
+// largeRecord is the size in bytes from which only one record is held in memory at a time. An attacker may have written
+// many large records.
 const largeRecord = 1 << 20
 
-// readRecord reads and decodes a record. If the error is ErrUnauthenticated, v has what the record says.
+// readRecord reads and decodes a record. With ErrUnauthenticated, v still holds the decoded, untrusted content.
 func (r *Repository) readRecord(ctx context.Context, name string, v any) error {
 	f, err := r.store.open(ctx, name)
 	if err != nil {
@@ -161,7 +160,7 @@ func (r *Repository) readRecord(ctx context.Context, name string, v any) error {
 	return nil
 }
 
-// authenticateRecord returns ErrUnauthenticated unless the code is that of the text with one of the keys.
+// authenticateRecord returns ErrUnauthenticated unless code is the MAC of covered under one of the keys.
 func (r *Repository) authenticateRecord(ctx context.Context, name string, covered, code []byte) error {
 	if r.key.recipient == nil || name == ownerObject {
 		return nil

@@ -12,18 +12,21 @@ import (
 	"time"
 )
 
-// Repository stores backups and WAL. It is safe for concurrent use, also by several processes and
-// hosts.
+// Repository stores backups and WAL. It is safe for concurrent use, and several processes and hosts may use the same
+// repository at once.
+//
+// An object has a full name, which includes the extensions of its encoding (such as ".zst.age"), and a plain name,
+// which does not. Methods that access the store return ErrUnavailable if it is unreachable or rejects the request.
 type Repository struct {
-	place string // its URL or directory, for errors
+	place string // URL or directory, for error messages
 	store store
 	codec *codec
-	ext   string // extension of the objects that it writes
+	ext   string // extension of newly written objects
 	key   keyring
-	// orNone makes it also read what has no authentication code, though it has a key.
+	// orNone allows reading objects without a MAC even though there is a key.
 	orNone bool
-	// system is the system identifier of the cluster that owns the repository, or zero until it is needed. It
-	// does not change then, whatever somebody writes into the repository.
+	// system caches the system identifier of the owning cluster, and is zero until first needed. Later changes to
+	// ram.json in the store do not affect it.
 	system atomic.Uint64
 	// large is held while a large record is in memory.
 	large sync.Mutex
@@ -31,17 +34,17 @@ type Repository struct {
 	decoders decoders
 }
 
-// Object is a stored object.
+// Object describes a stored object.
 type Object struct {
-	Name   string    // without the extensions of the encoding
+	Name   string    // the plain name, without encoding extensions
 	Stored string    // the full name
 	Size   int64     // bytes as stored
-	At     time.Time // when it was last written, by the clock of the store
+	At     time.Time // last modification time, by the store's clock
 }
 
-// Open prepares the use of a repository. It reads the key file; it does not write,
-// and does not ask an object store anything: whether that can be reached shows
-// with the first use. Close releases it.
+// Open returns the repository described by c. It reads the key file but does not access the store, so connection errors
+// surface on first use. It returns an error if the URL or compression method is invalid, and ErrKey if the key file is
+// unusable. The caller must call Close.
 func Open(_ context.Context, c Config) (*Repository, error) {
 	l, err := parseLocation(c.URL)
 	if err != nil {
@@ -73,11 +76,11 @@ func openStore(l location, retry Retry) (store, error) {
 	return openBucket(l, retry)
 }
 
-// Close releases connections. Readers and writers must be done.
+// Close closes the repository's connections. All readers and writers must have finished.
 func (r *Repository) Close() error { return r.store.close() }
 
-// ReadStored returns the bytes of an object as they are stored, without checking them. The name is
-// the full name.
+// ReadStored returns the raw bytes of the object with the given full name, without decoding or verifying them. It
+// returns ErrNotFound if there is no such object.
 func (r *Repository) ReadStored(ctx context.Context, object string) (io.ReadCloser, error) {
 	if err := validObject(object); err != nil {
 		return nil, err
@@ -85,8 +88,8 @@ func (r *Repository) ReadStored(ctx context.Context, object string) (io.ReadClos
 	return r.store.open(ctx, object)
 }
 
-// Stat returns an object by its name without extensions. If it exists in several encodings, that is
-// the one that Read reads.
+// Stat returns the object with the given plain name, or ErrNotFound. If the object exists in several encodings, Stat
+// returns the one that Read uses.
 func (r *Repository) Stat(ctx context.Context, name string) (Object, error) {
 	versions, err := r.versions(ctx, name)
 	if err != nil {
@@ -98,8 +101,8 @@ func (r *Repository) Stat(ctx context.Context, name string) (Object, error) {
 	return versions[0], nil
 }
 
-// versions returns an object in all encodings in which it exists. The one to read comes first: that of
-// the current configuration, or else the newest.
+// versions returns all stored encodings of an object in order of preference: the configured encoding first, then the
+// others from newest to oldest.
 func (r *Repository) versions(ctx context.Context, name string) ([]Object, error) {
 	if err := validObject(name); err != nil {
 		return nil, err
@@ -147,7 +150,7 @@ func (r *Repository) List(ctx context.Context, prefix string) ([]Object, error) 
 	return objects, nil
 }
 
-// Delete deletes an object by its full name. It returns nil if there is no such object.
+// Delete deletes the object with the given full name. It returns nil if there is no such object.
 func (r *Repository) Delete(ctx context.Context, object string) error {
 	if err := validObject(object); err != nil {
 		return err
@@ -155,8 +158,8 @@ func (r *Repository) Delete(ctx context.Context, object string) error {
 	return r.store.remove(ctx, object)
 }
 
-// Create begins a new object. The caller must call Commit or Abort. The end of the context cancels the
-// upload.
+// Create starts writing an object with the given plain name. The caller must call Commit or Abort. Canceling ctx
+// cancels the upload. With o.IfAbsent, Create returns ErrExists if the object already exists.
 func (r *Repository) Create(ctx context.Context, name string, o CreateOptions) (*Writer, error) {
 	if err := validObject(name); err != nil {
 		return nil, err
@@ -174,31 +177,32 @@ func (r *Repository) Create(ctx context.Context, name string, o CreateOptions) (
 	return newWriter(ctx, r, name+r.ext, others, o)
 }
 
-// Read returns the content of an object by its name without extensions, in whatever encoding it is
-// stored. The reader returns io.EOF only if all checksums are valid. Its errors wrap ErrDamaged if the
-// object was changed, ErrKey if no key can decrypt it, ErrUnauthenticated if the repository has a key and
-// somebody without that key may have written the object, and ErrUnavailable if the repository stopped
-// answering. The end of the context ends the reading.
+// Read returns the decoded content of the object with the given plain name, in whichever encoding it is stored. The
+// reader returns io.EOF only if all checksums are valid. Canceling ctx cancels the download.
+//
+// Errors from Read and from the reader wrap ErrNotFound if there is no such object, ErrDamaged if it is corrupt, ErrKey
+// if no key can decrypt it, ErrUnauthenticated if the repository has a key and the object has no valid MAC, and
+// ErrUnavailable if the store fails.
 func (r *Repository) Read(ctx context.Context, name string) (io.ReadCloser, error) {
 	return r.read(ctx, name, r.orNone)
 }
 
-// ReadUnauthenticated is Read for an object that may have no authentication code. It is for comparing the
-// object with something that the caller trusts.
+// ReadUnauthenticated is like Read, but accepts an object without a MAC. Use it only to compare the object with trusted
+// data.
 func (r *Repository) ReadUnauthenticated(ctx context.Context, name string) (io.ReadCloser, error) {
 	return r.read(ctx, name, true)
 }
 
-// IsAuthentic reports whether somebody with the key has written an object. It reads only the beginning of the
-// object. Without a key, everything counts as authentic.
+// IsAuthentic reports whether an object was written by a holder of the key. It reads only the object's header. If the
+// repository has no key, every object is considered authentic.
 func (r *Repository) IsAuthentic(ctx context.Context, name string) (bool, error) {
 	problem, err := r.problemOf(ctx, name)
 	return problem == nil, err
 }
 
-// IsForged reports whether somebody without the key has written an object, and not an earlier version of ram, whose
-// objects are encrypted but have no authentication code. What no key opens does not count as forged: this host may lack
-// the newest key. Neither does what AllowUnauthenticated allows.
+// IsForged reports whether an object was written without the key. It reports false for objects from earlier versions of
+// ram, which are encrypted but have no MAC; for objects that no key decrypts, because this host may lack the newest
+// key; and for objects that Config.AllowUnauthenticated permits.
 func (r *Repository) IsForged(ctx context.Context, name string) (bool, error) {
 	problem, err := r.problemOf(ctx, name)
 	if errors.Is(problem, errNoCode) || errors.Is(problem, ErrKey) || r.orNone && errors.Is(problem, errNotEncrypted) {
@@ -207,7 +211,7 @@ func (r *Repository) IsForged(ctx context.Context, name string) (bool, error) {
 	return problem != nil, err
 }
 
-// problemOf returns the reason why an object is not authentic, or nil.
+// problemOf returns the reason why an object fails authentication, or nil.
 func (r *Repository) problemOf(ctx context.Context, name string) (problem, err error) {
 	if r.key.recipient == nil {
 		return nil, nil

@@ -13,40 +13,40 @@ import (
 	"github.com/ramhq/ram/pg/clock"
 )
 
-// Retry makes a repository in an object store wait for the end of an outage. It covers errors that may pass: no
-// connection, no response, throttling and server errors. A refusal, such as missing permissions or a missing bucket,
-// is returned at once. It has no effect on a directory. The zero Retry does not wait.
+// Retry configures retries during an object store outage. It applies to transient errors: connection failures,
+// timeouts, throttling and server errors. Permanent errors, such as missing permissions or a missing bucket, are
+// returned immediately. Retry has no effect on a directory repository. The zero value disables these retries.
 type Retry struct {
 	// For is how long each request is retried, counted from its first attempt.
 	For time.Duration
-	// Notify is called with the error of each failed attempt that will be retried, possibly from several goroutines
-	// at once. It may be nil.
+	// Notify, if not nil, is called with the error of each attempt that will be retried. It must be safe for concurrent
+	// use.
 	Notify func(error) `json:"-"`
 }
 
 type withoutRetryKey struct{}
 
-// WithoutRetry returns a context whose requests ignore the Retry of a repository. It is for work that is not worth
-// waiting for, such as a cleanup that is repeated later.
+// WithoutRetry returns a context that disables the repository's Retry for its requests. Use it for work that is not
+// worth waiting for, such as a cleanup that will run again later.
 func WithoutRetry(ctx context.Context) context.Context {
 	return context.WithValue(ctx, withoutRetryKey{}, true)
 }
 
-// The pause between two attempts doubles from minRetryPause to maxRetryPause.
+// The delay between attempts doubles from minRetryPause up to maxRetryPause.
 const (
 	minRetryPause = time.Second
 	maxRetryPause = 15 * time.Second
 )
 
-// retryingClient repeats the calls of an objstore.Bucket according to a Retry. It needs two things from the client: that
-// errors which may pass wrap objstore.ErrTemporary, and that every call can be repeated.
+// retryingClient retries the calls of an objstore.Bucket according to a Retry. The bucket must wrap transient errors in
+// objstore.ErrTemporary, and all of its calls must be safe to retry.
 type retryingClient struct {
 	objstore.Bucket
 	retry    Retry
-	timeouts patience // of one attempt
+	timeouts patience // per attempt
 }
 
-// retryOutages makes the bucket wait for the end of outages. It must be called before the first use.
+// retryOutages enables retries for the bucket. It must be called before first use.
 func (b *bucket) retryOutages(retry Retry) {
 	if retry.For <= 0 {
 		return
@@ -56,13 +56,13 @@ func (b *bucket) retryOutages(retry Retry) {
 	b.patience.upload += retry.For
 }
 
-// isTemporary reports whether a request may succeed when it is repeated. A conflict is what a repeated conditional
-// request gets while the server is still working on the previous attempt.
+// isTemporary reports whether a retry may succeed. A retried conditional request gets a conflict while the server is
+// still processing the previous attempt.
 func isTemporary(err error) bool {
 	return errors.Is(err, objstore.ErrTemporary) || errors.Is(err, objstore.ErrConflict) || errors.Is(err, errNoAnswer)
 }
 
-// repeat calls attempt until it succeeds or fails permanently, or the time for retries is over.
+// repeat calls attempt until it succeeds, it fails permanently, or the retry period expires.
 func (c retryingClient) repeat(ctx context.Context, attempt func() error) error {
 	deadline := time.Now().Add(c.retry.For)
 	for retry := 0; ; retry++ {
@@ -80,7 +80,7 @@ func (c retryingClient) repeat(ctx context.Context, attempt func() error) error 
 	}
 }
 
-// call is repeat with a timeout for each attempt.
+// call is like repeat, with a timeout for each attempt.
 func (c retryingClient) call(ctx context.Context, timeout time.Duration, attempt func(context.Context) error) error {
 	return c.repeat(ctx, func() error {
 		ctx, cancel := context.WithTimeoutCause(ctx, timeout, errNoAnswer)
@@ -131,7 +131,7 @@ func (c retryingClient) Begin(ctx context.Context, key string, o objstore.WriteO
 	return u, nil
 }
 
-// retryingUpload repeats Send and Finish. Cancel is not worth waiting for.
+// retryingUpload retries Send and Finish. Cancel is not worth retrying.
 type retryingUpload struct {
 	objstore.Upload
 	client retryingClient
@@ -160,19 +160,19 @@ func (c retryingClient) Get(ctx context.Context, key string) (io.ReadCloser, err
 	return d, nil
 }
 
-// errReplaced is returned if an object has other content after an outage than before it.
+// errReplaced is returned if an object's content changed while its download was interrupted.
 var errReplaced = errors.New("the object was replaced while it was read")
 
-// retryingDownload reads an object again from its beginning if an outage interrupts the download, and skips the bytes
-// that it has already returned.
+// retryingDownload restarts an interrupted download from the beginning and skips the bytes that it has already
+// returned.
 type retryingDownload struct {
-	ctx    context.Context // of Get
+	ctx    context.Context // passed to Get
 	client retryingClient
 	key    string
 	body   *watchedBody // nil after an error
 
 	offset int64  // number of bytes returned
-	crc    uint32 // of these bytes
+	crc    uint32 // CRC-32 of the bytes returned
 }
 
 // open starts a download and advances it to the offset.

@@ -6,13 +6,11 @@ import (
 	"time"
 )
 
-// store stores objects by name: in a directory or in a bucket. validObject has accepted the names.
-// Errors name the object and wrap ErrNotFound, ErrExists or ErrUnavailable where they apply. A store
-// is safe for concurrent use.
+// store stores named objects in a directory or a bucket. Names must have passed validObject. Errors include the object
+// name and wrap ErrNotFound, ErrExists or ErrUnavailable where applicable. A store is safe for concurrent use.
 type store interface {
-	// create begins an object, which becomes visible with the upload's commit. With ifAbsent, commit
-	// returns ErrExists if an object of that name exists by then. The end of the context cancels the
-	// upload.
+	// create starts an upload. The object becomes visible on commit. With ifAbsent, commit returns ErrExists if the
+	// object exists by then. Canceling ctx cancels the upload.
 	create(ctx context.Context, name string, ifAbsent bool) (upload, error)
 	open(ctx context.Context, name string) (io.ReadCloser, error)
 	// list returns the objects whose names begin with the prefix, in any order.
@@ -22,7 +20,7 @@ type store interface {
 	close() error
 }
 
-// upload is an object that is being written. It is for one goroutine.
+// upload is an object that is being written. It is not safe for concurrent use.
 type upload interface {
 	io.Writer
 	// commit makes the object durable and visible, or returns an error.

@@ -10,8 +10,8 @@ import (
 	"path/filepath"
 )
 
-// TryWrite writes a small object and deletes it again, and so finds out whether this host can write to the
-// repository. It does not claim the repository and leaves nothing there.
+// TryWrite checks that this host can write to the repository, by writing and deleting a small object. It does not claim
+// the repository. It returns ErrUnavailable if the repository is not writable.
 func (r *Repository) TryWrite(ctx context.Context) error {
 	if d, is := r.store.(*directory); is {
 		root, err := d.root()
@@ -38,7 +38,7 @@ func (r *Repository) TryWrite(ctx context.Context) error {
 	return r.store.remove(ctx, name)
 }
 
-// tryCreate finds out whether the first write could create the directory.
+// tryCreate checks that the first write would be able to create the directory.
 func (d *directory) tryCreate() error {
 	dir := d.path
 	for {

@@ -17,10 +17,10 @@ import (
 
 // CreateOptions are the options of Create.
 type CreateOptions struct {
-	// IfAbsent makes Create or Commit return ErrExists if an object of the name exists, in any
-	// encoding. Otherwise the new object replaces it.
+	// IfAbsent makes Create or Commit return ErrExists if the object already exists in any encoding. Without it, the
+	// new object replaces the existing one.
 	IfAbsent bool
-	// Workers is the number of chunks that are compressed at the same time. Zero means one.
+	// Workers is the number of chunks that are compressed concurrently. Zero means one.
 	Workers int
 }
 
@@ -32,8 +32,8 @@ type Stored struct {
 	SHA256 string `json:"sha256"` // of the stored bytes, in hexadecimal
 }
 
-// Writer compresses, encrypts and stores one object. It is for one goroutine, which must call Commit
-// or Abort.
+// Writer compresses, encrypts and stores one object. The caller must call Commit or Abort. A Writer is not safe for
+// concurrent use.
 type Writer struct {
 	r      *Repository
 	object string
@@ -49,9 +49,9 @@ type Writer struct {
 	mark  endMark
 	crc   hash.Hash32 // of the plain bytes
 
-	workers chan struct{}    // has a value for each chunk that is being compressed
+	workers chan struct{}    // semaphore: one value per chunk being compressed
 	queue   chan chan result // frames in order; closed by complete or Abort
-	written chan struct{}    // closed by writeFrames at its end
+	written chan struct{}    // closed when writeFrames returns
 	stream  hash.Hash32      // of the compressed bytes; writeFrames uses it until written is closed
 	done    bool
 }
@@ -104,7 +104,7 @@ func newWriter(ctx context.Context, r *Repository, object string, others []Objec
 	return w, nil
 }
 
-// encrypt returns a writer that encrypts if there is a key, with an authentication code.
+// encrypt returns a writer that encrypts and authenticates the object if there is a key.
 func (w *Writer) encrypt(ctx context.Context) (io.WriteCloser, error) {
 	if w.r.key.recipient == nil {
 		return nopCloser{w.stored}, nil
@@ -116,7 +116,7 @@ func (w *Writer) encrypt(ctx context.Context) (io.WriteCloser, error) {
 	return age.Encrypt(w.stored, authenticRecipient{w.r.key.recipient, w.r.key.codeKeys[0], origin})
 }
 
-// Write adds content. It blocks while all workers are busy. After an error only Abort may be called.
+// Write implements io.Writer. It blocks while all workers are busy. After an error, only Abort may be called.
 func (w *Writer) Write(p []byte) (int, error) {
 	if w.done {
 		return 0, fmt.Errorf("object %s: write after Commit or Abort", w.object)
@@ -139,7 +139,7 @@ func (w *Writer) Write(p []byte) (int, error) {
 	return n, nil
 }
 
-// flush gives the chunk to a worker. The queue keeps the order of the frames.
+// flush hands the chunk to a worker. The queue preserves the frame order.
 func (w *Writer) flush() error {
 	chunk := w.chunk
 	w.chunk = nil
@@ -174,8 +174,8 @@ func (w *Writer) compress(chunk []byte) result {
 	return result{frame, err}
 }
 
-// writeFrames writes the frames in order until the queue is closed. After an error it only reads the
-// queue, so that flush does not block.
+// writeFrames writes the frames in order until the queue is closed. After an error it only drains the queue, so that
+// flush does not block.
 func (w *Writer) writeFrames() {
 	defer close(w.written)
 	var failed bool
@@ -198,13 +198,14 @@ func (w *Writer) writeFrame(compressed []byte) error {
 	return err
 }
 
-// failure returns the error that has ended the writing.
+// failure returns the error that stopped the upload.
 func (w *Writer) failure() error {
 	return fmt.Errorf("object %s: %w", w.object, context.Cause(w.ctx))
 }
 
-// Commit makes the object durable and visible. After an error the object is not visible, unless the
-// response of the store was lost and the store has been unavailable since.
+// Commit makes the object durable and visible. It returns ErrExists if CreateOptions.IfAbsent is set and the object
+// already exists. If the upload fails, the object is not visible, unless the store's final response was lost and the
+// store has been unavailable since.
 func (w *Writer) Commit() (Stored, error) {
 	if w.done {
 		return Stored{}, fmt.Errorf("object %s: Commit after Commit or Abort", w.object)
@@ -232,11 +233,11 @@ func (w *Writer) Commit() (Stored, error) {
 	return Stored{Object: w.object, Size: w.stored.size, Plain: w.mark.plain, SHA256: hex.EncodeToString(w.stored.hash.Sum(nil))}, nil
 }
 
-// resolveCommit returns nil if a commit has taken effect in spite of its error, and an error that wraps it otherwise.
+// resolveCommit returns nil if a commit took effect despite commitErr, and otherwise an error that wraps commitErr.
 //
-// If the response to the last request of an upload is lost, the request is sent again. Stores then report that the
-// object exists (if the request is conditional), or that there is no such upload. Only the stored bytes tell whether
-// the first request has succeeded.
+// If the response to the final request of an upload is lost, the request is retried. The store then reports that the
+// object exists (for a conditional request) or that there is no such upload. Only the stored bytes show whether the
+// first request succeeded.
 func (w *Writer) resolveCommit(commitErr error) error {
 	if !errors.Is(commitErr, ErrExists) && !errors.Is(commitErr, objstore.ErrNoUpload) {
 		return commitErr
