@@ -14,53 +14,52 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// Role is the role of a node in archiving.
+// Role is a node's role in WAL archiving.
 type Role int
 
-// The roles of a node in archiving.
+// Archiving roles.
 const (
-	// NoRole means that the node's role in the cluster is not confirmed, for example because the
-	// primary has no valid lease. It neither uploads files nor confirms that they are archived.
+	// NoRole means that the node's role in the cluster is unconfirmed, for example because the primary has no valid
+	// lease. The node neither uploads files nor reports them as archived.
 	NoRole Role = iota
-	// Primary is the node that uploads files, normally the primary.
+	// Primary uploads files. It is normally the role of the PostgreSQL primary.
 	Primary
 	// Standby does not upload files. It only confirms that the primary has archived them.
 	Standby
-	// Stopping means that the server is being shut down. PostgreSQL's archiver must not delay
-	// that.
+	// Stopping means that the server is shutting down, which PostgreSQL's archiver must not delay.
 	Stopping
 )
 
-// Errors of Push. Each says what happens next.
+// Errors returned by Push. Each message describes what happens next.
 var (
-	// ErrStopping makes PostgreSQL's archiver end at once.
+	// ErrStopping is returned while the server shuts down. It makes PostgreSQL's archiver exit immediately.
 	ErrStopping = errors.New("the server is shutting down; the file is archived after the next start")
 	// ErrNotYet is returned on a standby while the primary has not archived the file.
 	ErrNotYet = errors.New("the primary has not archived this file yet; PostgreSQL will try again")
-	// ErrNoRole is returned on a node whose role in the cluster is not confirmed.
+	// ErrNoRole is returned while the node's role is NoRole.
 	ErrNoRole = errors.New("the role of this node in the cluster is not confirmed at the moment; PostgreSQL will try again")
-	// ErrDifferent is returned if the repository has another file of the same name.
+	// ErrDifferent is returned if the repository has a file with the same name but different content.
 	ErrDifferent = errors.New("the repository has a file of this name with other content")
-	// ErrEnded is returned when Run has ended.
+	// ErrEnded is returned once Run has stopped.
 	ErrEnded = errors.New("ramd is shutting down; PostgreSQL will try again")
 )
 
 // ArchiverConfig configures an Archiver.
 type ArchiverConfig struct {
-	// Open opens the repository and checks that it belongs to this cluster. The Archiver calls it
-	// before the first use and again after errors, and closes what it returns.
+	// Open opens the repository and verifies that it belongs to this cluster. The Archiver calls it before first use
+	// and again after errors, and closes the result.
 	Open func(context.Context) (*backup.Repository, error)
 	// Dir returns the path of the server's pg_wal.
 	Dir func() string
-	// Role returns the node's role. It is called 40 times a second while Push waits.
+	// Role returns the node's current role. It is polled every 25 ms while Push waits.
 	Role func() Role
-	// MarkerDir is a directory for marker files, which ArchiveCommand tests. They are empty and have
-	// the names of WAL files that were archived before PostgreSQL asked. Nobody else
-	// uses the directory. Empty means no markers.
+	// MarkerDir is the directory for marker files, which the command from ArchiveCommand tests. A marker is an empty
+	// file named after a WAL file that was archived before PostgreSQL requested it. The directory is for the Archiver's
+	// exclusive use. If MarkerDir is empty, no markers are written.
 	MarkerDir string
-	// User is PostgreSQL's system user, to whom MarkerDir belongs. The zero User is ramd's own.
+	// User is PostgreSQL's system user, which owns MarkerDir. The zero value is ramd's own user.
 	User sysuser.User
-	// Workers is the number of files that are uploaded at the same time. Zero means 4.
+	// Workers is the number of concurrent uploads. Zero means 4.
 	Workers int
 	// Wait is how long a standby waits for the primary before Push returns ErrNotYet. Zero means
 	// five seconds.
@@ -68,8 +67,10 @@ type ArchiverConfig struct {
 	Logger zerolog.Logger
 }
 
-// Archiver stores WAL files durably in a repository. Its methods are safe for concurrent use.
-// Files are only uploaded while Run is running.
+// Archiver stores WAL files durably in a repository. It uploads files only while Run is running. Its methods are safe
+// for concurrent use.
+//
+// See https://www.postgresql.org/docs/current/continuous-archiving.html#BACKUP-ARCHIVING-WAL.
 type Archiver struct {
 	cfg        ArchiverConfig
 	repository *repositoryCache
@@ -80,10 +81,10 @@ type Archiver struct {
 	status archiveStatus
 }
 
-// pushRequest is a file that PostgreSQL wants to have archived.
+// pushRequest is a request from PostgreSQL to archive a file.
 type pushRequest struct {
 	file  string
-	reply chan error // has a buffer of one
+	reply chan error // capacity 1
 }
 
 const (
@@ -92,8 +93,8 @@ const (
 	uploadTimeout = 10 * time.Minute
 )
 
-// NewArchiver returns an archiver and deletes old marker files. It does not use the repository
-// yet.
+// NewArchiver returns an Archiver without accessing the repository. It removes stale marker files, and returns an error
+// if cfg.MarkerDir cannot be recreated.
 func NewArchiver(cfg ArchiverConfig) (*Archiver, error) {
 	if cfg.Workers == 0 {
 		cfg.Workers = 4
@@ -107,8 +108,7 @@ func NewArchiver(cfg ArchiverConfig) (*Archiver, error) {
 	return &Archiver{cfg: cfg, repository: newRepositoryCache(cfg.Open), requests: make(chan pushRequest), ended: make(chan struct{})}, nil
 }
 
-// clearMarkers creates the directory for marker files and deletes those of an earlier run. They
-// may be about another server or another repository.
+// clearMarkers recreates the marker directory. Markers from a previous run may refer to another server or repository.
 func clearMarkers(as sysuser.User, dir string) error {
 	if dir == "" {
 		return nil
@@ -119,10 +119,13 @@ func clearMarkers(as sysuser.User, dir string) error {
 	return as.MakeDir(dir)
 }
 
-// Push returns nil when the file is durable in the repository. It accepts backup history files
-// without storing them. Before an upload it checks that the file belongs to this system and
-// that its content matches its name. When Push returns an error, the upload may go on, and the
-// next Push of the file then uses its result.
+// Push archives a file in pg_wal, given by its base name, and returns nil once the file is durable in the repository.
+// Before uploading, it verifies that the file belongs to this system and that its content matches its name. Backup
+// history files are accepted but not stored.
+//
+// Depending on the node's role, Push may return ErrNotYet, ErrNoRole or ErrStopping. It returns ErrDifferent if the
+// repository has a conflicting file, and ErrEnded once Run has stopped. After an error the upload may continue in the
+// background, and the next Push of the file uses its result.
 func (a *Archiver) Push(ctx context.Context, file string) error {
 	f, err := pg.ParseWALFile(file)
 	if err != nil {
@@ -156,10 +159,10 @@ func (a *Archiver) push(ctx context.Context, file string) error {
 	}
 }
 
-// errRoleChanged ends a wait when the node's role has changed. Push then starts again.
+// errRoleChanged interrupts a wait when the node's role changes. Push then starts over.
 var errRoleChanged = errors.New("the node's role in the cluster has changed")
 
-// requestUpload asks Run to upload a file and waits for the result.
+// requestUpload submits a file to Run and waits for the result of the upload.
 func (a *Archiver) requestUpload(ctx context.Context, file string) error {
 	request := pushRequest{file: file, reply: make(chan error, 1)}
 	select {

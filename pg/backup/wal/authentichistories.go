@@ -12,9 +12,9 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// AuthenticateHistories replaces the history files in a repository that have no authentication code, because an
-// earlier version of ram has stored them, by authentic ones. It does so only if they agree with the history
-// files in dir, the pg_wal of a server of the cluster that runs as the given user.
+// AuthenticateHistories rewrites, with a MAC, the timeline history files that an earlier version of ram stored without
+// one. A file is rewritten only if it is consistent with the history files in dir, the pg_wal of a server in this
+// cluster, which is read as the given user. Inconsistent and unreadable files are skipped without an error.
 func AuthenticateHistories(ctx context.Context, r *backup.Repository, as sysuser.User, dir string) error {
 	objects, err := r.List(ctx, historyPrefix)
 	if err != nil {
@@ -53,11 +53,11 @@ func authenticateHistory(ctx context.Context, r *backup.Repository, name string,
 		return err
 	}
 	if err != nil {
-		return nil // it cannot be read, and stays as it is
+		return nil // leave an unreadable file unchanged
 	}
 	stored, err := pg.ParseTimelineHistory(t, text)
 	if err != nil || !agrees(stored, local) {
-		return nil // it stays as it is, and is not believed
+		return nil // leave the file unauthenticated
 	}
 	w, err := r.Create(ctx, name, backup.CreateOptions{})
 	if err != nil {
@@ -71,7 +71,7 @@ func authenticateHistory(ctx context.Context, r *backup.Repository, name string,
 	return err
 }
 
-// agrees reports whether one of the known histories is, or contains, that of a timeline.
+// agrees reports whether h equals one of the known histories or is a prefix of one.
 func agrees(h pg.TimelineHistory, known []pg.TimelineHistory) bool {
 	for _, k := range known {
 		before := k.Ancestors
@@ -89,7 +89,7 @@ func agrees(h pg.TimelineHistory, known []pg.TimelineHistory) bool {
 	return false
 }
 
-// localHistories returns the histories in a pg_wal. A file that cannot be read is left out.
+// localHistories returns the timeline histories in a pg_wal directory, skipping unreadable files.
 func localHistories(as sysuser.User, dir string) []pg.TimelineHistory {
 	list := []pg.TimelineHistory{}
 	files, _ := as.ReadDir(dir)

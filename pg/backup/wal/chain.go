@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
-// Target is where a recovery is to end. At most one field is set. The zero Target is the end of the archive.
+// Target is a recovery target. At most one field may be set. The zero value means the end of the archive.
 type Target struct {
 	LSN  pg.LSN
 	Time time.Time
@@ -19,35 +19,36 @@ type Target struct {
 
 // TransactionEnd is a commit or abort record. The zero value means none.
 type TransactionEnd struct {
-	LSN  pg.LSN // of the beginning of the record
+	LSN  pg.LSN // start of the record
 	Time time.Time
 }
 
-// Chain is the result of reading the WAL of a recovery window in order. At most one of Reached, Damage and Unread is
-// set. If none is, the whole window is intact, and has no record at which recovery to the target stops.
+// Chain is the result of VerifyChain. At most one of Reached, Damage and Unread is set. If none is, the whole window is
+// intact but contains no record at which recovery to the target would stop.
 type Chain struct {
-	// Reached is set if the WAL before To has the record at which PostgreSQL stops.
+	// Reached is set if the WAL before To contains the record at which PostgreSQL would stop.
 	Reached bool
-	// Damage is why the segment that follows To cannot be restored.
+	// Damage, if not nil, is the reason why the segment after To cannot be restored.
 	Damage error
-	// Unread is the number of segments after To that were not read, because of the time limit or of KeyError.
+	// Unread is the number of segments after To that were skipped because of the time limit or KeyError.
 	Unread int
-	// KeyError is why this host cannot decrypt the segment that follows To. Another host may have the key.
+	// KeyError, if not nil, is the reason why this host cannot decrypt the segment after To. Another host may have the
+	// key.
 	KeyError error
-	// To is the end of the WAL that was read and is intact.
+	// To is the end of the WAL that was read and found intact.
 	To pg.LSN
-	// LastTransaction is the last one that ends between the backup's end and To.
+	// LastTransaction is the last commit or abort between the end of the backup and To.
 	LastTransaction TransactionEnd
 }
 
-// concurrentReads is the number of segments that VerifyChain reads at the same time.
+// concurrentReads is the number of segments that VerifyChain reads concurrently.
 const concurrentReads = 4
 
-// VerifyChain reads the segments of a backup's recovery window up to a target. A listing does not show that an object
-// is truncated or cannot be decrypted, nor whether a commit follows a point in time.
+// VerifyChain reads the segments of a backup's recovery window up to target. A listing alone cannot show whether an
+// object is truncated or undecryptable, or whether a commit follows a given time.
 //
-// It starts no further reads after limit, but always reads the first segments. Zero means no limit. An error means that
-// the repository could not be read, and says nothing about the WAL.
+// No new reads start once limit has elapsed, but the first batch of segments is always read. A zero limit means no
+// limit. Damaged WAL is reported in the Chain; an error means only that the repository could not be read.
 func VerifyChain(ctx context.Context, r *backup.Repository, e backup.Entry, window RecoveryWindow, target Target,
 	limit time.Duration,
 ) (Chain, error) {
@@ -99,7 +100,7 @@ func VerifyChain(ctx context.Context, r *backup.Repository, e backup.Entry, wind
 	return chain, nil
 }
 
-// isDamage reports whether an error is caused by an object, and not by the access to the repository.
+// isDamage reports whether err is a problem with the object itself rather than with access to the repository.
 func isDamage(err error) bool {
 	return errors.Is(err, backup.ErrDamaged) || errors.Is(err, backup.ErrUnauthenticated) ||
 		errors.Is(err, backup.ErrNotFound)

@@ -9,26 +9,25 @@ import (
 	"time"
 )
 
-// Exit codes of the client. After an exit code above 128, as after death by a signal, PostgreSQL
-// does not run the command again: it ends the process that has run it.
+// Exit codes of the client. PostgreSQL treats a code above 128 like termination by a signal: instead of retrying the
+// command, the process that ran it exits. See https://www.postgresql.org/docs/current/continuous-archiving.html.
 const (
 	exitOK = 0
-	// exitFailed makes PostgreSQL run archive_command again. From restore_command it means that
-	// the file does not exist.
+	// exitFailed makes PostgreSQL retry archive_command. For restore_command it means that the file does not exist.
 	exitFailed = 1
 	exitFatal  = 255
 )
 
 const (
 	dialTimeout = 5 * time.Second
-	// A client with --strict tries again after each retryInterval, until retryTimeout.
+	// With --strict, the client retries every retryInterval for up to retryTimeout.
 	retryTimeout  = time.Minute
 	retryInterval = 500 * time.Millisecond
 )
 
-// PushVia is archive_command. It asks the ramd that listens on a socket to archive a file, and
-// returns the exit code. It writes an error to stderr as one line, which PostgreSQL adds to its
-// log.
+// PushVia implements archive_command. It sends a request to archive file to the ramd listening on socket, and returns
+// the exit code: 0 on success, 255 if the server is shutting down, and 1 otherwise. An error is written to stderr as
+// one line, which appears in the PostgreSQL log.
 func PushVia(socket, file string, stderr io.Writer) int {
 	a, err := client{socket, silenceTimeout}.exchange(request{V: protocolVersion, Op: opPush, File: file}, nil)
 	switch {
@@ -45,11 +44,12 @@ func PushVia(socket, file string, stderr io.Writer) int {
 	return exitFailed
 }
 
-// FetchVia is restore_command. It fetches a file of the archive through the ramd that listens on
-// a socket, writes it to a path and returns the exit code. It prints nothing if the archive does
-// not have the file, because that is normal. mustKnow decides what happens if the archive cannot
-// be reached. Without it, FetchVia reports that the file does not exist. With it, FetchVia prints
-// the reason, tries again for a minute and then stops the server.
+// FetchVia implements restore_command. It fetches an archived file through the ramd listening on socket, writes it to
+// the path to, and returns the exit code. If the archive does not contain the file, which is normal, it returns 1 and
+// prints nothing.
+//
+// Any other failure is printed to stderr. If mustKnow is false, FetchVia then returns 1, as for a missing file. If
+// mustKnow is true, it retries for a minute and then returns 255, which stops the server.
 func FetchVia(socket, file, to string, mustKnow bool, stderr io.Writer) int {
 	printed := ""
 	for end := time.Now().Add(retryTimeout); ; time.Sleep(retryInterval) {
@@ -84,14 +84,14 @@ func printError(stderr io.Writer, op, file, reason string) {
 	fmt.Fprintf(stderr, "ramd wal %s: %s: %s\n", op, file, reason)
 }
 
-// client sends requests to ramd. It gives up when it has received nothing for the time silence.
+// client sends requests to ramd. Its silence field is the idle timeout for responses.
 type client struct {
 	socket  string
 	silence time.Duration
 }
 
-// exchange sends a request and waits for the answer. It calls content with the bytes that follow
-// the answer.
+// exchange sends a request and waits for the final response. On success it calls content, if not nil, with the bytes
+// that follow the response.
 func (c client) exchange(r request, content func(io.Reader) error) (answer, error) {
 	conn, err := net.DialTimeout("unix", c.socket, dialTimeout)
 	if err != nil {
@@ -132,7 +132,7 @@ func (c client) receive(conn net.Conn, lines *bufio.Reader) (answer, error) {
 	return a, json.Unmarshal(line, &a)
 }
 
-// exactReader reads a number of bytes. It returns io.ErrUnexpectedEOF if there are fewer.
+// exactReader reads a fixed number of bytes. It returns io.ErrUnexpectedEOF if the input is shorter.
 type exactReader struct {
 	from io.Reader
 	left int64

@@ -8,30 +8,31 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
-// maxHistorySize limits the size of a timeline history file. PostgreSQL writes some hundred
-// bytes for each promotion.
+// maxHistorySize limits the size of a timeline history file in bytes. PostgreSQL adds about a hundred bytes per
+// promotion.
 const maxHistorySize = 1 << 20
 
-// ClusterHistory is the timeline history of a cluster: which WAL belongs to the cluster, and which
-// was abandoned by a promotion or a restore. The zero value is unknown.
+// ClusterHistory is a cluster's timeline history. It distinguishes the WAL that belongs to the cluster from WAL
+// abandoned by a promotion or a restore. The zero value is an unknown history.
+//
+// See https://www.postgresql.org/docs/current/continuous-archiving.html#BACKUP-TIMELINES.
 type ClusterHistory struct {
 	history pg.TimelineHistory
-	// ended means that the cluster has left the timeline too, so that later timelines do not
-	// belong to this history.
+	// ended is set if the cluster has also left the history's last timeline, so that later timelines are not part of
+	// this history.
 	ended bool
 }
 
-// ParseClusterHistory parses the content of a timeline's history file. known is false if the file has
-// no entries, because it only reserves the number of the timeline.
+// ParseClusterHistory parses the history file of timeline t, and returns an error if it is malformed. The known result
+// is false if the file has no entries; such a file only reserves the timeline ID.
 func ParseClusterHistory(t pg.Timeline, text string) (l ClusterHistory, known bool, err error) {
 	h, err := pg.ParseTimelineHistory(t, text)
 	return ClusterHistory{history: h}, err == nil && len(h.Ancestors) > 0, err
 }
 
-// IsAbandoned reports whether a WAL segment of this size, in bytes, has WAL that the cluster has
-// abandoned. A standby that replays such a segment, before it knows the later timeline, cannot
-// follow that timeline any more. It is false for other files and for later timelines, of which
-// nothing is known.
+// IsAbandoned reports whether a WAL segment contains WAL that the cluster has abandoned. The size argument is the
+// segment size in bytes. A standby that replays such a segment before it discovers the later timeline can no longer
+// follow that timeline. IsAbandoned reports false for other kinds of files and for timelines beyond the history.
 func (l ClusterHistory) IsAbandoned(file string, size int64) bool {
 	f, err := pg.ParseWALFile(file)
 	if err != nil || f.Kind != pg.WALSegment || f.Timeline >= l.history.Timeline || !pg.ValidSegmentSize(size) {
@@ -40,9 +41,10 @@ func (l ClusterHistory) IsAbandoned(file string, size int64) bool {
 	return !l.history.Contains(f.Timeline, f.StartLSN(size)+pg.LSN(size))
 }
 
-// ReadClusterHistory reads the timeline history of a repository's cluster: that of the latest timeline
-// with a history file, or the zero value if there is none. If t is not zero, it returns the
-// history of t instead, which the cluster has left.
+// ReadClusterHistory reads the cluster's timeline history from a repository. If t is zero, it returns the history of
+// the latest timeline that has a history file, or the zero value if there is none. Otherwise it returns the history of
+// t, which the cluster is assumed to have left. It returns an error if the repository is unavailable or a relevant
+// history file is unreadable.
 func ReadClusterHistory(ctx context.Context, r *backup.Repository, t pg.Timeline) (ClusterHistory, error) {
 	known, err := readHistories(ctx, r)
 	if err != nil {
@@ -60,9 +62,8 @@ func ReadClusterHistory(ctx context.Context, r *backup.Repository, t pg.Timeline
 	return ClusterHistory{history: known.of(latest), ended: t != 0}, nil
 }
 
-// ReachableFrom reports whether a server at a position of timeline t can recover along the history
-// to its end. For later timelines it is true, because nothing is known against it, unless the
-// cluster has left the history.
+// ReachableFrom reports whether a server at the given position on timeline t can recover to the end of the history. A
+// timeline beyond the history is assumed to qualify, unless the cluster has left the history.
 func (l ClusterHistory) ReachableFrom(t pg.Timeline, at pg.LSN) bool {
 	if t > l.history.Timeline {
 		return !l.ended

@@ -9,19 +9,19 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// RestoreSwitch switches restore_command off and on. While it is off, the command of RestoreCommand fails
-// within a millisecond. That makes promotions fast, because PostgreSQL then asks for several files
-// that cannot exist. The zero value is always on.
+// RestoreSwitch enables and disables restore_command. While it is disabled, the command from RestoreCommand fails
+// within a millisecond. This speeds up promotion, during which PostgreSQL requests several files that cannot exist. The
+// zero value is always enabled.
 type RestoreSwitch struct {
 	as   sysuser.User
 	flag string
 }
 
-// NewRestoreSwitch returns the switch with a flag file, which exists while restore_command is off. The
-// directory of the file must exist, and as, PostgreSQL's user, must be able to see the file.
+// NewRestoreSwitch returns a switch backed by a flag file, which exists while restore_command is disabled. The file's
+// directory must exist and be accessible to as, PostgreSQL's user.
 func NewRestoreSwitch(as sysuser.User, flag string) RestoreSwitch { return RestoreSwitch{as, flag} }
 
-// Disable switches restore_command off. It is no error if it is off already.
+// Disable disables restore_command. It is idempotent, and fails if the flag file cannot be created.
 func (g RestoreSwitch) Disable() error {
 	if err := g.as.CreateFlag(g.flag); err != nil {
 		return fmt.Errorf("disable restore_command: %w", err)
@@ -29,7 +29,7 @@ func (g RestoreSwitch) Disable() error {
 	return nil
 }
 
-// Enable switches restore_command on. It is no error if it is on already.
+// Enable enables restore_command. It is idempotent, and fails if the flag file cannot be removed.
 func (g RestoreSwitch) Enable() error {
 	if err := g.as.Remove(g.flag); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("enable restore_command: %w", err)
@@ -37,16 +37,15 @@ func (g RestoreSwitch) Enable() error {
 	return nil
 }
 
-// Disabled reports whether restore_command is off.
+// Disabled reports whether restore_command is disabled.
 func (g RestoreSwitch) Disabled() bool {
 	_, err := g.as.Lstat(g.flag)
 	return g.flag != "" && err == nil
 }
 
-// ArchiveCommand returns the value of archive_command. The command asks the ramd that listens on
-// socket, unless a marker file in the directory markers says that the file is archived already. So
-// a backlog does not need a new process for each file. markers is the directory in ArchiverConfig,
-// and may be empty. All paths are absolute.
+// ArchiveCommand returns the value of archive_command. The command sends a request to the ramd listening on socket,
+// unless a marker file shows that the file is already archived; this avoids starting ramd for each file of a backlog.
+// The markers argument is ArchiverConfig.MarkerDir and may be empty. All paths must be absolute.
 func ArchiveCommand(ramd, socket, markers string) string {
 	push := "exec " + quote(ramd) + " wal push --socket " + quote(socket) + " %f"
 	if markers == "" {
@@ -55,10 +54,11 @@ func ArchiveCommand(ramd, socket, markers string) string {
 	return "test -e " + quote(markers) + "/%f || " + push
 }
 
-// RestoreCommand returns the value of restore_command for a standby and for pg_rewind. If the
-// archive cannot be reached, the command reports that the file does not exist. PostgreSQL then
-// tries streaming replication, and later the archive again. flag is the file that
-// switches the command off, and may be empty.
+// RestoreCommand returns the value of restore_command for standbys and pg_rewind. If the archive is unreachable, the
+// command reports the file as missing. PostgreSQL then tries streaming replication and later retries the archive. The
+// flag argument is the flag file of a RestoreSwitch and may be empty.
+//
+// See https://www.postgresql.org/docs/current/warm-standby.html#STANDBY-SERVER-OPERATION.
 func RestoreCommand(ramd, socket, flag string) string {
 	fetch := "exec " + quote(ramd) + " wal fetch --socket " + quote(socket) + ` %f "%p"`
 	if flag == "" {
@@ -67,15 +67,14 @@ func RestoreCommand(ramd, socket, flag string) string {
 	return "test ! -e " + quote(flag) + " && " + fetch
 }
 
-// RecoveryCommand returns the value of restore_command for point-in-time recovery. If the archive
-// cannot be reached, the command waits and finally stops the server. Otherwise PostgreSQL would
-// assume the end of the WAL and end recovery before the target. A server that was stopped in this
-// way continues its recovery after the next start.
+// RecoveryCommand returns the value of restore_command for point-in-time recovery. If the archive is unreachable, the
+// command retries and eventually stops the server. Otherwise PostgreSQL would assume that it had reached the end of WAL
+// and finish recovery before the target. A server stopped this way resumes recovery when it is restarted.
 func RecoveryCommand(ramd, socket string) string {
 	return "exec " + quote(ramd) + " wal fetch --strict --socket " + quote(socket) + ` %f "%p"`
 }
 
-// quote returns a path as one word for the shell, without placeholders for PostgreSQL.
+// quote quotes a path as one shell word and escapes PostgreSQL's % placeholders.
 func quote(path string) string {
 	return "'" + strings.NewReplacer("'", `'\''`, "%", "%%").Replace(path) + "'"
 }

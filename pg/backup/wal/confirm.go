@@ -9,15 +9,14 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
-// While a standby waits for the primary to archive a file, it looks into the repository in growing
-// intervals.
+// A standby that is waiting for the primary to archive a file polls the repository with exponential backoff.
 const (
 	minConfirmInterval = 100 * time.Millisecond
 	maxConfirmInterval = time.Second
 )
 
-// confirm waits until the primary has stored a file in the repository. waited is how long Push has
-// waited for the file before. confirm returns the new total.
+// confirm waits until the primary has stored a file in the repository. It takes the time that Push has already waited
+// for the file and returns the new total.
 func (a *Archiver) confirm(ctx context.Context, file string, waited time.Duration) (time.Duration, error) {
 	object, err := backup.WALName(file)
 	if err != nil {
@@ -51,8 +50,8 @@ func (a *Archiver) isStored(ctx context.Context, object string) (stored bool, er
 	return err == nil, err
 }
 
-// checkExpired returns nil for a file that no backup needs, because the primary archived it long
-// ago and it has expired. Otherwise it returns ErrNotYet.
+// checkExpired returns nil for a file that no backup needs, which the primary archived long ago and which has since
+// expired. Otherwise it returns ErrNotYet.
 func (a *Archiver) checkExpired(ctx context.Context, file string) error {
 	return a.repository.use(ctx, func(r *cachedRepository) error {
 		backups, err := r.Backups(ctx)
@@ -70,7 +69,7 @@ func (a *Archiver) checkExpired(ctx context.Context, file string) error {
 	})
 }
 
-// sleepAs sleeps while the node has a role, and returns errRoleChanged when it changes.
+// sleepAs sleeps for d. It returns errRoleChanged as soon as the node no longer has the given role.
 func (a *Archiver) sleepAs(ctx context.Context, role Role, d time.Duration) error {
 	tick := time.NewTicker(rolePollInterval)
 	defer tick.Stop()

@@ -1,7 +1,8 @@
-// Package wal archives a server's write-ahead log in a repository and fetches it from there.
+// Package wal archives a server's write-ahead log to a repository and fetches it for recovery.
 //
-// An Archiver answers PostgreSQL's archive_command, and a Fetcher its restore_command. For
-// each file PostgreSQL starts a client, which connects to a Service on a Unix socket. Expire
-// deletes the WAL that no kept backup needs. Other functions find the recovery window of a
-// backup. DESIGN.md has the reasons.
+// An Archiver serves PostgreSQL's archive_command and a Fetcher its restore_command. For each file, PostgreSQL starts a
+// client that connects to a Service on a Unix socket. Expire deletes WAL that no retained backup needs, and
+// FindRecoveryWindow computes how far a backup can be recovered. DESIGN.md gives the rationale.
+//
+// See https://www.postgresql.org/docs/current/continuous-archiving.html.
 package wal

@@ -15,17 +15,17 @@ import (
 type Expired struct {
 	Objects int
 	Bytes   pg.Bytes // as stored
-	// Unreadable is why a timeline history cannot be read; empty if all can. WAL that may belong to it is
-	// kept for longer than necessary.
+	// Unreadable, if not empty, is the reason why a timeline history file cannot be read. WAL that may belong to that
+	// timeline is retained longer than necessary.
 	Unreadable string
 }
 
-// concurrentDeletions is the number of objects that are deleted at the same time.
+// concurrentDeletions is the number of objects that are deleted concurrently.
 const concurrentDeletions = 8
 
-// Expire deletes the WAL that no kept backup needs. It deletes the oldest first, so that an
-// interruption leaves no gap. History files stay. Without a kept backup it deletes nothing.
-// After an error it also returns what it has deleted before.
+// Expire deletes the WAL that none of the kept backups needs, oldest first, so that an interruption leaves no gap. It
+// never deletes history files, and deletes nothing if kept is empty. It returns an error if the repository is
+// unavailable or the WAL needed by a backup cannot be determined; the result then counts the objects deleted so far.
 func Expire(ctx context.Context, r *backup.Repository, kept []backup.Entry) (Expired, error) {
 	if len(kept) == 0 {
 		return Expired{}, nil

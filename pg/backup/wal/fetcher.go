@@ -15,21 +15,20 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
-// ErrNotFound means that the repository is available and does not have the file.
+// ErrNotFound indicates that the repository is available but does not contain the file.
 var ErrNotFound = errors.New("the archive does not have this file")
 
 // FetcherConfig configures a Fetcher.
 type FetcherConfig struct {
-	// Open opens the repository. The Fetcher calls it before the first use and again after errors,
-	// and closes what it returns.
+	// Open opens the repository. The Fetcher calls it before first use and again after errors, and closes the result.
 	Open func(context.Context) (*backup.Repository, error)
-	// Spool is a directory for fetched files, which only the Fetcher may use. NewFetcher creates
-	// and empties it. Only ramd's user can read its files.
+	// Spool is the directory for fetched files, for the Fetcher's exclusive use. NewFetcher creates and empties it. Its
+	// files are readable only by ramd's user.
 	Spool string
-	// Workers is the number of segments that are prefetched at the same time. Zero means 4.
+	// Workers is the number of segments that are prefetched concurrently. Zero means 4.
 	Workers int
-	// Window is the number of segments to prefetch. Zero means 8. It is limited to 128 MB, but at
-	// least one segment.
+	// Window is the number of segments to prefetch. Zero means 8. The window is capped at 128 MB, but always includes
+	// at least one segment.
 	Window int
 	Logger zerolog.Logger
 }
@@ -39,23 +38,24 @@ type FetcherConfig struct {
 type Fetcher struct {
 	cfg        FetcherConfig
 	repository *repositoryCache
-	// plans has a buffer of one: the newest plan that Run has not read yet. observe replaces it.
+	// plans holds the latest plan that Run has not yet received. It has capacity 1; observe replaces a pending plan.
 	plans chan plan
 
 	mu         sync.Mutex
 	sequence   sequence
 	prefetches map[string]*prefetch // by file name
-	hits       int                  // requests that were answered by a prefetch
+	hits       int                  // requests served from the spool
 }
 
-// prefetch is a segment that is being prefetched, or was. If there is no error when done is closed,
-// the segment is in the spool.
+// prefetch is a running or finished prefetch of one segment. If err is nil when done is closed, the segment is in the
+// spool.
 type prefetch struct {
 	done chan struct{}
 	err  error
 }
 
-// NewFetcher returns a fetcher with an empty spool. It does not use the repository yet.
+// NewFetcher returns a Fetcher without accessing the repository. It returns an error if the spool directory cannot be
+// created or emptied.
 func NewFetcher(cfg FetcherConfig) (*Fetcher, error) {
 	if cfg.Workers == 0 {
 		cfg.Workers = 4
@@ -86,9 +86,9 @@ func (f *Fetcher) emptySpool() error {
 	return nil
 }
 
-// Fetch writes a file of the archive to a path and replaces an existing file. After an error the
-// path is as before. ErrNotFound means that the repository is available and does not have the
-// file. After any other error it is unknown whether the repository has the file.
+// Fetch writes an archived file to the path to, replacing any existing file. On error, the path is unchanged. Fetch
+// returns ErrNotFound if the repository is available but does not contain the file. After any other error, it is
+// unknown whether the file exists.
 func (f *Fetcher) Fetch(ctx context.Context, name, to string) error {
 	in, err := f.Open(ctx, name)
 	if err != nil {
@@ -123,8 +123,8 @@ func writeFile(to string, in io.Reader) (err error) {
 	return os.Rename(temp, to)
 }
 
-// Open returns a file of the archive after it has checked that the content matches the name. The
-// file is deleted already, so closing it frees its space. The errors are those of Fetch.
+// Open fetches an archived file, verifies that its content matches its name, and returns it. The returned file is
+// already unlinked, so closing it frees its space. Open returns the same errors as Fetch.
 func (f *Fetcher) Open(ctx context.Context, name string) (*os.File, error) {
 	parsed, err := pg.ParseWALFile(name)
 	if err != nil {
@@ -158,7 +158,7 @@ func (f *Fetcher) openPrefetched(ctx context.Context, name string) (*os.File, er
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if p.err != nil || f.prefetches[name] != p { // it has failed, or another request has used it
+	if p.err != nil || f.prefetches[name] != p { // it failed, or another request consumed it
 		return nil, nil
 	}
 	delete(f.prefetches, name)
@@ -219,7 +219,7 @@ func (f *Fetcher) copyStored(ctx context.Context, name string, parsed pg.WALFile
 	})
 }
 
-// maxSize returns the maximum size of a file in bytes.
+// maxSize returns the maximum size in bytes of this kind of file.
 func maxSize(f pg.WALFile) int64 {
 	if f.Kind == pg.TimelineHistoryFile {
 		return maxHistorySize
@@ -227,8 +227,7 @@ func maxSize(f pg.WALFile) int64 {
 	return 1 << 30
 }
 
-// rememberSegmentSize remembers the segment size, which is needed for the names of the next
-// segments.
+// rememberSegmentSize saves the segment size, which is needed to compute the names of the following segments.
 func (f *Fetcher) rememberSegmentSize(file *os.File) error {
 	info, err := file.Stat()
 	if err != nil {

@@ -13,15 +13,15 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
-// histories are the timeline histories that a repository has.
+// histories holds the timeline histories in a repository.
 type histories struct {
-	// known has them by timeline. Timeline 1 has none.
+	// known holds the parsed histories. Timeline 1 has none.
 	known map[pg.Timeline]pg.TimelineHistory
-	// unreadable says why a history file that is there cannot be read.
+	// unreadable holds the errors of history files that exist but cannot be read.
 	unreadable map[pg.Timeline]error
 }
 
-// of returns the history of a timeline, without ancestors if it is not known.
+// of returns the history of a timeline. An unknown timeline has no ancestors.
 func (h histories) of(t pg.Timeline) pg.TimelineHistory {
 	if known, ok := h.known[t]; ok {
 		return known
@@ -29,8 +29,8 @@ func (h histories) of(t pg.Timeline) pg.TimelineHistory {
 	return pg.TimelineHistory{Timeline: t}
 }
 
-// check returns an error if the history of timeline t is there and cannot be read. With newer, it also does
-// if that is so for a later timeline, which may descend from t.
+// check returns an error if the history file of timeline t exists but is unreadable. If newer is set, it also checks
+// later timelines, which may descend from t.
 func (h histories) check(t pg.Timeline, newer bool) error {
 	for _, other := range slices.Sorted(maps.Keys(h.unreadable)) {
 		if other == t || newer && other > t {
@@ -40,7 +40,7 @@ func (h histories) check(t pg.Timeline, newer bool) error {
 	return nil
 }
 
-// add parses the content of a history file. One without entries only reserves the number of the timeline.
+// add parses a history file. A file without entries only reserves the timeline ID and is ignored.
 func (h histories) add(t pg.Timeline, text string) {
 	history, err := pg.ParseTimelineHistory(t, text)
 	switch {
@@ -58,8 +58,8 @@ func newHistories() histories {
 // historyPrefix is the prefix of the history files in a repository.
 const historyPrefix = "wal/history/"
 
-// readHistories reads and parses all history files of a repository. An error means that the repository
-// is not available; a damaged file is no error.
+// readHistories reads and parses all history files in a repository. It returns an error if the repository is
+// unavailable; damaged files are recorded in the result instead.
 func readHistories(ctx context.Context, r *backup.Repository) (histories, error) {
 	all := newHistories()
 	objects, err := r.List(ctx, historyPrefix)
@@ -106,9 +106,9 @@ func historyText(name string, in io.ReadCloser) (string, error) {
 	return string(text), err
 }
 
-// ReencryptHistories encrypts the history files for the current key, so that an old key can be
-// deleted when no backup needs it any more. History files are kept longer than all backups,
-// and nothing can be restored or expired without them.
+// ReencryptHistories re-encrypts the history files and the key check object with the current key, so that an old key
+// can be retired once no backup needs it. History files outlive all backups, and both restore and expiry depend on
+// them. It stops at the first error from the repository.
 func ReencryptHistories(ctx context.Context, r *backup.Repository) error {
 	if err := r.ReencryptKeyCheck(ctx); err != nil {
 		return err

@@ -11,17 +11,17 @@ import (
 )
 
 const (
-	// maxPrefetchBytes limits the size of the prefetched segments.
+	// maxPrefetchBytes limits the total size of the prefetched segments.
 	maxPrefetchBytes = 128 << 20
-	// idleTimeout is how long prefetched segments are kept while nobody requests any.
+	// idleTimeout is how long prefetched segments are kept after the last request.
 	idleTimeout = 30 * time.Second
 )
 
-// sequence detects that segments are requested in order.
+// sequence detects sequential segment requests.
 type sequence struct {
-	segmentSize int64 // zero before the first segment was fetched
+	segmentSize int64 // zero until the first segment is fetched
 	last        pg.WALFile
-	requestedAt time.Time // the last request
+	requestedAt time.Time // time of the last request
 }
 
 // continuedBy records a request. It reports whether the requested segment follows the previous one.
@@ -41,19 +41,19 @@ func (s *sequence) next(window int) []string {
 	return names
 }
 
-// passed reports whether a segment or a later one has been requested.
+// passed reports whether the last request was for the named segment or a later one on its timeline.
 func (s *sequence) passed(name string) bool {
 	f, err := pg.ParseWALFile(name)
 	return err == nil && f.Timeline == s.last.Timeline && f.Number(s.segmentSize) <= s.last.Number(s.segmentSize)
 }
 
-// plan says what the spool should have: the segment that is being requested, and the next ones.
+// plan is the desired content of the spool: the requested segment and those that follow it.
 type plan struct {
 	current string
 	next    []string
 }
 
-// observe records a request and makes a plan if segments are requested in order.
+// observe records a request and, if requests are sequential, sends a new plan to Run.
 func (f *Fetcher) observe(segment pg.WALFile) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -63,7 +63,7 @@ func (f *Fetcher) observe(segment pg.WALFile) {
 	size := f.sequence.segmentSize
 	p := plan{current: pg.SegmentName(segment.Timeline, segment.Number(size), size), next: f.sequence.next(f.cfg.Window)}
 	select {
-	case <-f.plans: // an older plan
+	case <-f.plans: // discard the pending plan
 	default:
 	}
 	f.plans <- p // never blocks, because only observe sends, and it holds the mutex
@@ -77,8 +77,8 @@ type prefetcher struct {
 	finished chan error
 }
 
-// Run prefetches segments until ctx ends, and then empties the spool. It returns nil when all
-// transfers have ended. It must be called once.
+// Run prefetches segments until ctx is done. It then waits for running transfers, empties the spool and returns nil. It
+// must be called only once.
 func (f *Fetcher) Run(ctx context.Context) error {
 	p := &prefetcher{Fetcher: f, finished: make(chan error)}
 	defer f.repository.close()
@@ -114,7 +114,7 @@ func (p *prefetcher) awaitAll() {
 	}
 }
 
-// startAll gives segments of the queue to free workers.
+// startAll assigns queued segments to idle workers.
 func (p *prefetcher) startAll(ctx context.Context) {
 	for len(p.queue) > 0 && p.running < p.cfg.Workers {
 		name := p.queue[0]
@@ -180,8 +180,8 @@ func (f *Fetcher) idle() bool {
 	return time.Since(f.sequence.requestedAt) > idleTimeout
 }
 
-// discardExcept deletes the segments in the spool, except those to keep. Segments that are still
-// being fetched stay until the next call.
+// discardExcept deletes all spooled segments except those in keep. Segments still being fetched remain until a later
+// call.
 func (f *Fetcher) discardExcept(keep []string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -7,15 +7,15 @@ import (
 	"time"
 )
 
-// request is the only line that a client sends on a connection.
+// request is the single JSON line that a client sends on a connection.
 type request struct {
 	V    int    `json:"v"`
 	Op   string `json:"op"`
 	File string `json:"file"`
 }
 
-// answer is a line that the service sends. Before the final answer there may be several with
-// codeWait. After a successful fetch, Size bytes of content follow.
+// answer is a JSON response line from the service. Any number of codeWait responses may precede the final one. A
+// successful fetch response is followed by Size bytes of content.
 type answer struct {
 	Code  code   `json:"code"`
 	Error string `json:"error,omitempty"`
@@ -33,9 +33,9 @@ const (
 	codeOK   code = "ok"
 	// codeMissing means that the archive does not have the file.
 	codeMissing code = "missing"
-	// codeFailed means that PostgreSQL should try again.
+	// codeFailed means that PostgreSQL should retry.
 	codeFailed code = "failed"
-	// codeStopping means that PostgreSQL's archiver should end.
+	// codeStopping means that PostgreSQL's archiver should exit.
 	codeStopping code = "stopping"
 	// codeRefused means that the request is invalid or not allowed.
 	codeRefused code = "refused"
@@ -47,13 +47,14 @@ const (
 	// time to receive it.
 	requestLimit   = 4096
 	requestTimeout = 5 * time.Second
-	// The service sends codeWait in each keepaliveInterval while it works on a request. A client
-	// that receives nothing for silenceTimeout gives up.
+	// The service sends codeWait every keepaliveInterval while it processes a request. A client times out if it
+	// receives nothing for silenceTimeout.
 	keepaliveInterval = 3 * time.Second
 	silenceTimeout    = 20 * time.Second
-	// sendTimeout is the maximum time for the other side to accept data.
+	// sendTimeout is the write timeout.
 	sendTimeout = 20 * time.Second
-	// maxSocketPath is the maximum length of a Unix socket's path on Linux.
+	// maxSocketPath is the maximum length in bytes of a Unix socket path on Linux. See
+	// https://man7.org/linux/man-pages/man7/unix.7.html.
 	maxSocketPath = 107
 )
 

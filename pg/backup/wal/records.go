@@ -12,8 +12,8 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
-// The layout of pages and records, from access/xlog_internal.h, access/xlogrecord.h and access/xact.h. It is the same
-// in all supported versions.
+// The layout of WAL pages and records, which is the same in all supported versions. See xlog_internal.h, xlogrecord.h
+// and xact.h in https://github.com/postgres/postgres/tree/master/src/include/access.
 const (
 	shortHeaderSize  = 24     // of every page but the first of a segment
 	continuesRecord  = 0x0001 // XLP_FIRST_IS_CONTRECORD
@@ -40,9 +40,9 @@ const (
 
 // segmentSummary describes the records that begin and end in one segment.
 type segmentSummary struct {
-	lastRecord      pg.LSN // its beginning
+	lastRecord      pg.LSN // start of the last record
 	lastTransaction TransactionEnd
-	// latest is the highest time of all transactions. Their times are not strictly in the order of their records.
+	// latest is the latest transaction timestamp. Timestamps are not strictly in record order.
 	latest time.Time
 }
 
@@ -94,10 +94,11 @@ func scanSegment(in io.Reader, file string, id pg.SystemID) (segmentSummary, err
 	}
 }
 
-// recordScanner finds the records in consecutive pages.
+// recordScanner scans the records in consecutive WAL pages.
 type recordScanner struct {
 	summary segmentSummary
-	// start is the position of a record that continues on the next page, or zero. prefix has its first bytes.
+	// start is the position of a record that continues on the next page, or zero. The prefix field holds its first
+	// bytes.
 	start  pg.LSN
 	prefix []byte
 }
@@ -106,7 +107,7 @@ type recordScanner struct {
 func (s *recordScanner) scanPage(page []byte, at pg.LSN) {
 	order := binary.NativeEndian
 	if pg.LSN(order.Uint64(page[8:])) != at {
-		s.start = 0 // the page is unused, or left from before the file was recycled
+		s.start = 0 // the page is unused, or left over from before the file was recycled
 		return
 	}
 	flags, offset := order.Uint16(page[2:]), shortHeaderSize
@@ -116,7 +117,7 @@ func (s *recordScanner) scanPage(page []byte, at pg.LSN) {
 	if flags&continuesRecord != 0 {
 		offset += s.consume(page[offset:], order.Uint32(page[16:]))
 	} else {
-		s.start = 0 // a record that was incomplete at a crash
+		s.start = 0 // discard a record left incomplete by a crash
 	}
 	for offset < len(page) {
 		length := order.Uint32(page[offset:])
@@ -128,8 +129,8 @@ func (s *recordScanner) scanPage(page []byte, at pg.LSN) {
 	}
 }
 
-// consume adds the bytes of the current record that are in the rest of a page. remaining is how many it still lacks.
-// consume returns how many bytes of the page they take, with padding.
+// consume reads up to remaining bytes of the current record from the rest of a page. It returns the number of bytes
+// consumed, including alignment padding.
 func (s *recordScanner) consume(rest []byte, remaining uint32) int {
 	n := int(min(int64(remaining), int64(len(rest))))
 	s.prefix = append(s.prefix, rest[:min(n, recordPrefixSize-len(s.prefix))]...)
@@ -146,7 +147,8 @@ func (s *recordScanner) consume(rest []byte, remaining uint32) int {
 	return (n + recordAlignment - 1) &^ (recordAlignment - 1)
 }
 
-// transactionTime returns the time of a commit or abort record, given its first bytes. It is false for other records.
+// transactionTime returns the timestamp of a commit or abort record, given its first bytes. It returns false for other
+// records.
 func transactionTime(record []byte) (time.Time, bool) {
 	if len(record) < recordHeaderSize || record[17] != resourceManagerXact {
 		return time.Time{}, false
@@ -155,7 +157,7 @@ func transactionTime(record []byte) (time.Time, bool) {
 	if !slices.Contains(ends, record[16]&xactOperationMask) {
 		return time.Time{}, false
 	}
-	// The header of the main data is the last of the block headers, and the data begins with the time.
+	// The main data header is the last of the block headers, and the main data begins with the timestamp.
 	for offset := recordHeaderSize; offset < len(record); {
 		block := record[offset]
 		switch block {

@@ -12,23 +12,23 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
-// RecoveryWindow is a backup's recovery window: the positions to which it can be recovered.
+// RecoveryWindow is the range of WAL positions to which a backup can be recovered.
 type RecoveryWindow struct {
-	// Timeline is the newest one that descends from the backup. A recovery must be given this
-	// number as recovery_target_timeline. With "latest", PostgreSQL looks for the history files
-	// of one number after the other and stops at the first unused number.
+	// Timeline is the timeline to recover along, by default the newest that descends from the backup. It must be passed
+	// explicitly as recovery_target_timeline: with "latest", PostgreSQL probes history files in numerical order and
+	// stops at the first unused timeline ID.
 	Timeline pg.Timeline
-	// From is the earliest possible target, the end of the backup. To is the end of the last
-	// segment that recovery can reach. Both are equal if the archive adds nothing.
+	// From is the earliest possible target, the end of the backup. To is the end of the last segment that recovery can
+	// reach. They are equal if the archive does not extend the backup.
 	From, To pg.LSN
-	// Until is the time at which the last reachable segment was stored, or zero if the archive
-	// adds nothing. All commits in the segment are older, perhaps much older.
+	// Until is the time at which the last reachable segment was stored, or zero if the archive does not extend the
+	// backup. All commits in that segment are older, possibly much older.
 	Until time.Time
 	// Gaps are the missing segments after To that are followed by existing ones.
 	Gaps []Gap
 }
 
-// Gap is a series of missing segments.
+// Gap is a range of missing segments, given by the inclusive file names First and Last.
 type Gap struct{ First, Last string }
 
 // String returns the names of the first and the last missing segment.
@@ -39,13 +39,14 @@ func (g Gap) String() string {
 	return g.First + " to " + g.Last
 }
 
-// FindRecoveryWindow returns the recovery window of a backup. It includes at least the end of the backup,
-// because a backup contains the WAL that it needs for that.
+// FindRecoveryWindow returns the recovery window of a backup. The window always includes the end of the backup, because
+// a backup contains the WAL needed to reach it. It returns an error if the entry is damaged, a relevant history file is
+// unreadable, or the repository is unavailable.
 func FindRecoveryWindow(ctx context.Context, r *backup.Repository, e backup.Entry) (RecoveryWindow, error) {
 	return FindRecoveryWindowOn(ctx, r, e, 0)
 }
 
-// FindRecoveryWindowOn returns the recovery window along a timeline. Zero means the newest timeline that
+// FindRecoveryWindowOn is like FindRecoveryWindow, but follows timeline t. Zero selects the newest timeline that
 // descends from the backup.
 func FindRecoveryWindowOn(ctx context.Context, r *backup.Repository, e backup.Entry, t pg.Timeline) (RecoveryWindow, error) {
 	if !pg.ValidSegmentSize(e.SegmentSize) || e.Timeline == 0 || e.StopLSN == 0 {
@@ -73,11 +74,11 @@ func FindRecoveryWindowOn(ctx context.Context, r *backup.Repository, e backup.En
 	return window, nil
 }
 
-// maxForged is how many segments after the last authentic one are looked at.
+// maxForged limits the number of forged segments that are skipped at the end of the archive.
 const maxForged = 1000
 
-// windowBeforeForged returns the recovery window up to the last segment that is not forged. Somebody without the key may
-// have added others after it, with which no recovery would come to its end.
+// windowBeforeForged returns the recovery window up to the last segment that is not forged. An attacker without the key
+// may have appended segments, which would prevent any recovery from completing.
 func windowBeforeForged(ctx context.Context, r *backup.Repository, e backup.Entry, history pg.TimelineHistory, objects []backup.Object) (RecoveryWindow, error) {
 	for range maxForged {
 		window := recoveryWindow(e, history, objects)
@@ -97,8 +98,7 @@ func windowBeforeForged(ctx context.Context, r *backup.Repository, e backup.Entr
 		"and delete them otherwise", backup.ErrUnauthenticated, maxForged)
 }
 
-// recoveryWindow returns the recovery window of a backup along a timeline history, with the
-// objects that the repository has.
+// recoveryWindow computes the recovery window of a backup along a timeline history, from a listing of the repository.
 func recoveryWindow(e backup.Entry, history pg.TimelineHistory, objects []backup.Object) RecoveryWindow {
 	window := RecoveryWindow{Timeline: history.Timeline, From: e.StopLSN, To: e.StopLSN}
 	stored := storedSegments(history, e.SegmentSize, objects)
@@ -133,8 +133,8 @@ func segmentOf(history pg.TimelineHistory, number uint64, segmentSize int64) str
 	return pg.SegmentName(history.SegmentTimeline(number, segmentSize), number, segmentSize)
 }
 
-// storedSegments returns the segments of a history that the repository has: the time at which
-// each was stored, by segment number.
+// storedSegments returns the modification times of the archived segments that belong to a history, keyed by segment
+// number.
 func storedSegments(history pg.TimelineHistory, segmentSize int64, objects []backup.Object) map[uint64]time.Time {
 	stored := map[uint64]time.Time{}
 	for _, o := range objects {

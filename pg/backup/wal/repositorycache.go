@@ -9,15 +9,15 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
-// errNoOwner is returned if a repository has lost its ram.json. The reason may be that its file
-// system is not mounted, so a missing file proves nothing.
+// errNoOwner is returned if a repository has lost its ram.json. Its file system may be unmounted, so the absence of a
+// WAL file is inconclusive.
 var errNoOwner = errors.New("the repository has lost its ram.json; make sure that its file system is mounted and that the URL is correct")
 
-// repositoryCache keeps a repository open. It opens the repository before the first use and again
-// after an error, and closes it when its last user has finished. It is safe for concurrent use.
+// repositoryCache keeps a repository open. It opens the repository on first use and reopens it after an error; the
+// previous instance is closed when its last user has finished. It is safe for concurrent use.
 type repositoryCache struct {
 	open func(context.Context) (*backup.Repository, error)
-	// opening has a buffer of one: one caller opens the repository, and the others wait.
+	// opening is a semaphore of capacity 1: one caller opens the repository while the others wait.
 	opening chan struct{}
 
 	mu      sync.Mutex
@@ -29,20 +29,20 @@ type cachedRepository struct {
 	*backup.Repository
 	owner   backup.Owner
 	users   int
-	dropped bool // its last user closes it
+	dropped bool // the last user must close it
 }
 
 func newRepositoryCache(open func(context.Context) (*backup.Repository, error)) *repositoryCache {
 	return &repositoryCache{open: open, opening: make(chan struct{}, 1)}
 }
 
-// fileError is an error of a file, as opposed to one of the repository, which stays open.
+// fileError is an error specific to one file. It does not cause the repository to be reopened.
 type fileError struct{ error }
 
 func (e fileError) Unwrap() error { return e.error }
 
-// use calls f with the repository. If f fails and it helps to open the repository again, the next
-// call of use does so.
+// use calls f with the repository. If f fails with an error that reopening might fix, the next call reopens the
+// repository.
 func (c *repositoryCache) use(ctx context.Context, f func(*cachedRepository) error) error {
 	r, err := c.acquire(ctx)
 	if err != nil {
@@ -53,7 +53,7 @@ func (c *repositoryCache) use(ctx context.Context, f func(*cachedRepository) err
 	return err
 }
 
-// needsReopening reports whether it may help against an error to open the repository again.
+// needsReopening reports whether reopening the repository might fix err.
 func needsReopening(ctx context.Context, err error) bool {
 	var ofFile fileError
 	return err != nil && ctx.Err() == nil && !errors.As(err, &ofFile) && !errors.Is(err, backup.ErrNotFound) && !errors.Is(err, ErrNotFound) &&
@@ -70,7 +70,7 @@ func (c *repositoryCache) acquire(ctx context.Context) (*cachedRepository, error
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	if r := c.acquireOpen(); r != nil { // another caller has opened it meanwhile
+	if r := c.acquireOpen(); r != nil { // another caller opened it in the meantime
 		return r, nil
 	}
 	r, err := c.open(ctx)
@@ -118,7 +118,7 @@ func (c *repositoryCache) release(r *cachedRepository, reopen bool) {
 	}
 }
 
-// close closes the repository when nobody uses it any more.
+// close closes the repository once it is no longer in use.
 func (c *repositoryCache) close() {
 	c.mu.Lock()
 	r := c.current

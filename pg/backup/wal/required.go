@@ -9,18 +9,18 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
-// RequiredWAL decides which WAL the kept backups need. It is a value and reads nothing. The
-// zero RequiredWAL contains everything.
+// RequiredWAL determines which WAL the retained backups need. It is immutable and performs no I/O. The zero value
+// contains all WAL.
 //
-// A backup needs the WAL from its first segment on. That includes its own timeline and every
-// timeline that descends from it, because an operator may want to recover along each of them.
-// WAL that no backup can reach is also kept, unless it is older than the oldest kept backup.
+// A backup needs all WAL from its first segment onward, on its own timeline and on every descendant timeline, because
+// an operator may recover along any of them. WAL that no backup can reach is also retained, unless it is older than the
+// oldest retained backup.
 type RequiredWAL struct {
 	segmentSize int64 // zero means that nothing may be deleted
 	histories   histories
 	starts      []startPoint // of the backups
-	// unauthenticated is what each backup needs that is not authentic. It is kept too, since an earlier
-	// version of ram may have made that backup, but it decides nothing else.
+	// unauthenticated holds the WAL needed by each unauthenticated backup. That WAL is retained too, because an earlier
+	// version of ram may have taken the backup, but such a backup never allows WAL to expire.
 	unauthenticated []RequiredWAL
 }
 
@@ -30,9 +30,9 @@ type startPoint struct {
 	lsn      pg.LSN
 }
 
-// requiredBy returns the WAL that backups need. Without a backup everything is required. It is
-// an error if a catalog entry is damaged or if segment sizes differ, because then it is unknown
-// what the backups need. Backups that are not authentic only add to what the others need.
+// requiredBy returns the WAL that the kept backups need, or all WAL if there are none. It returns an error if a catalog
+// entry is damaged or segment sizes differ, because the required WAL is then unknown. Unauthenticated backups can only
+// add to the result.
 func requiredBy(kept []backup.Entry, known histories) (RequiredWAL, error) {
 	required := RequiredWAL{histories: known}
 	for _, e := range kept {
@@ -57,25 +57,24 @@ func requiredBy(kept []backup.Entry, known histories) (RequiredWAL, error) {
 	return required, nil
 }
 
-// Contains reports whether a file of pg_wal must stay in the repository. History files always
-// must: they are small, and all other files need them. Files with unknown names stay too.
+// Contains reports whether the named WAL file must be retained. History files always are, because they are small and
+// all other files depend on them. So are files with unrecognized names.
 func (r RequiredWAL) Contains(file string) bool {
 	f, err := pg.ParseWALFile(file)
 	if err != nil || r.segmentSize == 0 || f.Kind != pg.WALSegment && f.Kind != pg.PartialWALSegment {
 		return true
 	}
 	if !f.Fits(r.segmentSize) {
-		return true // it has another segment size
+		return true // it has a different segment size
 	}
 	return f.Number(r.segmentSize) >= uint64(r.oldest(f.Timeline))/uint64(r.segmentSize) ||
 		slices.ContainsFunc(r.unauthenticated, func(other RequiredWAL) bool { return other.segmentSize == r.segmentSize && other.Contains(file) })
 }
 
-// oldest returns the position from which on WAL of a timeline is required. That is the start of
-// the oldest backup from which the timeline descends. If there is none, a timeline above those of
-// all backups is required as a whole, because the next backup will be on it. Any other timeline is
-// required from the start of the oldest backup on, and so is one whose history cannot be read: it may
-// descend from any backup.
+// oldest returns the first required position on timeline t, which is the start of the oldest backup that t descends
+// from. If there is no such backup and t is newer than the timelines of all backups, the whole timeline is required,
+// because the next backup will be on it. Any other timeline is required from the start of the oldest backup. That
+// includes timelines with an unreadable history, which may descend from any backup.
 func (r RequiredWAL) oldest(t pg.Timeline) pg.LSN {
 	var oldestAncestor, oldestBackup pg.LSN
 	var newestTimeline pg.Timeline
@@ -99,8 +98,7 @@ func (r RequiredWAL) oldest(t pg.Timeline) pg.LSN {
 	return oldestBackup
 }
 
-// readRequired returns the WAL that the kept backups need, with the history files of the
-// repository.
+// readRequired calls requiredBy with the repository's history files.
 func readRequired(ctx context.Context, r *backup.Repository, kept []backup.Entry) (RequiredWAL, error) {
 	known, err := readHistories(ctx, r)
 	if err != nil {

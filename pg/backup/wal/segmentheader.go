@@ -9,13 +9,13 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// The first page of a segment begins with a long header (access/xlog_internal.h):
-// magic uint16, info uint16, timeline uint32, address uint64, remainder uint32, padding,
-// then system identifier uint64, segment size uint32, block size uint32.
+// The first page of a segment begins with XLogLongPageHeaderData: magic uint16, info uint16, timeline uint32, page
+// address uint64, remaining length uint32, padding, system identifier uint64, segment size uint32, block size uint32.
+// See https://github.com/postgres/postgres/blob/master/src/include/access/xlog_internal.h.
 const (
 	headerSize = 40
-	// magicHigh is the upper byte of the magic number in all PostgreSQL versions that ram supports.
-	// The lower byte grows with the versions.
+	// magicHigh is the high byte of XLOG_PAGE_MAGIC in all supported PostgreSQL versions. The low byte increases
+	// between versions.
 	magicHigh  = 0xD1
 	longHeader = 0x0002
 )
@@ -32,8 +32,7 @@ type segmentHeader struct {
 // errNoHeader is returned for a file that does not begin with a segment header.
 var errNoHeader = errors.New("its first page has no WAL header")
 
-// parseHeader parses a header. It has the byte order of this machine, because PostgreSQL writes it
-// as it is in memory.
+// parseHeader parses a segment header. PostgreSQL writes it in native byte order.
 func parseHeader(page []byte) (segmentHeader, error) {
 	order := binary.NativeEndian
 	if len(page) < headerSize {

@@ -21,30 +21,31 @@ import (
 
 // ServiceConfig configures a Service.
 type ServiceConfig struct {
-	// Socket is the path to listen on, of at most 107 bytes. PostgreSQL's user must be able to
-	// enter its directory.
+	// Socket is the path to listen on, at most 107 bytes long. PostgreSQL's user must have search permission on its
+	// directory.
 	Socket string
-	// User is the system user that PostgreSQL runs as. The zero User is ramd's own.
+	// User is the system user that PostgreSQL runs as. The zero value is ramd's own user.
 	User sysuser.User
 	// Push archives a file, as Archiver.Push does.
 	Push func(ctx context.Context, file string) error
-	// Fetch opens a file of the archive, as Fetcher.Open does. The service closes it.
+	// Fetch opens an archived file, as Fetcher.Open does. The service closes the file.
 	Fetch  func(ctx context.Context, file string) (*os.File, error)
 	Logger zerolog.Logger
 }
 
-// Service answers the clients that PostgreSQL starts as archive_command and restore_command.
+// Service serves the clients that PostgreSQL starts as archive_command and restore_command.
 type Service struct {
 	cfg      ServiceConfig
 	listener *net.UnixListener
 	slots    chan struct{}
 }
 
-// maxConnections is the number of clients that are served at the same time. Others wait.
+// maxConnections is the number of clients served concurrently. Further clients wait.
 const maxConnections = 32
 
-// Listen opens the socket for PostgreSQL's user and ramd's own. It replaces a socket that nobody
-// listens on, which a killed ramd has left. Connections wait until Serve is called.
+// Listen creates the socket, accessible to PostgreSQL's user and ramd's own. It replaces a stale socket left by a
+// killed ramd. It returns an error if the path is too long or another process is listening on it. Connections are
+// queued until Serve is called.
 func Listen(cfg ServiceConfig) (*Service, error) {
 	if err := CheckSocketPath(cfg.Socket); err != nil {
 		return nil, err
@@ -59,8 +60,8 @@ func Listen(cfg ServiceConfig) (*Service, error) {
 	return &Service{cfg: cfg, listener: listener, slots: make(chan struct{}, maxConnections)}, nil
 }
 
-// Serve answers clients until ctx ends. Then it removes the socket and returns nil when all
-// connections have ended.
+// Serve serves clients until ctx is done. It then removes the socket, waits for all connections to close and returns
+// nil.
 func (s *Service) Serve(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, func() { s.listener.Close() })
 	defer stop()
@@ -89,7 +90,7 @@ func (s *Service) Serve(ctx context.Context) error {
 	}
 }
 
-// serve answers the one request of a connection.
+// serve handles the single request on a connection.
 func (s *Service) serve(ctx context.Context, conn *net.UnixConn) {
 	if err := s.authorize(conn); err != nil {
 		s.cfg.Logger.Warn().Err(err).Msg("refused a connection to the WAL socket")
@@ -107,7 +108,7 @@ func (s *Service) serve(ctx context.Context, conn *net.UnixConn) {
 	_ = conn.SetReadDeadline(time.Time{})
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	// The client sends nothing more, so reading ends when it disconnects.
+	// The client sends nothing more, so Read returns only when it disconnects.
 	go func() {
 		_, _ = conn.Read(make([]byte, 1))
 		cancel()
@@ -146,8 +147,7 @@ func (s *Service) authorize(conn *net.UnixConn) error {
 	return nil
 }
 
-// sendKeepalives tells the client in intervals that ramd is working on its request, until stop is
-// called.
+// sendKeepalives sends codeWait periodically until stop is called.
 func sendKeepalives(conn net.Conn) (stop func()) {
 	done, ended := make(chan struct{}), make(chan struct{})
 	go func() {

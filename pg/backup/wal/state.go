@@ -14,24 +14,24 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// State is the state of archiving.
+// State is the current state of WAL archiving.
 type State struct {
-	// Backlog is the number of files that PostgreSQL has yet to archive, and Bytes their size.
+	// Backlog is the number of files waiting to be archived, and Bytes is their total size.
 	Backlog int
 	Bytes   pg.Bytes
-	// Oldest is how long the oldest of them has been waiting. It is zero without a backlog.
+	// Oldest is how long the oldest file in the backlog has been waiting, or zero if there is no backlog.
 	Oldest time.Duration
-	// Last is the last file that was archived since ramd started, and LastAt the time of that. On
-	// a standby it is the last file that was found in the archive. Empty before the first one.
+	// Last is the last file archived since ramd started, and LastAt is when that happened. On a standby, Last is the
+	// last file found in the archive. Both are zero until the first file.
 	Last   string
 	LastAt time.Time
-	// Error is the reason why archiving fails, and ErrorSince the time of the first failure. Error
-	// is empty while archiving works. To wait for the primary is not a failure.
+	// Error is the reason why archiving is failing, and ErrorSince is the time of the first failure. Error is empty
+	// while archiving succeeds. Waiting for the primary is not a failure.
 	Error      string
 	ErrorSince time.Time
 }
 
-// archiveStatus has the results of archiving that State returns. The Archiver's mutex guards it.
+// archiveStatus holds the archiving results that State reports. It is guarded by the Archiver's mutex.
 type archiveStatus struct {
 	last       string
 	lastAt     time.Time
@@ -40,8 +40,8 @@ type archiveStatus struct {
 	errSince   time.Time
 }
 
-// State returns the state of archiving. It lists the directory archive_status once. If there is
-// none, the backlog is empty.
+// State returns the state of archiving. Each call lists pg_wal/archive_status; if that fails, the backlog is reported
+// as empty.
 func (a *Archiver) State() State {
 	a.mu.Lock()
 	s := State{Last: a.status.last, LastAt: a.status.lastAt, Error: a.status.err, ErrorSince: a.status.errSince}
@@ -59,8 +59,8 @@ func (a *Archiver) State() State {
 	return s
 }
 
-// AwaitBacklog waits until PostgreSQL has archived the files that are waiting now. It returns an error as soon as
-// archiving fails, and the cause of ctx when that ends.
+// AwaitBacklog blocks until PostgreSQL has archived the files that were pending at the time of the call. It returns an
+// error as soon as archiving fails, and context.Cause(ctx) when ctx is done.
 func (a *Archiver) AwaitBacklog(ctx context.Context) error {
 	dir := a.cfg.Dir()
 	ready, err := readyFiles(a.cfg.User, dir)
@@ -107,8 +107,8 @@ const readySuffix = ".ready"
 
 func statusDir(dir string) string { return filepath.Join(dir, "archive_status") }
 
-// readyFiles returns the files that PostgreSQL has yet to archive, in its order: history files
-// first, then the others by age.
+// readyFiles returns the files waiting to be archived, in the order that PostgreSQL archives them: history files first,
+// then the others from oldest to newest.
 func readyFiles(as sysuser.User, dir string) ([]string, error) {
 	d, err := as.OpenDir(statusDir(dir))
 	if err != nil {
@@ -139,7 +139,7 @@ func readyFiles(as sysuser.User, dir string) ([]string, error) {
 	return append(histories, ready...), nil
 }
 
-// recordPush records the result for a file that PostgreSQL asked for.
+// recordPush records the result for a file that PostgreSQL requested.
 func (a *Archiver) recordPush(file string, err error) {
 	switch {
 	case errors.Is(err, ErrStopping) || errors.Is(err, ErrNotYet) || errors.Is(err, ErrNoRole) || errors.Is(err, ErrEnded):
@@ -150,7 +150,7 @@ func (a *Archiver) recordPush(file string, err error) {
 	}
 }
 
-// recordUpload records the result for a file that PostgreSQL may not have asked for yet.
+// recordUpload records the result for a file that PostgreSQL may not have requested yet.
 func (a *Archiver) recordUpload(file string, err error) {
 	switch {
 	case errors.Is(err, fs.ErrNotExist): // PostgreSQL has archived and removed the file
@@ -171,9 +171,9 @@ func (a *Archiver) recordFailure(file string, err error) {
 	a.status.failedFile, a.status.err = file, err.Error()
 }
 
-// recordSuccess records an archived file and may end an error. PostgreSQL asks for one file until
-// it is archived, so its success ends any error. The success of a file that PostgreSQL has not
-// asked for only ends an error of the same file.
+// recordSuccess records an archived file and may clear the error. PostgreSQL retries the same file until it is
+// archived, so success of a requested file clears any error. Success of an unrequested file clears only that file's
+// error.
 func (a *Archiver) recordSuccess(file string, requested bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -13,7 +13,7 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
-// store stores a file of pg_wal durably in the repository, if its content matches its name.
+// store verifies that the content of a file in pg_wal matches its name, and stores it durably in the repository.
 func (a *Archiver) store(ctx context.Context, file string, workers int) error {
 	name, err := pg.ParseWALFile(file)
 	if err != nil {
@@ -32,8 +32,8 @@ func (a *Archiver) store(ctx context.Context, file string, workers int) error {
 		if err := checkFile(f, name, r.owner.SystemID); err != nil {
 			return fileError{fmt.Errorf("%s is not archived, because its content does not match its name: %w; find out which program wrote it", file, err)}
 		}
-		// The first check is for a repository that another cluster has taken over. The second one
-		// shows that the repository was still mounted when the file was written.
+		// The first owner check detects that another cluster has claimed the repository. The second confirms that the
+		// repository was still mounted when the file was written.
 		if err := r.checkOwner(ctx); err != nil {
 			return err
 		}
@@ -53,12 +53,12 @@ func (a *Archiver) store(ctx context.Context, file string, workers int) error {
 	})
 }
 
-// errNotAuthentic means that an earlier version of ram has stored an object, or somebody without the key.
+// errNotAuthentic indicates that an object was stored by an earlier version of ram or by a writer without the key.
 var errNotAuthentic = errors.New("the stored object is not authentic")
 
-// checkExisting returns nil if the object that the repository already has for a file makes an upload unnecessary. It
-// returns errNotAuthentic or backup.ErrDamaged if the object is unusable, and ErrDifferent if it has other content,
-// even if it is also damaged further on.
+// checkExisting returns nil if the existing object for a file makes an upload unnecessary. It returns errNotAuthentic
+// or backup.ErrDamaged if the object is unusable. It returns ErrDifferent if the content differs, even if the object is
+// also damaged after the first difference.
 func checkExisting(ctx context.Context, r *cachedRepository, name pg.WALFile, file, object string, f *os.File) error {
 	authentic, err := r.IsAuthentic(ctx, object)
 	if err != nil {
@@ -72,18 +72,18 @@ func checkExisting(ctx context.Context, r *cachedRepository, name pg.WALFile, fi
 	case !errors.Is(err, ErrDifferent):
 		return err
 	case name.Kind == pg.PartialWALSegment:
-		// Two servers can leave a timeline at different points of the same segment. Each has a
-		// partial segment then. Its content is also in the first segment of the timeline that
-		// the server began, so one of them is enough.
+		// Two servers can leave a timeline at different points in the same segment, and each then has a partial
+		// segment. Its content is also in the first segment of that server's new timeline, so storing one of them is
+		// enough.
 		return nil
 	}
 	return acceptAbandoned(ctx, r, file, f, err)
 }
 
-// acceptAbandoned returns nil instead of ErrDifferent for the segment in which the cluster has left its
-// timeline. Every standby that was receiving it then has such a segment: with archive_mode = always,
-// PostgreSQL wants it archived under its full name although it is not full, and what follows the end of
-// its WAL differs from server to server. As with partial segments, one of them is enough.
+// acceptAbandoned returns nil instead of ErrDifferent for the segment in which the cluster left a timeline. Every
+// standby that was receiving that segment has a copy. With archive_mode = always, PostgreSQL archives it under its full
+// name even though it is incomplete, and the bytes after the end of WAL differ between servers. As with partial
+// segments, storing one copy is enough.
 func acceptAbandoned(ctx context.Context, r *cachedRepository, file string, f *os.File, different error) error {
 	info, err := f.Stat()
 	if err != nil {
@@ -99,7 +99,7 @@ func acceptAbandoned(ctx context.Context, r *cachedRepository, file string, f *o
 	return different
 }
 
-// checkFile returns an error if the content of a file does not match its name or its system.
+// checkFile returns an error if a file's content does not match its name or the system identifier.
 func checkFile(f *os.File, name pg.WALFile, id pg.SystemID) error {
 	info, err := f.Stat()
 	if err != nil {
@@ -130,8 +130,8 @@ func checkHistory(f io.ReaderAt, size int64, t pg.Timeline) error {
 	return err
 }
 
-// replace stores a file in the place of an object that is damaged or not authentic, and would otherwise stop the
-// archiving for good. A copy of that object is kept.
+// replace overwrites a damaged or unauthenticated object, which would otherwise block archiving permanently. It keeps a
+// copy of the old object.
 func replace(ctx context.Context, r *cachedRepository, object string, f io.ReaderAt, workers int) error {
 	if err := r.SetAside(ctx, object); err != nil {
 		return err
@@ -153,7 +153,7 @@ func create(ctx context.Context, r *cachedRepository, object string, f io.Reader
 	return err
 }
 
-// compare returns ErrDifferent if an object does not have the content of a file.
+// compare returns ErrDifferent if the content of an object differs from that of f.
 func compare(ctx context.Context, r *cachedRepository, object string, f io.ReaderAt) error {
 	stored, err := r.Read(ctx, object)
 	if err != nil {
@@ -193,6 +193,6 @@ func equal(a, b io.Reader) (bool, error) {
 	}
 }
 
-// isEOF reports whether io.ReadFull has met the end of its input. It does not unwrap: the errors for a truncated
-// encrypted object and for a broken connection wrap io.ErrUnexpectedEOF too.
+// isEOF reports whether io.ReadFull reached the end of its input. It deliberately does not unwrap err, because the
+// errors for a truncated encrypted object and for a broken connection also wrap io.ErrUnexpectedEOF.
 func isEOF(err error) bool { return err == io.EOF || err == io.ErrUnexpectedEOF }

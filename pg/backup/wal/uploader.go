@@ -10,13 +10,13 @@ import (
 )
 
 const (
-	// scanInterval is the time between two scans for files to archive while PostgreSQL does not
-	// ask: its archiver sleeps for a minute after three failures.
+	// scanInterval is the interval between scans for files to archive when there are no requests. PostgreSQL's archiver
+	// sleeps for a minute after three failures.
 	scanInterval = 5 * time.Second
 	// minScanInterval is the shortest time between two scans.
 	minScanInterval = 100 * time.Millisecond
-	// After a failure, files that PostgreSQL has not asked for wait for minBackoff. The time
-	// doubles with each further failure, up to maxBackoff.
+	// After a failure, uploads of unrequested files are delayed by minBackoff. The delay doubles with each further
+	// failure, up to maxBackoff.
 	minBackoff = time.Second
 	maxBackoff = 30 * time.Second
 )
@@ -25,17 +25,17 @@ const (
 type uploader struct {
 	*Archiver
 	running map[string]*upload // by file
-	queue   []pushRequest      // wait for a free worker
+	queue   []pushRequest      // waiting for an idle worker
 	results chan uploadResult
 
-	ready        []string // files to upload before PostgreSQL asks, oldest first
+	ready        []string // files to upload before PostgreSQL requests them, oldest first
 	lastScan     time.Time
-	scanSoon     bool // PostgreSQL has asked, or an upload has failed, since the last scan
+	scanSoon     bool // a request or a failed upload has occurred since the last scan
 	failures     int  // consecutive failed uploads
 	backoffUntil time.Time
 
-	// marked files are durable, and PostgreSQL has not asked for them yet. For confirmed files it
-	// has received the answer, but it has not yet removed the .ready file.
+	// Files in marked are durable but not yet requested by PostgreSQL. Files in confirmed were reported to PostgreSQL
+	// as archived, but still have a .ready file.
 	marked, confirmed map[string]bool
 }
 
@@ -47,9 +47,9 @@ type uploadResult struct {
 	err  error
 }
 
-// Run uploads the files that Push requests, until ctx ends. While the node has the role of the
-// primary, it also uploads all other files with a .ready file in archive_status. It returns nil
-// when all uploads have ended. It must be called once.
+// Run uploads the files requested by Push until ctx is done. While the node's role is Primary, it also uploads all
+// other files that have a .ready file in archive_status. It returns nil once all uploads have stopped. It must be
+// called only once.
 func (a *Archiver) Run(ctx context.Context) error {
 	u := &uploader{
 		Archiver: a, running: map[string]*upload{}, results: make(chan uploadResult),
@@ -72,7 +72,7 @@ func (a *Archiver) Run(ctx context.Context) error {
 	}
 }
 
-// awaitUploads waits for the running uploads, which end with Run's context.
+// awaitUploads waits for the running uploads, which are canceled with Run's context.
 func (u *uploader) awaitUploads() {
 	for range len(u.running) {
 		<-u.results
@@ -105,7 +105,7 @@ func (u *uploader) handleResult(r uploadResult) {
 	case r.err != nil:
 		u.backoffUntil = time.Now().Add(backoff.Delay(minBackoff, maxBackoff, u.failures))
 		u.failures++
-		u.ready, u.scanSoon = nil, true // the next scan finds the file again, in its order
+		u.ready, u.scanSoon = nil, true // the next scan requeues the file in order
 	case len(finished.waiters) > 0:
 		u.failures, u.backoffUntil = 0, time.Time{}
 		u.confirmed[r.file] = true
@@ -115,7 +115,7 @@ func (u *uploader) handleResult(r uploadResult) {
 	}
 }
 
-// startUploads gives work to free workers. Files that PostgreSQL has asked for come first.
+// startUploads assigns files to idle workers. Files that PostgreSQL has requested take priority.
 func (u *uploader) startUploads(ctx context.Context) {
 	for len(u.queue) > 0 && len(u.running) < u.cfg.Workers {
 		request := u.queue[0]
@@ -142,7 +142,7 @@ func (u *uploader) startUploads(ctx context.Context) {
 	}
 }
 
-// idleTime returns how long Run may sleep if no request or result comes.
+// idleTime returns how long Run may sleep if no request or result arrives.
 func (u *uploader) idleTime(now time.Time) time.Duration {
 	switch {
 	case now.Before(u.backoffUntil):
@@ -158,7 +158,7 @@ func (u *uploader) scanDue(now time.Time) bool {
 	return since >= scanInterval || u.scanSoon && since >= minScanInterval
 }
 
-// scan lists the files to archive. It forgets the files that PostgreSQL no longer lists.
+// scan lists the files to archive and drops the state of files that are no longer ready.
 func (u *uploader) scan(now time.Time) {
 	u.lastScan, u.scanSoon = now, false
 	ready, err := readyFiles(u.cfg.User, u.cfg.Dir())
@@ -178,16 +178,15 @@ func (u *uploader) scan(now time.Time) {
 	maps.DeleteFunc(u.confirmed, func(file string, _ bool) bool { return !isReady[file] })
 }
 
-// mark creates the marker file of a file that is durable before PostgreSQL asks for it.
+// mark creates the marker for a file that became durable before PostgreSQL requested it.
 func (u *uploader) mark(file string) {
 	u.marked[file] = true
 	if u.cfg.MarkerDir == "" {
 		return
 	}
-	_ = u.cfg.User.CreateFlag(filepath.Join(u.cfg.MarkerDir, file)) // without the marker PostgreSQL asks ramd
+	_ = u.cfg.User.CreateFlag(filepath.Join(u.cfg.MarkerDir, file)) // without the marker, PostgreSQL simply sends a request
 }
 
-// unmark deletes the marker file.
 func (u *uploader) unmark(file string) {
 	delete(u.marked, file)
 	if u.cfg.MarkerDir != "" {
@@ -198,7 +197,7 @@ func (u *uploader) unmark(file string) {
 // start uploads a file in the background.
 func (u *uploader) start(ctx context.Context, file string, waiters ...chan error) {
 	u.running[file] = &upload{waiters: waiters}
-	// A single file is compressed by all workers. If there are more, each file has fewer.
+	// Divide the compression workers among the pending files. A single file gets all of them.
 	workers := max(1, u.cfg.Workers/(len(u.running)+len(u.queue)+len(u.ready)))
 	go func() {
 		ctx, cancel := context.WithTimeout(ctx, uploadTimeout)
