@@ -1,5 +1,5 @@
-// Package ident creates and checks the names, identifiers and keys of backups. It does not access a
-// repository, so ramctrl can use it without the clients of the object stores.
+// Package ident creates and validates backup names, identifiers and keys. It does not access a repository, so ramctrl
+// can use it without linking the object store clients.
 package ident
 
 import (
@@ -11,13 +11,13 @@ import (
 	"filippo.io/age"
 )
 
-// idTime is the format of the time with which an ID begins: UTC, in seconds.
+// idTime is the layout of the timestamp that begins an ID: UTC, with a resolution of one second.
 const idTime = "20060102T150405Z"
 
 var namePattern = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,40}$`)
 
-// NewID returns the identifier of a backup that begins at a time. The name comes from the schedule or
-// from the operator.
+// NewID returns the identifier of a backup that starts at the given time, such as "20260102T020000Z-nightly". The name
+// comes from the schedule or the operator. NewID returns an error if ValidName rejects it.
 func NewID(at time.Time, name string) (string, error) {
 	if err := ValidName(name); err != nil {
 		return "", err
@@ -25,7 +25,8 @@ func NewID(at time.Time, name string) (string, error) {
 	return at.UTC().Format(idTime) + "-" + name, nil
 }
 
-// ValidName returns an error if a backup cannot have that name.
+// ValidName returns an error unless name consists of 1 to 41 lowercase letters, digits and hyphens, and does not begin
+// with a hyphen.
 func ValidName(name string) error {
 	if !namePattern.MatchString(name) {
 		return fmt.Errorf("backup name %q cannot be used: use 1 to 41 characters of a-z, 0-9 and -, beginning with a letter or a digit", name)
@@ -33,8 +34,7 @@ func ValidName(name string) error {
 	return nil
 }
 
-// ValidID returns an error if text does not have the form of a backup's identifier. A valid identifier
-// is safe to use in paths.
+// ValidID returns an error unless id has the form produced by NewID. A valid identifier is safe to use in paths.
 func ValidID(id string) error {
 	if _, name, ok := split(id); !ok || !namePattern.MatchString(name) {
 		return fmt.Errorf("%q is not the identifier of a backup, such as 20260102T020000Z-nightly; `ramctrl backup list` shows them", id)
@@ -42,7 +42,7 @@ func ValidID(id string) error {
 	return nil
 }
 
-// Started returns the start time that a valid identifier contains, and the zero time for any other text.
+// Started returns the start time encoded in an identifier, or the zero time if it has none.
 func Started(id string) time.Time {
 	at, _, _ := split(id)
 	return at
@@ -57,8 +57,8 @@ func split(id string) (at time.Time, name string, ok bool) {
 	return at, name, true
 }
 
-// GenerateKey returns the content of a new key file: one X25519 identity, with its public key in a
-// comment, as age-keygen writes it. Without the file, the backups that it encrypts are lost.
+// GenerateKey returns the content of a new key file in the format of age-keygen: one X25519 identity, with its public
+// key in a comment. Backups encrypted with the key cannot be restored without this file.
 func GenerateKey() (string, error) {
 	identity, err := age.GenerateX25519Identity()
 	if err != nil {

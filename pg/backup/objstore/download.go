@@ -8,7 +8,8 @@ import (
 )
 
 const (
-	// maxResumes is how often an interrupted download is resumed without having advanced by resumeAdvance bytes.
+	// maxResumes limits the number of times an interrupted download is resumed without advancing by resumeAdvance
+	// bytes.
 	maxResumes    = 3
 	resumeAdvance = 1 << 20
 )
@@ -60,7 +61,7 @@ func (d *download) Read(p []byte) (int, error) {
 	}
 }
 
-// resume replaces the body by the rest of the object.
+// resume replaces the broken body with a new one for the rest of the object.
 func (d *download) resume(broken error) error {
 	failure := &Error{text: "the download was interrupted: " + broken.Error(), cause: broken, Temporary: true}
 	if d.at-d.since >= resumeAdvance {

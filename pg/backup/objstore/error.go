@@ -13,23 +13,24 @@ import (
 	"strings"
 )
 
-// Errors that callers check with errors.Is.
+// Sentinel errors, for use with errors.Is.
 var (
 	ErrNotFound = errors.New("there is no such object")
 	ErrNoBucket = errors.New("there is no such bucket")
 	ErrExists   = errors.New("the object exists")
-	// ErrConflict: another request creates the object at this moment.
+	// ErrConflict indicates that another request is creating the object concurrently.
 	ErrConflict = errors.New("another request is writing the object")
-	// ErrNoConditions: the server does not support WriteOptions.IfAbsent.
+	// ErrNoConditions indicates that the server does not support WriteOptions.IfAbsent.
 	ErrNoConditions = errors.New("the server does not support conditional requests")
 	ErrDenied       = errors.New("access denied")
-	// ErrNoUpload: the upload in parts was completed or cancelled, or has expired.
+	// ErrNoUpload indicates that the multipart upload was completed or canceled, or has expired.
 	ErrNoUpload = errors.New("there is no such upload")
-	// ErrTemporary: the same request may succeed later. The request may have taken effect.
+	// ErrTemporary indicates that a retry may succeed. The failed request may have taken effect.
 	ErrTemporary = errors.New("temporary failure")
 )
 
-// Error is a failed request. Its text is one line, and omits the parameters of URLs, which may be credentials.
+// Error describes a failed request. Its message is a single line and omits URL query parameters, which may contain
+// credentials.
 type Error struct {
 	Kind      error // one of the errors above, or nil
 	Temporary bool  // makes the error wrap ErrTemporary
@@ -70,8 +71,9 @@ func RequestError(err error) *Error {
 	return &Error{text: err.Error(), cause: err, Temporary: temporary}
 }
 
-// CredentialsError returns the error for a failure to obtain credentials. status is that of the credential service, or
-// zero. The error has no Kind: a 404 from that service must not be taken for a missing object.
+// CredentialsError returns the error for a failure to obtain credentials. The status argument is the HTTP status from
+// the credential service, or zero. The error has no Kind, because a 404 from that service must not be mistaken for a
+// missing object.
 func CredentialsError(err error, status int) *Error {
 	temporary := isTemporaryStatus(status) || RequestError(err).Temporary
 	// A key that the service rejects may have been replaced in its file.
@@ -85,7 +87,7 @@ func (e *Error) Error() string {
 	return urlParameters.ReplaceAllString(strings.Join(strings.Fields(e.text), " "), "$1")
 }
 
-// Unwrap returns the kind, the cause and ErrTemporary, as far as they apply.
+// Unwrap returns the kind, the cause and ErrTemporary, omitting those that do not apply.
 func (e *Error) Unwrap() []error {
 	errs := []error{e.Kind, e.cause}
 	if e.Temporary {

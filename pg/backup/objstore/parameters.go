@@ -7,11 +7,11 @@ import (
 	"strconv"
 )
 
-// Parameters are the parameters of a repository's URL. Errors name a parameter and
-// never repeat its value.
+// Parameters parses the query parameters of a repository URL. Its methods consume the parameters that they read, and
+// Err reports any that remain. Errors include a parameter's name but never its value.
 type Parameters struct {
-	query url.Values // those that nobody has taken
-	err   error      // the first one
+	query url.Values // parameters not yet consumed
+	err   error      // the first error
 }
 
 // NewParameters returns the parameters of a query.
@@ -23,10 +23,10 @@ func NewParameters(query url.Values) *Parameters {
 	return p
 }
 
-// Has reports whether a parameter is present and has not been taken.
+// Has reports whether a parameter is present and not yet consumed.
 func (p *Parameters) Has(key string) bool { return p.query.Has(key) }
 
-// Text takes the first of the parameters that has a value.
+// Text consumes the given parameters and returns the first non-empty value, or "".
 func (p *Parameters) Text(keys ...string) string {
 	var text string
 	for _, key := range keys {
@@ -38,7 +38,7 @@ func (p *Parameters) Text(keys ...string) string {
 	return text
 }
 
-// Flag takes parameters that are true or false, and returns whether any is true.
+// Flag consumes the given boolean parameters and reports whether any of them is true.
 func (p *Parameters) Flag(keys ...string) bool {
 	var set bool
 	for _, key := range keys {
@@ -55,7 +55,7 @@ func (p *Parameters) Flag(keys ...string) bool {
 	return set
 }
 
-// Choice takes a parameter that has one of several values, or none.
+// Choice consumes a parameter and returns its value, which must be empty or one of values.
 func (p *Parameters) Choice(key string, values ...string) string {
 	text := p.Text(key)
 	if text != "" && !slices.Contains(values, text) {
@@ -64,7 +64,7 @@ func (p *Parameters) Choice(key string, values ...string) string {
 	return text
 }
 
-// Refuse reports a parameter that ram once knew, unless it is false or empty.
+// Refuse consumes a parameter that is no longer supported, and records an error unless its value is empty or "false".
 func (p *Parameters) Refuse(key, reason string) {
 	if text := p.Text(key); text != "" && text != "false" {
 		p.fail("parameter %s of the URL is no longer supported: %s", key, reason)
@@ -77,7 +77,7 @@ func (p *Parameters) fail(format string, values ...any) {
 	}
 }
 
-// Err returns the first error, such as a parameter that nobody has taken.
+// Err returns the first error recorded, or else an error for a parameter that was not consumed.
 func (p *Parameters) Err() error {
 	for key := range p.query {
 		p.fail("unknown parameter %q in the URL", key)

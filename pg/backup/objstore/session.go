@@ -7,9 +7,9 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
-// Session holds the client of an SDK. It creates the client for the first request, and again when the store rejects
-// the credentials as expired, so that files with credentials can be replaced while ramd runs. It is safe for
-// concurrent use.
+// Session holds an SDK client. It creates the client on the first request and recreates it when the store rejects the
+// credentials as expired, so that credential files can be replaced while ramd is running. It is safe for concurrent
+// use.
 type Session[C any] struct {
 	connect  func(context.Context) (*C, error)
 	classify func(error) *Error

@@ -13,7 +13,7 @@ const (
 	dialTimeout = 5 * time.Second
 	// responseTimeout limits the wait for a response after a request was sent.
 	responseTimeout = time.Minute
-	// connections is how many connections to one host stay open between requests.
+	// connections is the number of idle connections kept per host.
 	connections = 16
 	// bufferSize saves system calls for objects of many megabytes.
 	bufferSize = 64 << 10
@@ -38,7 +38,7 @@ func NewTransport() *http.Transport {
 // awsMetadata contains the IPv6 addresses of Amazon's credential services.
 var awsMetadata = netip.MustParsePrefix("fd00:ec2::/32")
 
-// Proxy is http.ProxyFromEnvironment, except that the metadata services of the machine are reached directly.
+// Proxy is like http.ProxyFromEnvironment, but bypasses the proxy for instance metadata services.
 func Proxy(r *http.Request) (*url.URL, error) {
 	if ip, err := netip.ParseAddr(r.URL.Hostname()); err == nil && (ip.IsLinkLocalUnicast() || awsMetadata.Contains(ip)) {
 		return nil, nil

@@ -9,9 +9,9 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
-// Check finds out whether this host could restore a backup, without writing anything: the backup must be
-// authentic, the host must have its key, and the list of its files must be complete. Check does not read the files.
-// The errors are those of Fetch.
+// Check verifies, without writing anything, that this host could restore a backup: the backup must pass authentication,
+// the host must have its key, and its manifest must be intact. Check does not read the backup's files. It returns the
+// same errors as Fetch.
 func Check(ctx context.Context, r *backup.Repository, e backup.Entry) error {
 	err := e.CheckUsable()
 	if err == nil {
@@ -26,8 +26,8 @@ func Check(ctx context.Context, r *backup.Repository, e backup.Entry) error {
 	return nil
 }
 
-// TryKey finds out whether this host has the key of a backup, and whether the backup is authentic. It reads no more than
-// the beginning of the list of files, and the entry in the catalog. The errors are those of Fetch.
+// TryKey verifies that this host has the key of a backup and that the backup passes authentication. It reads only the
+// start of the manifest and the catalog entry. It returns the same errors as Fetch.
 func TryKey(ctx context.Context, r *backup.Repository, id string) error {
 	list, err := r.Read(ctx, backup.ManifestName(id))
 	if err == nil {
@@ -41,7 +41,7 @@ func TryKey(ctx context.Context, r *backup.Repository, id string) error {
 	return err
 }
 
-// DataDirSize returns the size of a backup's data directory, without tablespaces.
+// DataDirSize returns the uncompressed size of a backup's data directory, excluding tablespaces.
 func DataDirSize(e backup.Entry) (size pg.Bytes) {
 	for _, part := range e.Parts {
 		if part.Tablespace == 0 {

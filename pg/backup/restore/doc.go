@@ -1,5 +1,4 @@
-// Package restore writes the files of a base backup from a repository into a directory and
-// compares each with PostgreSQL's backup manifest. It also checks the stored objects of a
-// backup. Package instance recovers a server from the files. DESIGN.md has the reasons. Linux
-// only.
+// Package restore extracts a base backup from a repository into a directory and verifies each file against PostgreSQL's
+// backup manifest. It can also verify a backup's stored objects without extracting them. Recovering a server from the
+// files is the job of package instance. DESIGN.md gives the rationale. The package supports only Linux.
 package restore

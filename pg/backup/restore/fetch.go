@@ -19,47 +19,46 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// Options say what to restore, and where.
+// Options configures Fetch.
 type Options struct {
 	Repository *backup.Repository
 	// Entry is the backup, from the repository's catalog.
 	Entry backup.Entry
 	// Dir becomes the data directory. It must be empty or absent, and its parent must exist.
 	Dir string
-	// Tablespace returns the new location of a tablespace: an absolute path outside of Dir
-	// that is empty or absent. Nil means the original locations.
+	// Tablespace returns the new location of a tablespace: an absolute path outside Dir that is empty or absent. If
+	// Tablespace is nil, the original locations are used.
 	Tablespace func(backup.Tablespace) string
-	// User is the system user that PostgreSQL runs as. All files belong to it, and are written with its rights, also
-	// if the process is root: the repository names them, and says where tablespaces were. The zero User is the
-	// process's own.
+	// User is the system user that PostgreSQL runs as. It owns all restored files. They are written with its privileges
+	// even if the process runs as root, because file names and tablespace locations come from the repository. The zero
+	// value is the process's own user.
 	User sysuser.User
-	// MakeTablespace creates the directory of a tablespace, unless it exists. Nil does so with the rights of User.
+	// MakeTablespace creates a tablespace directory if it does not exist. If MakeTablespace is nil, the directory is
+	// created with the privileges of User.
 	MakeTablespace func(path string) error
-	// Workers is the number of parts that are fetched at the same time. Zero means twice the
-	// number of processors, up to 4.
+	// Workers is the number of parts that are fetched concurrently. Zero means twice the number of processors, up to 4.
 	Workers int
-	// Progress is called with the bytes written so far and the total, at most every 200 ms and
-	// never concurrently. It may be nil.
+	// Progress, if not nil, is called with the bytes written so far and the total, every 200 ms and once at the end. It
+	// is never called concurrently.
 	Progress func(done, total pg.Bytes)
 	Logger   zerolog.Logger
 }
 
-// maxDefaultWorkers limits the number of workers when Options do not set one.
+// maxDefaultWorkers caps the default number of workers.
 const maxDefaultWorkers = 4
 
-// ErrNoSpace is returned when a file system has too little free space. The text has the
-// needed and the available bytes. Usually Fetch returns it before it writes anything.
+// ErrNoSpace is returned when a file system has too little free space, usually before Fetch has written anything. The
+// message includes the required and available bytes, if known.
 var ErrNoSpace = errors.New("not enough free space")
 
-// Fetch creates a data directory from a backup. Every file must have the size and the CRC32C
-// of PostgreSQL's manifest. Missing and additional files are errors. When Fetch returns nil,
-// all files are durable.
+// Fetch creates a data directory from a backup. Every file must match the size and CRC-32C in PostgreSQL's manifest;
+// missing and extra files are errors. When Fetch returns nil, all files are durable.
 //
-// PG_VERSION and the control file are written last. So PostgreSQL refuses the directory that
-// an error or a cancelled context leaves. The caller removes it.
+// PG_VERSION and the control file are written last, so PostgreSQL rejects a directory left by a failed or canceled
+// call. The caller must remove such a directory.
 //
-// Errors: backup.ErrDamaged, whose text names the object or the file, backup.ErrKey, backup.ErrUnauthenticated,
-// backup.ErrNotFound, backup.ErrUnavailable and ErrNoSpace.
+// The error may wrap backup.ErrDamaged (with the name of the object or file), backup.ErrKey, backup.ErrUnauthenticated,
+// backup.ErrNotFound, backup.ErrUnavailable or ErrNoSpace.
 func Fetch(ctx context.Context, o Options) error {
 	if err := o.Entry.CheckUsable(); err != nil {
 		return err
@@ -98,8 +97,8 @@ func fetch(ctx context.Context, o Options) error {
 	return targets.explainNoSpace(targets.finish(ctx))
 }
 
-// checkEntry checks that an entry refers only to its own objects and tablespaces. Anybody who
-// can write to the repository may have changed it.
+// checkEntry verifies that an entry refers only to its own objects and tablespaces. An attacker with write access to
+// the repository may have modified it.
 func checkEntry(e backup.Entry) error {
 	if err := ident.ValidID(e.ID); err != nil {
 		return err
@@ -123,7 +122,7 @@ func checkEntry(e backup.Entry) error {
 	return nil
 }
 
-// fetchParts unpacks the parts, several at the same time.
+// fetchParts unpacks the parts concurrently.
 func (t *targets) fetchParts(ctx context.Context, o Options, files *manifest.Expected) error {
 	var done atomic.Int64
 	stop := reportProgress(o.Progress, &done, o.Entry.Size)
@@ -144,7 +143,7 @@ func (t *targets) fetchParts(ctx context.Context, o Options, files *manifest.Exp
 
 const progressInterval = 200 * time.Millisecond
 
-// reportProgress reports in intervals until stop is called, which reports for the last time.
+// reportProgress calls report periodically until stop is called, and then once more.
 func reportProgress(report func(done, total pg.Bytes), done *atomic.Int64, total int64) (stop func()) {
 	if report == nil {
 		return func() {}

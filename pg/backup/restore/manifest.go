@@ -28,8 +28,7 @@ func readManifest(ctx context.Context, r *backup.Repository, e backup.Entry) (*m
 	return files, nil
 }
 
-// objectReader remembers an error of reading an object, so that explain can distinguish it
-// from wrong content.
+// objectReader saves any read error, so that explain can distinguish it from invalid content.
 type objectReader struct {
 	from io.Reader
 	err  error
@@ -43,8 +42,8 @@ func (r *objectReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// explain returns the error of reading, which names the object itself. If there was none,
-// err comes from the object's content, and the object is damaged.
+// explain returns the saved read error, which already includes the object name. If there is none, err was caused by the
+// object's content and is wrapped in backup.ErrDamaged.
 func (r *objectReader) explain(object string, err error) error {
 	if r.err != nil {
 		return r.err
@@ -52,8 +51,8 @@ func (r *objectReader) explain(object string, err error) error {
 	return fmt.Errorf("object %s: %w: %w", object, backup.ErrDamaged, err)
 }
 
-// localName returns the path of an archive's entry below the directory that the archive
-// belongs to. A path that leads out of that directory is an error.
+// localName returns the path of an archive entry relative to the archive's target directory. It returns an error if the
+// path escapes that directory.
 func localName(name string) (string, error) {
 	clean := path.Clean(strings.TrimSuffix(name, "/"))
 	if strings.ContainsRune(name, 0) || !filepath.IsLocal(clean) {

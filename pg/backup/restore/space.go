@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// checkSpace returns ErrNoSpace if a file system has too little free space for the backup.
-// Space can still run out later, because others may write to the same file systems.
+// checkSpace returns ErrNoSpace if a file system has too little free space for the backup. Space can still run out
+// later, because other processes may write to the same file systems.
 func (t *targets) checkSpace() error {
 	type fileSystem struct {
 		path   string
@@ -35,8 +35,7 @@ func (t *targets) checkSpace() error {
 	return nil
 }
 
-// nearestExisting returns a path, or its nearest parent that exists, and the device that it is
-// on.
+// nearestExisting returns path or its nearest existing ancestor, and the device that contains it.
 func nearestExisting(path string) (string, uint64, error) {
 	for {
 		var stat unix.Stat_t
@@ -51,8 +50,7 @@ func nearestExisting(path string) (string, uint64, error) {
 	}
 }
 
-// freeSpace returns the free bytes of a file system for users other than root, because the
-// files will belong to such a user.
+// freeSpace returns the bytes available to unprivileged users on a file system, because such a user will own the files.
 func freeSpace(path string) (int64, error) {
 	var stat unix.Statfs_t
 	if err := unix.Statfs(path, &stat); err != nil {
@@ -65,8 +63,7 @@ func noSpaceError(path string, needed, free int64) error {
 	return fmt.Errorf("%w on the file system of %s: %d bytes are needed and %d are available; free some space or choose another directory", ErrNoSpace, path, needed, free)
 }
 
-// explainNoSpace turns an error of a full file system into ErrNoSpace, with the free space. It
-// returns other errors as they are.
+// explainNoSpace wraps ENOSPC and EDQUOT in ErrNoSpace and adds the free space. It returns other errors unchanged.
 func (t *targets) explainNoSpace(err error) error {
 	if !errors.Is(err, unix.ENOSPC) && !errors.Is(err, unix.EDQUOT) {
 		return err

@@ -15,10 +15,9 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
-// CheckStored compares the size and the SHA-256 of a backup's stored objects with the
-// catalog. It is faster than a restore and needs no key. progress is called with stored bytes,
-// never concurrently, and may be nil. The error names the object. It is backup.ErrDamaged if
-// an object is missing or changed.
+// CheckStored verifies the size and SHA-256 of a backup's stored objects against the catalog. It is faster than a
+// restore and needs no key. The progress function, if not nil, receives stored byte counts and is never called
+// concurrently. If an object is missing or modified, the error wraps backup.ErrDamaged and includes the object name.
 func CheckStored(ctx context.Context, r *backup.Repository, e backup.Entry, progress func(done, total pg.Bytes)) error {
 	if err := e.CheckUsable(); err != nil {
 		return err

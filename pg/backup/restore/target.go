@@ -19,18 +19,17 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// target is a directory that files are restored to: the data directory or a tablespace. Its user creates
-// everything in it, and os.Root resolves all paths, so nothing is written outside of the directory, even if somebody creates
-// links in it meanwhile. It is safe for concurrent use.
+// target is a directory that files are restored to: the data directory or a tablespace. Its contents are created with
+// the privileges of its user, and all paths are resolved through os.Root, so nothing is written outside the directory
+// even if another process creates symbolic links in it. It is safe for concurrent use.
 type target struct {
 	path string
 	root *os.Root
-	// dir is the directory itself. It is opened first, because it only reports errors of
-	// writing back that happen later.
+	// dir is the directory itself. It is opened before any writes, because syncfs reports only writeback errors that
+	// occur after the descriptor was opened.
 	dir  *os.File
-	user sysuser.User // to whom it belongs
-	// tablespaces has the OIDs of the tablespaces that the data directory links to. It is nil
-	// for other directories.
+	user sysuser.User // the owner
+	// tablespaces holds the OIDs of the tablespaces that the data directory links to. It is nil for other directories.
 	tablespaces map[uint32]bool
 	needed      int64 // bytes
 
@@ -39,8 +38,7 @@ type target struct {
 	last    map[string]*bytes.Buffer // contents of the files that are written last
 }
 
-// targets are the directories of a backup, by the OID of the tablespace. The data directory
-// has OID zero.
+// targets holds the directories of a backup, keyed by tablespace OID. The data directory has OID zero.
 type targets struct {
 	dataDir *target
 	byOID   map[uint32]*target
@@ -115,7 +113,7 @@ func (t *targets) checkEmpty() error {
 			return err
 		}
 		if len(entries) == 0 {
-			continue // if the user may not see it, it cannot be made the user's either
+			continue // if the user cannot read it, it cannot become the user's directory either
 		}
 		if oid == 0 {
 			return fmt.Errorf("%s is not empty; remove its content or choose another directory", d.path)
@@ -130,7 +128,6 @@ func (d *target) make(path string) error {
 	return errors.Join(d.user.MakeParents(path), d.user.MakeDir(path))
 }
 
-// open opens the directory.
 func (d *target) open() (err error) {
 	if d.dir, err = d.user.OpenDir(d.path); err != nil {
 		return err
@@ -180,7 +177,7 @@ func (d *target) makeDirs(name string) error {
 	return nil
 }
 
-// maxLastFile limits the size of the files that are in memory until the end.
+// maxLastFile limits the size in bytes of the files that are held in memory and written last.
 const maxLastFile = 1 << 20
 
 // create creates a file. Its Close may be called twice.
@@ -216,14 +213,14 @@ func (d *target) createFile(name string) (*diskFile, error) {
 	return &diskFile{File: f}, nil
 }
 
-// memoryFile is a file that is not written to the disk, or not yet.
+// memoryFile is a file that is discarded or written to disk later.
 type memoryFile struct{ io.Writer }
 
 // Close does nothing.
 func (memoryFile) Close() error { return nil }
 
-// diskFile starts to write its pages to the disk before the file is complete. So dirty pages do
-// not accumulate, and the flush at the end is short.
+// diskFile starts writeback before the file is complete, so that dirty pages do not accumulate and the final flush is
+// short. See https://man7.org/linux/man-pages/man2/sync_file_range.2.html.
 type diskFile struct {
 	*os.File
 	size, writtenBack int64
@@ -231,8 +228,8 @@ type diskFile struct {
 
 const writeBackInterval = 8 << 20 // bytes
 
-// Write starts writing back after each interval. An error of that does no harm, because finish
-// flushes everything.
+// Write implements io.Writer. It starts writeback every writeBackInterval bytes and ignores errors from that, because
+// finish flushes everything.
 func (f *diskFile) Write(p []byte) (int, error) {
 	n, err := f.File.Write(p)
 	f.size += int64(n)
@@ -243,8 +240,7 @@ func (f *diskFile) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// finish makes all files durable, and then writes the files without which PostgreSQL refuses the
-// data directory.
+// finish makes all files durable, and then writes the files without which PostgreSQL rejects the data directory.
 func (t *targets) finish(ctx context.Context) error {
 	for _, d := range t.byOID {
 		if err := ctx.Err(); err != nil {

@@ -17,18 +17,17 @@ import (
 	"github.com/ramhq/ram/pg/backup/internal/manifest"
 )
 
-// unpacker writes the files of one part to the directory that they belong to.
+// unpacker extracts the files of one part into their target directory.
 type unpacker struct {
 	repository *backup.Repository
 	part       backup.Part
-	name       string // of the object, without the extensions of its encoding
+	name       string // object name without encoding extensions
 	target     *target
 	files      *manifest.Expected
-	done       *atomic.Int64 // bytes of all parts so far
+	done       *atomic.Int64 // bytes read so far, across all parts
 }
 
-// bufferSize is large enough to need few system calls, and small enough for the processor's
-// cache.
+// bufferSize is large enough to keep system calls few, and small enough to fit in the CPU cache.
 const bufferSize = 256 << 10
 
 func (u *unpacker) run(ctx context.Context) error {
@@ -65,7 +64,7 @@ func (u *unpacker) run(ctx context.Context) error {
 	if count != u.part.Files {
 		return from.explain(u.part.Object, fmt.Errorf("it has %d files instead of %d", count, u.part.Files))
 	}
-	// The checksums of the whole object are at its end.
+	// Read to the end, where the checksums of the whole object are verified.
 	if _, err := io.CopyBuffer(io.Discard, struct{ io.Reader }{from}, buffer); err != nil {
 		return from.explain(u.part.Object, err)
 	}
@@ -93,11 +92,12 @@ func (u *unpacker) unpack(h *tar.Header, content io.Reader, buffer []byte) error
 	return fmt.Errorf("%q has type %q, which no base backup contains", h.Name, h.Typeflag)
 }
 
-// tablespaceDir matches the directory that PostgreSQL makes in the directory of a tablespace, for its files.
+// tablespaceDir matches the version-specific subdirectory that PostgreSQL creates in a tablespace location. See
+// https://www.postgresql.org/docs/current/storage-file-layout.html.
 var tablespaceDir = regexp.MustCompile(`^PG_[0-9]+_[0-9]+$`)
 
-// checkTablespaceName returns an error for a path that PostgreSQL does not make in a tablespace. Its directory
-// may be anywhere, and other programs may read what lies there.
+// checkTablespaceName rejects paths that PostgreSQL would not create in a tablespace. The tablespace location can be
+// any directory, and other software may read files placed there.
 func checkTablespaceName(name string) error {
 	first, _, _ := strings.Cut(name, "/")
 	if name != "." && !tablespaceDir.MatchString(first) {
@@ -106,8 +106,8 @@ func checkTablespaceName(name string) error {
 	return nil
 }
 
-// checkLink returns an error unless the entry is a link to a tablespace of the backup. The link
-// is not used: createLinks has made one to the tablespace's new location.
+// checkLink returns an error unless the entry is a link to one of the backup's tablespaces. The link is not extracted,
+// because createLinks has already created one to the new location.
 func (u *unpacker) checkLink(name string) error {
 	dir, base := path.Split(name)
 	oid, err := strconv.ParseUint(base, 10, 32)
@@ -119,7 +119,7 @@ func (u *unpacker) checkLink(name string) error {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// unpackFile writes a file and compares it with the manifest.
+// unpackFile writes a file and verifies it against the manifest.
 func (u *unpacker) unpackFile(name string, size int64, content io.Reader, buffer []byte) error {
 	listed := name
 	if u.part.Tablespace != 0 {
@@ -159,7 +159,7 @@ func (u *unpacker) unpackFile(name string, size int64, content io.Reader, buffer
 	return nil
 }
 
-// writeError is an error of writing to the target directory, as opposed to one of the repository.
+// writeError is an error from writing to the target directory, as opposed to reading from the repository.
 type writeError struct{ error }
 
 func (e *writeError) Unwrap() error { return e.error }
@@ -181,6 +181,6 @@ func isWrittenLast(name string) bool {
 	return name == "PG_VERSION" || name == "global/pg_control"
 }
 
-// isOmitted reports whether a file is checked but not written. From tablespace_map PostgreSQL
-// would create links to the original locations of the tablespaces.
+// isOmitted reports whether a file is verified but not written. PostgreSQL would use tablespace_map to recreate links
+// to the original tablespace locations.
 func isOmitted(name string) bool { return strings.EqualFold(name, "tablespace_map") }

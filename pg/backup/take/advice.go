@@ -15,8 +15,8 @@ import (
 // errTimelineChanged is returned when the server's timeline changes during the backup.
 var errTimelineChanged = errors.New("the server's timeline changed during the backup (failover or promotion)")
 
-// advise adds the operator's next action to an error of the server, of the connection to it
-// or of the repository. role is the database role of the connection.
+// advise appends the operator's next action to a server, connection or repository error. The role argument is the
+// database role of the connection.
 func advise(err error, role string) error {
 	if err == nil {
 		return nil
@@ -28,7 +28,7 @@ func advise(err error, role string) error {
 }
 
 func nextAction(err error, role string) string {
-	// This comes first, because an error of the repository can wrap a network error.
+	// Check this first, because a repository error can wrap a network error.
 	if errors.Is(err, backup.ErrUnavailable) {
 		return "make sure that the repository can be reached and has free space, then take another backup"
 	}
@@ -44,8 +44,9 @@ func nextAction(err error, role string) string {
 	return ""
 }
 
-// serverAction uses the SQLSTATE, which does not depend on the server's language. Only the
-// error of a promotion needs the message too, because it has no SQLSTATE of its own.
+// serverAction chooses the next action by SQLSTATE, which is independent of the server's locale. Only the promotion
+// error also needs the message, because it has no SQLSTATE of its own. See
+// https://www.postgresql.org/docs/current/errcodes-appendix.html.
 func serverAction(err *pgconn.PgError, role string) string {
 	switch err.Code {
 	case "28P01", "28000":

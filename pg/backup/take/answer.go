@@ -69,12 +69,10 @@ func (s *stream) beginCopy() error {
 	return nil
 }
 
-// maxWarnings limits how many of the server's warnings are logged during one backup: there
-// may be one for each file.
+// maxWarnings limits the number of server warnings logged per backup. There may be one for each file.
 const maxWarnings = 20
 
-// receive returns the next message of the answer. It logs the server's warnings, for example
-// about damaged pages.
+// receive returns the next message of the response. It logs server warnings, such as those about corrupt pages.
 func (s *stream) receive() (pgproto3.BackendMessage, error) {
 	for {
 		m, err := s.messages.Receive()

@@ -8,13 +8,13 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// backupLabel is the content of the file backup_label.
+// backupLabel holds the parsed content of a backup_label file.
 type backupLabel struct {
 	start       position
 	fromStandby bool
 }
 
-// parseBackupLabel reads the content of backup_label and skips unknown lines.
+// parseBackupLabel parses a backup_label file, ignoring unknown lines.
 func parseBackupLabel(text string) (backupLabel, error) {
 	var l backupLabel
 	var from string

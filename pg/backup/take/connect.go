@@ -20,19 +20,18 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// PostgreSQL's versions differ in the protocol of base backups. Versions that are newer than
-// this code are assumed to use the newest protocol that it knows.
+// The base backup protocol differs between PostgreSQL versions. Unknown future versions are assumed to use the newest
+// protocol implemented here. See https://www.postgresql.org/docs/current/protocol-replication.html.
 const (
 	oldestMajor = 13
-	// From this version on, options are in parentheses and one COPY has all archives and the
-	// manifest.
+	// From this version on, options are parenthesized, and a single COPY carries all archives and the manifest.
 	singleCopyMajor = 15
 )
 
-// source is a replication connection to the server that is backed up.
+// source is a replication connection to the server being backed up.
 type source struct {
 	conn        *pgconn.PgConn
-	raw         net.Conn // the network connection of conn; set when a backup has begun
+	raw         net.Conn // the underlying network connection; set once the backup has started
 	role        string
 	major       int
 	version     string // without the distribution's suffix
@@ -40,7 +39,7 @@ type source struct {
 	segmentSize int64 // bytes
 }
 
-// connect opens a replication connection and reads what identifies the server.
+// connect opens a replication connection and identifies the server.
 func connect(ctx context.Context, c pg.Conninfo, password string) (*source, error) {
 	config, err := connConfig(c, password)
 	if err != nil {
@@ -58,9 +57,8 @@ func connect(ctx context.Context, c pg.Conninfo, password string) (*source, erro
 	return s, nil
 }
 
-// connConfig returns the configuration for pgconn. It omits the parameters that only libpq
-// knows, because pgconn would send them to the server as settings. It sets the parameters
-// that libpq's environment variables could otherwise change.
+// connConfig returns the pgconn configuration. It omits libpq-only parameters, which pgconn would send to the server as
+// run-time settings. It explicitly sets the parameters that libpq environment variables could otherwise change.
 func connConfig(c pg.Conninfo, password string) (*pgconn.Config, error) {
 	all := pg.Conninfo{
 		"application_name": "ramd backup", "sslmode": "prefer", "target_session_attrs": "any", "connect_timeout": "10",
@@ -78,18 +76,19 @@ func connConfig(c pg.Conninfo, password string) (*pgconn.Config, error) {
 		return nil, err
 	}
 	config.Password = password
-	// While the repository is unavailable nothing is read from the connection. Linux counts the time in which the
-	// receive window is zero against the server's tcp_user_timeout, and would close the connection (see tcp(7)).
+	// Nothing is read from the connection while the repository is unavailable. Linux counts time with a zero receive
+	// window against the server's tcp_user_timeout and would close the connection. See TCP_USER_TIMEOUT in
+	// https://man7.org/linux/man-pages/man7/tcp.7.html.
 	config.RuntimeParams["tcp_user_timeout"] = "0"
 	if password != "" {
-		config.RequireAuth = pg.SCRAM // whoever listens on the port of a stopped server does not get the password
+		config.RequireAuth = pg.SCRAM // do not reveal the password to an impostor on a stopped server's port
 	}
-	// The server sends files in pieces of 8 kB. A large buffer reads many of them at once.
+	// The server sends files in 8 kB messages. A large buffer reads many of them at once.
 	config.BuildFrontend = func(r io.Reader, w io.Writer) *pgproto3.Frontend {
 		return pgproto3.NewFrontend(bufio.NewReaderSize(r, 256<<10), w)
 	}
-	// Keepalive probes end the connection when the host has not answered for a minute. A
-	// server that is only slow answers them.
+	// Keepalive probes close the connection after the host has been unreachable for a minute. A server that is merely
+	// slow still acknowledges them.
 	dialer := &net.Dialer{KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 15 * time.Second, Interval: 15 * time.Second, Count: 3}}
 	config.DialFunc = dialer.DialContext
 	return config, nil
@@ -133,7 +132,7 @@ func serverVersion(text string) (major int, version string, err error) {
 	return v.Major, v.Text, nil
 }
 
-// queryRow runs a command of the replication protocol and returns the one row of its result.
+// queryRow runs a replication protocol command and returns its single result row.
 func (s *source) queryRow(ctx context.Context, command string, columns int) ([]string, error) {
 	results, err := s.conn.Exec(ctx, command).ReadAll()
 	if err != nil {
@@ -149,9 +148,9 @@ func (s *source) queryRow(ctx context.Context, command string, columns int) ([]s
 	return row, nil
 }
 
-// createSlot creates a temporary replication slot. It makes the server keep the WAL that the
-// backup needs, from the last checkpoint on and until the connection ends. Its name does not
-// begin with ram_: agents drop such slots when they belong to no member.
+// createSlot creates a temporary replication slot, which retains the WAL that the backup needs from the last checkpoint
+// until the connection closes. The slot name must not begin with ram_, because agents drop such slots unless they
+// belong to a member.
 func (s *source) createSlot(ctx context.Context) error {
 	var random [8]byte
 	_, _ = rand.Read(random[:]) // never fails
@@ -165,8 +164,8 @@ func (s *source) createSlot(ctx context.Context) error {
 	return advise(err, s.role)
 }
 
-// startBackup sends the command and returns the frontend that reads the answer message by
-// message. The connection cannot be used for anything else afterwards.
+// startBackup sends the command and returns the frontend from which to read the response. The connection cannot be used
+// for anything else afterwards.
 func (s *source) startBackup(command string) (*pgproto3.Frontend, error) {
 	hijacked, err := s.conn.Hijack()
 	if err != nil {
@@ -177,8 +176,7 @@ func (s *source) startBackup(command string) (*pgproto3.Frontend, error) {
 	return hijacked.Frontend, hijacked.Frontend.Flush()
 }
 
-// close ends the connection. During a backup it does so without a farewell, because the
-// server does not read messages then.
+// close closes the connection. During a backup it sends no Terminate message, because the server is not reading.
 func (s *source) close() {
 	if s.raw != nil {
 		_ = s.raw.Close()
@@ -189,7 +187,7 @@ func (s *source) close() {
 	_ = s.conn.Close(ctx)
 }
 
-// baseBackupCommand returns the command BASE_BACKUP in the syntax of the server's version.
+// baseBackupCommand returns the BASE_BACKUP command in the syntax of the given major version.
 func baseBackupCommand(major int, label string, maxRate pg.Bytes) string {
 	type option struct{ keyword, value string }
 	options := []option{{"LABEL", "'" + label + "'"}, {"PROGRESS", ""}}

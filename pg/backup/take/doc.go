@@ -1,4 +1,4 @@
-// Package take makes base backups. A running PostgreSQL server sends its files over the
-// replication protocol; the package compares them with the server's backup manifest and
-// stores them in a repository as tar archives. DESIGN.md has the reasons.
+// Package take takes base backups. It receives the files of a running PostgreSQL server over the replication protocol,
+// verifies them against the server's backup manifest, and stores them in a repository as tar archives. DESIGN.md gives
+// the rationale.
 package take

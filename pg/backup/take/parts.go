@@ -11,26 +11,24 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
-// maxOpenParts limits how many parts are not complete at the same time: one is being
-// written while the upload of another one is completed.
+// maxOpenParts limits the number of uncommitted parts: one is being written while the previous one finishes uploading.
 const maxOpenParts = 2
 
-// partWriter writes files to tar archives of about the same size, the parts of a backup, and
-// stores each in the repository. One goroutine writes; completed parts are committed in the
-// background.
+// partWriter splits a backup's files into tar archives of similar size, called parts, and stores each in the
+// repository. A single goroutine writes; finished parts are committed in the background.
 type partWriter struct {
 	repository *backup.Repository
 	id         string
-	size       int64 // bytes of content after which a new part begins
+	size       int64 // content bytes after which a new part starts
 	workers    int
 
-	ctx     context.Context // ends with the first failed commit, which is its cause
+	ctx     context.Context // canceled by the first failed commit, with its error as the cause
 	cancel  context.CancelFunc
 	commits *errgroup.Group
-	slots   chan struct{} // has a token for each part that may be begun
+	slots   chan struct{} // one token per part that may be started
 
 	current *openPart
-	parts   []*backup.Part // complete after wait
+	parts   []*backup.Part // complete once wait has returned
 }
 
 // openPart is the archive that is being written.
@@ -41,7 +39,7 @@ type openPart struct {
 	content int64 // bytes of files and their headers
 }
 
-// newPartWriter returns a writer without parts. wait or abort ends it.
+// newPartWriter returns an empty partWriter. The caller must call wait or abort.
 func newPartWriter(ctx context.Context, o Options) *partWriter {
 	ctx, cancel := context.WithCancel(ctx)
 	commits, ctx := errgroup.WithContext(ctx)
@@ -55,11 +53,10 @@ func newPartWriter(ctx context.Context, o Options) *partWriter {
 	return p
 }
 
-// WriteHeader begins a file, directory or link of a tablespace. It begins a new part if the
-// current one is full or belongs to another tablespace. A file that is larger than a part
-// gets one of its own.
+// WriteHeader starts a file, directory or link in a tablespace. It starts a new part if the current one is full or
+// belongs to another tablespace. A file larger than the part size gets a part of its own.
 func (p *partWriter) WriteHeader(tablespace uint32, h *tar.Header) error {
-	const overhead = 512 // bytes that a header needs at least
+	const overhead = 512 // minimum size of a tar header in bytes
 	if c := p.current; c != nil && (c.part.Tablespace != tablespace || c.content > 0 && c.content+overhead+h.Size > p.size) {
 		if err := p.finishPart(); err != nil {
 			return err
@@ -80,7 +77,7 @@ func (p *partWriter) WriteHeader(tablespace uint32, h *tar.Header) error {
 // Write writes content of the current file.
 func (p *partWriter) Write(content []byte) (int, error) { return p.current.Write(content) }
 
-// beginPart begins a part when fewer than maxOpenParts are open.
+// beginPart starts a part, waiting until fewer than maxOpenParts are open.
 func (p *partWriter) beginPart(tablespace uint32) error {
 	select {
 	case <-p.slots:
@@ -88,7 +85,7 @@ func (p *partWriter) beginPart(tablespace uint32) error {
 		return context.Cause(p.ctx)
 	}
 	n := len(p.parts) + 1
-	// The ID belongs to the backup that creates the first part.
+	// Creating the first part conditionally claims the backup ID.
 	object, err := p.repository.Create(p.ctx, backup.PartName(p.id, n), backup.CreateOptions{IfAbsent: n == 1, Workers: p.workers})
 	if err != nil {
 		return fmt.Errorf("begin part %d: %w", n, err)
@@ -128,18 +125,17 @@ func (p *partWriter) wait() error {
 	return p.commits.Wait()
 }
 
-// abort cancels all uploads and waits until they have ended.
+// abort cancels all uploads and waits for them to stop.
 func (p *partWriter) abort() {
 	p.cancel()
 	if p.current != nil {
 		p.current.object.Abort()
 		p.current = nil
 	}
-	_ = p.commits.Wait() // the caller knows the error already
+	_ = p.commits.Wait() // the caller already has the error
 }
 
-// entries returns the parts for the catalog, with the sum of their sizes before compression
-// and as stored.
+// entries returns the parts for the catalog, and their total uncompressed and stored sizes.
 func (p *partWriter) entries() (parts []backup.Part, plain, stored pg.Bytes) {
 	for _, part := range p.parts {
 		parts = append(parts, *part)

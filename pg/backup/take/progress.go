@@ -7,7 +7,7 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// progressInterval is the shortest time between two reports of progress.
+// progressInterval is the minimum interval between progress reports.
 const progressInterval = 200 * time.Millisecond
 
 // progressReader counts the bytes that are read through it and reports them.
@@ -20,7 +20,7 @@ type progressReader struct {
 	reported time.Time
 }
 
-// Read reads from the underlying reader.
+// Read implements io.Reader.
 func (p *progressReader) Read(b []byte) (int, error) {
 	n, err := p.from.Read(b)
 	p.done += pg.Bytes(n)

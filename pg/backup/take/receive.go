@@ -19,26 +19,26 @@ import (
 	"github.com/ramhq/ram/pg/backup/internal/manifest"
 )
 
-// result describes a backup that was received, matches its manifest and is stored.
+// result describes a backup that has been received, verified against its manifest and stored.
 type result struct {
 	start, stop position
 	fromStandby bool
 	tablespaces []tablespace
 	parts       []backup.Part
 	manifest    backup.Stored
-	size        pg.Bytes // of parts and manifest before compression
-	stored      pg.Bytes // of parts and manifest as stored
+	size        pg.Bytes // uncompressed size of the parts and the manifest
+	stored      pg.Bytes // stored size of the parts and the manifest
 }
 
-// receive makes the server send a backup and stores it. After an error no upload is
-// running, but parts may be in the repository.
+// receive requests a backup from the server and stores it. After an error no upload is still running, but parts may
+// remain in the repository.
 func (o Options) receive(ctx context.Context, src *source) (result, error) {
 	parts := newPartWriter(ctx, o)
 	received, err := o.receiveInto(parts, src)
 	if err == nil {
 		err = parts.wait()
 	} else if cause := context.Cause(parts.ctx); cause != nil {
-		// receiveInto closed the connection because of this cause.
+		// This cause is why receiveInto interrupted the connection.
 		err = cause
 	}
 	if err != nil {
@@ -51,8 +51,7 @@ func (o Options) receive(ctx context.Context, src *source) (result, error) {
 	return received, nil
 }
 
-// receiveInto reads the server's whole answer. When the context of the parts ends, reading
-// ends too.
+// receiveInto reads the server's entire response. Reading is interrupted when the context of parts is done.
 func (o Options) receiveInto(parts *partWriter, src *source) (result, error) {
 	frontend, err := src.startBackup(baseBackupCommand(src.major, "ram "+o.ID, o.MaxRate))
 	if err != nil {
@@ -68,13 +67,13 @@ func (o Options) receiveInto(parts *partWriter, src *source) (result, error) {
 	if err := r.receiveAll(); err != nil {
 		return result{}, err
 	}
-	// The backup is complete. Without this message the server would log a lost connection.
+	// The backup is complete. Without Terminate, the server would log a lost connection.
 	frontend.Send(&pgproto3.Terminate{})
 	_ = frontend.Flush()
 	return r.result, nil
 }
 
-// receiver reads one backup from the server, checks it and stores it.
+// receiver reads one backup from the server, verifies it and stores it.
 type receiver struct {
 	options  Options
 	parts    *partWriter
@@ -164,7 +163,7 @@ func (r *receiver) receiveFile(tablespace uint32, prefix string, h *tar.Header, 
 	default:
 		return fmt.Errorf("the server sent %q of type %q, which is not a file, directory or symbolic link", h.Name, h.Typeflag)
 	}
-	h.Format = tar.FormatUnknown // the writer then uses the oldest format that can hold the entry
+	h.Format = tar.FormatUnknown // let the writer choose the oldest format that can represent the entry
 	if err := r.parts.WriteHeader(tablespace, h); err != nil {
 		return err
 	}
@@ -219,8 +218,7 @@ func (r *receiver) receiveManifest() error {
 	return nil
 }
 
-// verify compares what the server's answer, the manifest and backup_label say about the
-// backup.
+// verify checks that the server's response, the manifest and backup_label are consistent.
 func (r *receiver) verify() error {
 	start, stop := r.result.start, r.result.stop
 	if start.timeline != stop.timeline || len(r.manifest.WALRanges) > 1 {
@@ -244,7 +242,7 @@ func (r *receiver) verify() error {
 	return nil
 }
 
-// crc32c computes the CRC32C of what is written to it.
+// crc32c computes the CRC-32C of the bytes written to it.
 type crc32c struct{ value uint32 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)

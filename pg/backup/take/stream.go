@@ -18,21 +18,20 @@ type messageReader interface {
 	Receive() (pgproto3.BackendMessage, error)
 }
 
-// position is the start or the end of a backup.
+// position is the WAL position of the start or end of a backup.
 type position struct {
 	lsn      pg.LSN
 	timeline pg.Timeline
 }
 
-// tablespace is a directory that the server sends as an archive of its own. The data
-// directory has OID zero.
+// tablespace is a directory that the server sends as a separate archive. The data directory has OID zero.
 type tablespace struct {
 	oid      uint32
 	location string
 	size     pg.Bytes // the server's estimate
 }
 
-// contentKind says what Read returns after a call of next.
+// contentKind identifies the content that Read returns after a call to next.
 type contentKind int
 
 const (
@@ -41,10 +40,9 @@ const (
 	contentManifest
 )
 
-// stream reads the server's answer to BASE_BACKUP. The order of calls is: begin; next and
-// Read for each archive and for the manifest; end. Up to version 14 the server sends each
-// archive in a COPY of its own. From 15 on it sends one COPY, and the first byte of each
-// message says what the message is.
+// stream reads the server's response to BASE_BACKUP. Call begin, then next and Read for each archive and for the
+// manifest, then end. Up to version 14, the server sends each archive in a separate COPY. From version 15 on, it sends
+// a single COPY in which the first byte of each message gives its type.
 //
 // A stream is not safe for concurrent use.
 type stream struct {
@@ -53,14 +51,14 @@ type stream struct {
 	logger     zerolog.Logger
 
 	tablespaces []tablespace
-	archives    int                     // how many archives have begun
-	inContent   bool                    // next has begun a content, and Read has not finished it
+	archives    int                     // number of archives started
+	inContent   bool                    // next has started an archive or manifest that is not fully read
 	data        []byte                  // unread part of the current message
-	pending     pgproto3.BackendMessage // ended the last content, and next has yet to read it
+	pending     pgproto3.BackendMessage // the message that terminated the last content; consumed by next
 	warnings    int
 }
 
-// begin reads the answer up to the first archive and returns the start of the backup.
+// begin reads the response up to the first archive and returns the backup's start position.
 func (s *stream) begin() (position, error) {
 	start, err := s.readPosition()
 	if err != nil {
@@ -86,8 +84,7 @@ func (s *stream) begin() (position, error) {
 	return start, s.beginCopy()
 }
 
-// next skips the rest of the current content and begins the next one. For an archive it also
-// returns the tablespace.
+// next skips the rest of the current content and advances to the next. For an archive it also returns the tablespace.
 func (s *stream) next() (contentKind, tablespace, error) {
 	if s.inContent {
 		if _, err := io.Copy(io.Discard, s); err != nil {
@@ -113,8 +110,8 @@ func (s *stream) next() (contentKind, tablespace, error) {
 	return contentEnd, tablespace{}, unexpected(pending, "an archive")
 }
 
-// nextCopy is next for versions that send each content in a COPY of its own: first the
-// archives in the order in which they were announced, and then the manifest.
+// nextCopy implements next for versions that use a separate COPY for each content: first the archives in the announced
+// order, then the manifest.
 func (s *stream) nextCopy() (contentKind, tablespace, error) {
 	if s.archives > len(s.tablespaces) {
 		return contentEnd, tablespace{}, nil
@@ -129,9 +126,8 @@ func (s *stream) nextCopy() (contentKind, tablespace, error) {
 	return contentArchive, s.tablespaces[s.archives-1], nil
 }
 
-// announced returns the tablespace of a new archive. The message has the name of the archive
-// and the location of the tablespace, each ended by a zero byte. Both must be what the
-// server announced.
+// announced returns the tablespace of a new archive. The message contains the archive name and the tablespace location,
+// each NUL-terminated. Both must match the tablespace list that the server sent earlier.
 func (s *stream) announced(text []byte) (tablespace, error) {
 	name, rest, ok := bytes.Cut(text, []byte{0})
 	location, _, ok2 := bytes.Cut(rest, []byte{0})
@@ -185,8 +181,8 @@ func (s *stream) fill() error {
 	return unexpected(m, "backup data")
 }
 
-// readTagged reads a message whose first byte says what it is. An unknown kind is an error:
-// it could be content that a later version sends.
+// readTagged handles a message whose first byte gives its type. An unknown type is an error, because it could be backup
+// content from a later version.
 func (s *stream) readTagged(m *pgproto3.CopyData) error {
 	if len(m.Data) == 0 {
 		return errors.New("the server sent an empty message")
@@ -194,7 +190,7 @@ func (s *stream) readTagged(m *pgproto3.CopyData) error {
 	switch m.Data[0] {
 	case 'd':
 		s.data = m.Data[1:]
-	case 'p': // the server's progress; progressReader has better numbers
+	case 'p': // server progress; progressReader is more accurate
 	case 'n', 'm':
 		s.pending = &pgproto3.CopyData{Data: bytes.Clone(m.Data)}
 		return io.EOF
@@ -204,7 +200,7 @@ func (s *stream) readTagged(m *pgproto3.CopyData) error {
 	return nil
 }
 
-// end reads the rest of the answer and returns the end of the backup.
+// end reads the rest of the response and returns the backup's end position.
 func (s *stream) end() (position, error) {
 	stop, err := s.readPosition()
 	if err != nil {

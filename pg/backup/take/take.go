@@ -16,26 +16,24 @@ import (
 	"github.com/ramhq/ram/pg/backup/ident"
 )
 
-// DefaultPartSize is the part size when Options do not set one.
+// DefaultPartSize is the default for Options.PartSize.
 const DefaultPartSize = 128 * pg.MB
 
-// maxDefaultWorkers limits the number of workers when Options do not set one, because a
-// backup shares its host with the server.
+// maxDefaultWorkers caps the default number of workers, because a backup shares its host with the server.
 const maxDefaultWorkers = 4
 
-// The limits of PostgreSQL's option MAX_RATE.
+// The valid range of the MAX_RATE option of BASE_BACKUP.
 const (
 	minMaxRate = 32 * pg.KB
 	maxMaxRate = pg.GB
 )
 
-// Options say what to back up, and where to store it.
+// Options configures Take.
 type Options struct {
-	// Repository receives the backup. The caller has made sure that it belongs to the
-	// cluster.
+	// Repository receives the backup. The caller must have verified that it belongs to the cluster.
 	Repository *backup.Repository
-	// Conninfo and Password are for a connection to the server, as a role with the
-	// attribute REPLICATION. application_name and the time limits have defaults.
+	// Conninfo and Password are used to connect to the server. The role must have the REPLICATION attribute.
+	// application_name and connect_timeout have defaults.
 	Conninfo pg.Conninfo
 	Password string
 	// ID is the new backup's identifier, from ident.NewID.
@@ -43,28 +41,28 @@ type Options struct {
 	// Cluster, Node, By and Job are copied into the catalog entry.
 	Cluster, Node, By string
 	Job               uint64
-	// SystemID is the cluster's. Take refuses a server with another one.
+	// SystemID is the cluster's system identifier. Take rejects a server with a different one.
 	SystemID pg.SystemID
-	// MaxRate limits how much the server sends per second: 32kB to 1GB. Zero means no limit.
+	// MaxRate limits the transfer rate in bytes per second, from 32kB to 1GB. Zero means no limit.
 	MaxRate pg.Bytes
 	// PartSize is the approximate size of the files in one part. Zero means
 	// DefaultPartSize. A file is never split.
 	PartSize pg.Bytes
-	// Workers is the number of chunks that are compressed at the same time. Memory use grows
-	// with it. Zero means one for each processor, up to 4.
+	// Workers is the number of chunks that are compressed concurrently. Memory use grows with it. Zero means one per
+	// processor, up to 4.
 	Workers int
-	// Progress is called with the bytes received so far and the total, at most every 200 ms.
-	// The total is the server's estimate, and grows if the server sends more. It may be nil.
+	// Progress, if not nil, is called at most every 200 ms with the bytes received so far and the total. The total is
+	// the server's estimate, and grows if the server sends more.
 	Progress func(done, total pg.Bytes)
 	Logger   zerolog.Logger
-	// Now is the clock. Nil means time.Now.
+	// Now returns the current time. If nil, time.Now is used.
 	Now func() time.Time
 }
 
-// Take makes a base backup, publishes it in the repository's catalog and returns its entry.
-// After an error, or when the context ends, no backup is visible. Take then deletes what it
-// has stored. If that fails too, the repository lists it as incomplete. If the ID is in use,
-// the error is backup.ErrExists and the existing backup is not touched.
+// Take takes a base backup, publishes it in the repository's catalog and returns its entry. If it fails or ctx is
+// canceled, no backup becomes visible, and Take deletes the objects that it has stored. If the deletion also fails, the
+// repository lists the backup as incomplete. If the ID is in use, Take returns backup.ErrExists and leaves the existing
+// backup unchanged.
 func Take(ctx context.Context, o Options) (backup.Entry, error) {
 	o, err := o.withDefaults()
 	if err != nil {
@@ -86,7 +84,7 @@ func Take(ctx context.Context, o Options) (backup.Entry, error) {
 	return backup.Entry{}, err
 }
 
-// withDefaults checks the options and sets defaults.
+// withDefaults validates the options and fills in defaults.
 func (o Options) withDefaults() (Options, error) {
 	if err := ident.ValidID(o.ID); err != nil {
 		return o, err
@@ -110,8 +108,8 @@ func (o Options) withDefaults() (Options, error) {
 	return o, nil
 }
 
-// take makes and publishes the backup. After an error, ownsID reports whether objects of
-// this backup may be in the repository.
+// take takes and publishes the backup. On error, ownsID reports whether the repository may contain objects of this
+// backup.
 func (o Options) take(ctx context.Context, started time.Time) (entry backup.Entry, ownsID bool, err error) {
 	existing, err := o.Repository.List(ctx, strings.TrimSuffix(backup.ManifestName(o.ID), "manifest"))
 	if err != nil {
@@ -134,7 +132,7 @@ func (o Options) take(ctx context.Context, started time.Time) (entry backup.Entr
 	}
 	received, err := o.receive(ctx, src)
 	if err != nil {
-		// With ErrExists, another backup has stored the first part under this ID.
+		// ErrExists means that another backup has stored the first part under this ID.
 		return entry, !errors.Is(err, backup.ErrExists), err
 	}
 	entry = o.entry(src, received)
@@ -152,9 +150,8 @@ func (o Options) take(ctx context.Context, started time.Time) (entry backup.Entr
 	return entry, true, nil
 }
 
-// checkStored returns an error if a stored object is missing or has another size. That
-// happens when the file system of a repository was unmounted for a while, or when another
-// node considered this one dead and deleted the incomplete backup.
+// checkStored returns an error if a stored object is missing or has the wrong size. That happens if the repository's
+// file system was temporarily unmounted, or if another node considered this one dead and deleted the incomplete backup.
 func (o Options) checkStored(ctx context.Context, entry backup.Entry) error {
 	objects, err := o.Repository.List(ctx, path.Dir(entry.Manifest.Object)+"/")
 	if err != nil {
@@ -176,8 +173,8 @@ func (o Options) checkStored(ctx context.Context, entry backup.Entry) error {
 	return nil
 }
 
-// publish makes the backup visible. An identical entry may exist already, from an attempt
-// whose answer was lost. That is a success, because no other backup has this ID.
+// publish makes the backup visible. An identical entry may already exist from an attempt whose response was lost. That
+// counts as success, because no other backup has this ID.
 func (o Options) publish(ctx context.Context, entry backup.Entry) error {
 	err := o.Repository.Publish(ctx, entry)
 	if !errors.Is(err, backup.ErrExists) {
@@ -190,7 +187,7 @@ func (o Options) publish(ctx context.Context, entry backup.Entry) error {
 	return err
 }
 
-// entry returns the catalog entry of a received backup, without its times.
+// entry returns the catalog entry of a received backup, without its timestamps.
 func (o Options) entry(src *source, r result) backup.Entry {
 	_, name, _ := strings.Cut(o.ID, "-")
 	e := backup.Entry{
@@ -211,8 +208,8 @@ func (o Options) entry(src *source, r result) backup.Entry {
 	return e
 }
 
-// encoding returns how an object is encoded, which its name tells. Objects that are not
-// compressed have gzip's format too; they are not smaller than their content.
+// encoding derives an object's encoding from its name. Uncompressed objects also use the gzip format, and are
+// recognized by being at least as large as their content.
 func encoding(o backup.Stored) (compression string, encrypted bool) {
 	name, encrypted := strings.CutSuffix(o.Object, ".age")
 	switch path.Ext(name) {
@@ -232,9 +229,8 @@ func encoding(o backup.Stored) (compression string, encrypted bool) {
 // deleteTimeout limits the deletion of a failed backup's objects.
 const deleteTimeout = 30 * time.Second
 
-// deleteFailed deletes the objects of a failed backup, also after the context has ended.
-// It does not wait for the end of an outage, which would delay a cancellation or a shutdown.
-// The repository lists a backup that it cannot delete as incomplete.
+// deleteFailed deletes the objects of a failed backup, even if ctx is done. It does not retry during an outage, which
+// would delay a cancellation or shutdown. If the deletion fails, the repository lists the backup as incomplete.
 func (o Options) deleteFailed(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(backup.WithoutRetry(context.WithoutCancel(ctx)), deleteTimeout)
 	defer cancel()

@@ -7,15 +7,14 @@ import (
 	"sync"
 )
 
-// Expected has the files that a manifest lists, to be compared with the files of a backup
-// that is being restored. It needs some 150 bytes of memory for each file. It is safe for
-// concurrent use.
+// Expected holds the files listed in a manifest, for comparison with the files of a backup being restored. It uses
+// about 150 bytes of memory per file. It is safe for concurrent use.
 type Expected struct {
 	segmentSize int64
 
 	mu       sync.Mutex
 	files    map[string]*expectedFile // by path
-	received int                      // of files
+	received int                      // number of files received
 	segments segments
 }
 
@@ -25,13 +24,12 @@ type expectedFile struct {
 	received bool
 }
 
-// NewExpected returns an Expected without files, for a backup with WAL segments of a size in
-// bytes.
+// NewExpected returns an empty Expected for a backup with the given WAL segment size in bytes.
 func NewExpected(segmentSize int64) *Expected {
 	return &Expected{segmentSize: segmentSize, files: make(map[string]*expectedFile), segments: segments{}}
 }
 
-// Add adds a file of the manifest.
+// Add adds a manifest entry. It returns an error if the path is a duplicate.
 func (e *Expected) Add(f File) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -42,10 +40,9 @@ func (e *Expected) Add(f File) error {
 	return nil
 }
 
-// Receive returns the checksum that a file of the backup must have. It is an error if the
-// file is not in the manifest, has another size or was received before. hasSum is false for
-// WAL segments: the manifest does not list them, and their records have checksums that
-// PostgreSQL verifies when it replays them.
+// Receive marks a file as received and returns its expected checksum. It returns an error if the file is not in the
+// manifest, has a different size or was already received. The hasSum result is false for WAL segments: the manifest
+// does not list them, and PostgreSQL verifies their record checksums during replay.
 func (e *Expected) Receive(path string, size int64) (crc32c uint32, hasSum bool, err error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -1,8 +1,10 @@
-// Package manifest reads the backup manifest that PostgreSQL sends with a base backup, and
-// compares the files of the backup with it.
+// Package manifest parses the backup manifest that PostgreSQL sends with a base backup, and verifies the backup's files
+// against it.
 //
-// Received is for taking a backup: the files arrive first, and then the manifest. Expected
-// is for restoring one: the manifest is read first, and then the files.
+// Use Received when taking a backup, where the files precede the manifest. Use Expected when restoring one, where the
+// manifest is read first.
+//
+// See https://www.postgresql.org/docs/current/backup-manifest-format.html.
 package manifest
 
 import (
@@ -19,8 +21,7 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// newestVersion is the newest version of the manifest's format that this package reads.
-// Version 2 came with PostgreSQL 17.
+// newestVersion is the newest manifest format version that this package reads. PostgreSQL 17 introduced version 2.
 const newestVersion = 2
 
 // ErrChecksum is returned for a manifest whose content does not match its own checksum.
@@ -40,16 +41,17 @@ type WALRange struct {
 	End      pg.LSN `json:"End-LSN"`
 }
 
-// Manifest is what a backup manifest contains besides its list of files.
+// Manifest holds the fields of a backup manifest other than the file list.
 type Manifest struct {
 	SystemID  pg.SystemID // zero in version 1 of the format
 	WALRanges []WALRange
 }
 
-// Read reads a manifest to its end and calls each for every file, in the manifest's order.
-// An error from each ends the reading. The manifest's own checksum can only be checked at
-// the end, so the files count only when Read returns no error. Memory use does not grow
-// with the number of files.
+// Read parses a manifest and calls each for every file, in manifest order. It stops at the first error from each.
+// Memory use is independent of the number of files.
+//
+// The manifest's own checksum is verified last, so the files are valid only if Read returns no error. Read returns
+// ErrChecksum on a mismatch, and another error if the manifest is malformed or has an unsupported version.
 func Read(from io.Reader, each func(File) error) (Manifest, error) {
 	sum := &contentSum{hash: sha256.New()}
 	text := io.TeeReader(from, sum)
@@ -69,7 +71,7 @@ func Read(from io.Reader, each func(File) error) (Manifest, error) {
 	return p.manifest, nil
 }
 
-// parser reads a manifest value by value, because a manifest of many files is large.
+// parser parses a manifest incrementally, because a manifest with many files is large.
 type parser struct {
 	json *json.Decoder
 	each func(File) error
@@ -96,8 +98,8 @@ func (p *parser) object() error {
 	return p.delimiter('}')
 }
 
-// value reads the value of one key. It skips unknown keys: complete refuses a manifest of a
-// later version.
+// value parses the value of one key. Unknown keys are skipped, because complete rejects manifests of later versions
+// anyway.
 func (p *parser) value(key json.Token) error {
 	switch key {
 	case "PostgreSQL-Backup-Manifest-Version":
@@ -150,7 +152,7 @@ func (p *parser) delimiter(want json.Delim) error {
 	return nil
 }
 
-// complete checks that the manifest had everything that it must have.
+// complete checks the manifest's version and required fields.
 func (p *parser) complete() error {
 	switch {
 	case p.version < 1 || p.version > newestVersion:
@@ -163,7 +165,7 @@ func (p *parser) complete() error {
 	return nil
 }
 
-// encodedFile is a file as the manifest has it. A path that is not UTF-8 is in hexadecimal.
+// encodedFile is the JSON form of a File. A path that is not valid UTF-8 is hex-encoded in EncodedPath.
 type encodedFile struct {
 	Path        string
 	EncodedPath string `json:"Encoded-Path"`
@@ -181,8 +183,7 @@ func (f encodedFile) decode() (File, error) {
 		}
 		path = string(text)
 	}
-	// PostgreSQL writes the four bytes in the order in which its host has them in memory.
-	// That is little-endian on every machine that ram is built for.
+	// PostgreSQL writes the four bytes in host byte order, which is little-endian on every platform that ram supports.
 	sum, err := hex.DecodeString(f.Checksum)
 	if err != nil || len(sum) != 4 || f.Algorithm != "CRC32C" {
 		return File{}, fmt.Errorf("%q has checksum %q of type %q instead of CRC32C", path, f.Checksum, f.Algorithm)
@@ -197,8 +198,8 @@ type contentSum struct {
 	tail []byte // not hashed yet, because it may be the last line
 }
 
-// maxLine limits the length of a line in bytes. PostgreSQL writes each file on a line of its own, with a path of
-// at most some thousand bytes. Whoever may write to a repository could otherwise fill the memory with one line.
+// maxLine limits the line length in bytes. PostgreSQL writes one file per line, with a path of at most a few thousand
+// bytes. Without the limit, an attacker with write access to the repository could exhaust memory with a single line.
 const maxLine = 1 << 20
 
 // Write fails if a line is too long.

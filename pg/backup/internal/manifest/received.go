@@ -7,22 +7,22 @@ import (
 	"strings"
 )
 
-// maxNamed limits how many files an error names.
+// maxNamed limits the number of files listed in an error message.
 const maxNamed = 5
 
-// Received has the files of a backup that is being taken, to be compared with the manifest
-// that the server sends after them. It needs some 100 bytes of memory for each file. The
-// zero Received is ready for use, by one goroutine.
+// Received collects the files of a backup being taken, for comparison with the manifest that the server sends
+// afterwards. It uses about 100 bytes of memory per file. The zero value is ready to use. It is not safe for concurrent
+// use.
 type Received struct {
-	files    []File // in the order in which they arrived
+	files    []File // in arrival order
 	segments segments
 
 	next     int            // index of the file that the manifest should list next
-	unlisted map[string]int // index by path of the files from next on; nil while the manifest has the same order
+	unlisted map[string]int // index of files[next:] by path; nil while the manifest is in arrival order
 	errors   []string
 }
 
-// Add records a file that has arrived.
+// Add records a received file.
 func (r *Received) Add(f File) {
 	if name, ok := segmentName(f.Path); ok {
 		if r.segments == nil {
@@ -34,11 +34,10 @@ func (r *Received) Add(f File) {
 	r.files = append(r.files, f)
 }
 
-// Len returns the number of files without WAL segments.
+// Len returns the number of received files, excluding WAL segments.
 func (r *Received) Len() int { return len(r.files) }
 
-// Compare compares a file of the manifest with the one that arrived. Err returns the
-// differences.
+// Compare compares a manifest entry with the received file. Differences are reported by Err.
 func (r *Received) Compare(want File) {
 	got, ok := r.find(want.Path)
 	switch {
@@ -51,8 +50,8 @@ func (r *Received) Compare(want File) {
 	}
 }
 
-// find returns the file that arrived with a path, once. The server lists files in the order
-// in which it sent them, so an index is made only for a manifest with another order.
+// find returns the received file with the given path; each file is returned only once. The server lists files in the
+// order in which it sent them, so an index is built only if the manifest has a different order.
 func (r *Received) find(path string) (File, bool) {
 	if r.unlisted == nil {
 		if r.next < len(r.files) && r.files[r.next].Path == path {
@@ -79,8 +78,8 @@ func (r *Received) addError(format string, args ...any) {
 	r.errors = append(r.errors, fmt.Sprintf(format, args...))
 }
 
-// Err returns an error if files differ from the manifest, are missing, or are not in the
-// manifest. It must be called once, after Compare has seen the whole manifest.
+// Err returns an error if any file differs from the manifest, is missing, or is not in the manifest. It must be called
+// once, after Compare has been called for every manifest entry.
 func (r *Received) Err() error {
 	if r.unlisted == nil {
 		for _, f := range r.files[r.next:] {
@@ -100,7 +99,7 @@ func (r *Received) Err() error {
 	return fmt.Errorf("the backup differs from the server's manifest: %s", text)
 }
 
-// CheckWAL returns an error unless every WAL segment of the range arrived whole.
+// CheckWAL returns an error unless every WAL segment in the range was received in full. The segment size is in bytes.
 func (r *Received) CheckWAL(needed WALRange, segmentSize int64) error {
 	if name, size := r.segments.firstIncomplete(needed, segmentSize); name != "" {
 		return fmt.Errorf("WAL segment %s, which the backup needs, arrived with %d bytes instead of %d", name, size, segmentSize)

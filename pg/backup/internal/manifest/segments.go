@@ -6,11 +6,11 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// segments has the sizes of a backup's WAL segments by name. No manifest lists them, because
-// the server may still write to the last one.
+// segments maps the names of a backup's WAL segments to their sizes. The manifest does not list them, because the
+// server may still be writing to the last one.
 type segments map[string]int64
 
-// segmentName returns the name of the WAL segment that a file of a backup is.
+// segmentName returns the segment name if file is the path of a WAL segment in pg_wal.
 func segmentName(file string) (name string, ok bool) {
 	dir, base := path.Split(file)
 	if dir != "pg_wal/" {
@@ -20,10 +20,10 @@ func segmentName(file string) (name string, ok bool) {
 	return base, err == nil && f.Kind == pg.WALSegment
 }
 
-// firstIncomplete returns the first segment of the range that is missing or does not have
-// the segment size, and its size. The name is empty when all segments are complete.
+// firstIncomplete returns the name and size of the first segment in the range that is missing or has the wrong size.
+// The name is empty if all segments are complete.
 func (s segments) firstIncomplete(r WALRange, segmentSize int64) (name string, size int64) {
-	// A range that ends where a segment begins needs nothing of that segment.
+	// A range that ends on a segment boundary does not need the following segment.
 	first, last := uint64(r.Start)/uint64(segmentSize), (uint64(r.End)-1)/uint64(segmentSize)
 	for number := first; number <= last; number++ {
 		name := pg.SegmentName(r.Timeline, number, segmentSize)

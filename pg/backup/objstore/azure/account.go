@@ -17,22 +17,22 @@ import (
 	"github.com/ramhq/ram/pg/backup/objstore"
 )
 
-// account is the address of a storage account and its credentials. With neither a connection string nor a key nor a
-// signature, requests carry a token of Microsoft Entra ID.
+// account holds the address and credentials of a storage account. Without a connection string, key or shared access
+// signature, requests use a Microsoft Entra ID token.
 type account struct {
 	connection string   // if set, the other fields are not
 	service    *url.URL // its query is the shared access signature, if any
 	name, key  string
 }
 
-// place is what the address of the service is made of.
+// place holds the components of the service address.
 type place struct {
 	account, domain, protocol string
 	cdn, emulator             bool
 }
 
-// findAccount reads the URL's parameters and the environment. The first of these is used:
-// the account's key, a shared access signature, a connection string, a token.
+// findAccount determines the account from the URL parameters and the environment. Credentials are tried in this order:
+// account key, shared access signature, connection string, token.
 func findAccount(p *objstore.Parameters) (account, error) {
 	connection := cmp.Or(os.Getenv("AZURE_STORAGE_CONNECTION_STRING"), os.Getenv("AZURE_STORAGEBLOB_CONNECTIONSTRING"))
 	environment := place{
@@ -67,7 +67,7 @@ func findAccount(p *objstore.Parameters) (account, error) {
 	case name != "" && key != "":
 		return account{service: service, name: name, key: key}, nil
 	case signature != "":
-		// The signature is for one service, and must not be sent to another that a URL names.
+		// The signature is valid for one service and must not be sent to a different one given in the URL.
 		if own, err := environment.address(); err != nil || own.Scheme != service.Scheme || !strings.EqualFold(own.Host, service.Host) {
 			return account{}, errors.New("the URL cannot name another service when AZURE_STORAGE_SAS_TOKEN is set; use AZURE_STORAGE_ACCOUNT")
 		}
@@ -103,7 +103,7 @@ func (p place) address() (*url.URL, error) {
 	return u, nil
 }
 
-// setting returns a value of a connection string, or an empty string.
+// setting returns the value of a key in a connection string, or "".
 func setting(connection, name string) string {
 	for pair := range strings.SplitSeq(connection, ";") {
 		if value, found := strings.CutPrefix(strings.TrimSpace(pair), name+"="); found {
@@ -135,7 +135,7 @@ func (a account) client(name string, o azcore.ClientOptions) (*container.Client,
 	case a.service.RawQuery != "":
 		return container.NewClientWithNoCredential(address, options)
 	}
-	// The identity services have retry rules of their own.
+	// The identity services have their own retry policies.
 	identity, err := azidentity.NewDefaultAzureCredential(&azidentity.DefaultAzureCredentialOptions{
 		ClientOptions: azcore.ClientOptions{Transport: o.Transport},
 	})

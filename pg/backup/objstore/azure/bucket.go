@@ -27,7 +27,7 @@ func init() { objstore.Register("azblob", open) }
 
 // bucket implements objstore.Bucket for a container.
 type bucket struct {
-	tier    *blob.AccessTier // nil for the default of the account
+	tier    *blob.AccessTier // nil means the account's default
 	http    *http.Client
 	session *objstore.Session[container.Client]
 }
@@ -64,7 +64,7 @@ func conditions(o objstore.WriteOptions) *blob.AccessConditions {
 
 func body(content []byte) io.ReadSeekCloser { return streaming.NopCloser(bytes.NewReader(content)) }
 
-// value returns the zero value for nil.
+// value returns *p, or the zero value if p is nil.
 func value[T any](p *T) (v T) {
 	if p != nil {
 		v = *p
@@ -133,8 +133,8 @@ func (b *bucket) Delete(ctx context.Context, key string) error {
 // Close implements objstore.Bucket.
 func (b *bucket) Close() { b.http.CloseIdleConnections() }
 
-// kinds has the meaning of error codes.
-// See https://learn.microsoft.com/en-us/rest/api/storageservices/blob-service-error-codes.
+// kinds maps Azure error codes to objstore errors. See
+// https://learn.microsoft.com/en-us/rest/api/storageservices/blob-service-error-codes.
 var kinds = map[bloberror.Code]error{
 	bloberror.ContainerNotFound:     objstore.ErrNoBucket,
 	bloberror.ContainerBeingDeleted: objstore.ErrNoBucket,

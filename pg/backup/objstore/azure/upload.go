@@ -13,11 +13,11 @@ import (
 	"github.com/ramhq/ram/pg/backup/objstore"
 )
 
-// blockNameSize is the length of a block's name. All blocks of an object need names of
-// the same length, also those that an earlier version of ram has left there.
+// blockNameSize is the length of a block ID in bytes. All block IDs of a blob must have the same length, including
+// those left by an earlier version of ram.
 const blockNameSize = 64
 
-// upload is a blob whose blocks are sent first. The list of blocks makes it visible.
+// upload is a block blob upload. The blocks are staged first, and committing the block list makes the blob visible.
 type upload struct {
 	bucket  *bucket
 	key     string

@@ -39,8 +39,8 @@ const tokenTimeout = 30 * time.Second
 // bucket implements objstore.Bucket.
 type bucket struct {
 	name, storageClass string
-	universe           string // empty for that of the credentials
-	emulator           string // its URL, or empty
+	universe           string // empty means the universe domain of the credentials
+	emulator           string // emulator URL, or empty
 	anonymous          bool
 	backoff            gax.Backoff
 	http               *http.Client // without authentication
@@ -57,7 +57,7 @@ func open(name string, query url.Values) (objstore.Bucket, error) {
 		http:    objstore.NewHTTPClient(objstore.NewTransport()),
 	}
 	b.anonymous = p.Text("access_id") == "-" || b.anonymous || b.emulator != ""
-	p.Text("private_key_path") // was for signed URLs, which ram has never made
+	p.Text("private_key_path") // accepted but ignored; it is only for signed URLs, which ram does not use
 	for _, key := range []string{"grpc", "zonal"} {
 		p.Refuse(key, "ram uses the JSON API of Google Cloud Storage")
 	}
@@ -151,7 +151,7 @@ func (b *bucket) Put(ctx context.Context, key string, content []byte, o objstore
 	crc := crc32.Checksum(content, crc32.MakeTable(crc32.Castagnoli))
 	checksum := base64.StdEncoding.EncodeToString(binary.BigEndian.AppendUint32(nil, crc))
 	return b.do(ctx, func(s *storage.ObjectsService) error {
-		// Without chunks, the client allocates no buffer.
+		// Disabling chunking avoids allocating a buffer.
 		_, err := b.insert(s, key, checksum, o).Context(ctx).Media(bytes.NewReader(content), googleapi.ChunkSize(0)).Do()
 		return err
 	})

@@ -33,7 +33,7 @@ type upload struct {
 	failures chan error    // temporary errors
 	ctx      context.Context
 	cancel   context.CancelFunc
-	done     chan struct{} // closed when the goroutine has ended
+	done     chan struct{} // closed when the goroutine exits
 	err      error         // its result
 
 	copied   int // bytes of the current part that the client has read

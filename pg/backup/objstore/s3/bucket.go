@@ -62,7 +62,7 @@ func (b *bucket) connect(ctx context.Context) (*s3.Client, error) {
 	var credentials aws.CredentialsProvider = aws.AnonymousCredentials{}
 	if !b.options.anonymous {
 		credentials = b.options.credentials(cfg)
-		// If there are none, the next request reads the files again.
+		// Fail now if there are no credentials, so that the next request rereads the files.
 		if _, err := credentials.Retrieve(ctx); err != nil {
 			return nil, err
 		}
@@ -150,7 +150,7 @@ func (b *bucket) List(ctx context.Context, prefix, page string) ([]objstore.Obje
 	if err != nil {
 		return nil, "", err
 	}
-	// The SDK takes an empty response for an empty listing, which would end a recovery early.
+	// The SDK treats an empty response as an empty listing, which would stop a recovery prematurely.
 	next := aws.ToString(out.NextContinuationToken)
 	if out.IsTruncated == nil && out.Name == nil || aws.ToBool(out.IsTruncated) && next == "" {
 		return nil, "", errors.New("the server returned an incomplete listing")

@@ -11,8 +11,8 @@ import (
 	"github.com/ramhq/ram/pg/backup/objstore"
 )
 
-// The meaning of error codes. For a response without a body, the SDK derives the code from the status.
-// See https://docs.aws.amazon.com/AmazonS3/latest/API/ErrorResponses.html.
+// Classification of S3 error codes. For a response without a body, the SDK derives the code from the status. See
+// https://docs.aws.amazon.com/AmazonS3/latest/API/ErrorResponses.html.
 var (
 	kinds = map[string]error{
 		"NoSuchBucket":               objstore.ErrNoBucket,

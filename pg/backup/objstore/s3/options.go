@@ -28,11 +28,11 @@ import (
 )
 
 const (
-	// anyRegion is the region in signatures for servers that are not Amazon's.
+	// anyRegion is the default signing region for servers other than Amazon's.
 	anyRegion = "us-east-1"
 	// credentialsTimeout limits one request to a credential service.
 	credentialsTimeout = time.Minute
-	// expiryWindow is how long before their expiry credentials are renewed, so that they outlast an upload of a part.
+	// expiryWindow is how long before expiry credentials are renewed, so that they outlast the upload of a part.
 	expiryWindow = 4 * time.Minute
 )
 
@@ -59,7 +59,7 @@ func parseOptions(bucket string, query url.Values) (options, error) {
 		checksums:    p.Choice("request_checksum_calculation", "when_supported", "when_required"),
 	}
 	accessPoint := p.Text("access_point")
-	// Every object of a repository has a checksum of its own, which is always compared.
+	// Accepted but ignored: every repository object has its own checksum, which is always verified.
 	p.Choice("response_checksum_validation", "when_supported", "when_required")
 	p.Text("awssdk")
 	p.Refuse("rate_limiter_capacity", "set AWS_MAX_ATTEMPTS to limit retries")
@@ -117,7 +117,7 @@ func tlsConfig(cfg aws.Config) *tls.Config {
 	return &tls.Config{RootCAs: cfg.HTTPClient.(*awshttp.BuildableClient).GetTransport().TLSClientConfig.RootCAs}
 }
 
-// endpointIn returns the endpoint of the URL, the environment or the profile; empty for Amazon's own.
+// endpointIn returns the endpoint from the URL, the environment or the profile, or "" for Amazon's default.
 func (o options) endpointIn(cfg aws.Config) string {
 	if o.endpoint != "" {
 		return o.endpoint
@@ -147,7 +147,7 @@ func (o options) credentials(cfg aws.Config) aws.CredentialsProvider {
 	})
 }
 
-// apply sets the client's options that the URL determines. The variants of Amazon's endpoints do not apply to others.
+// apply sets the client options that the URL determines. Amazon's endpoint variants do not apply to custom endpoints.
 func (o options) apply(c *s3.Options) {
 	c.UsePathStyle, c.UseARNRegion = o.pathStyle, true
 	c.ContinueHeaderThresholdBytes = -1 // saves a round trip for each part
