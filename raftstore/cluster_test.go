@@ -81,7 +81,7 @@ func (l *commandLog) commands() []string {
 	return commands
 }
 
-// node is one host of a test. Its directory and its address stay when its store is closed.
+// node is one host in a test. It keeps its directory and address when its store is closed.
 type node struct {
 	*Store
 	name    string
@@ -89,13 +89,13 @@ type node struct {
 	machine *commandLog
 }
 
-// cluster is the nodes of one test.
+// cluster holds the nodes of one test.
 type cluster struct {
 	t       *testing.T
 	network *network
 	log     *logSink
-	nodes   map[string]*node // those that the test still looks at
-	made    []*node          // all
+	nodes   map[string]*node // the nodes still under test
+	made    []*node          // all nodes
 }
 
 // logSink keeps the log, which is printed if the test fails.
@@ -130,8 +130,8 @@ func runInBubble(t *testing.T, name string, test func(*testing.T)) {
 	t.Run(name, func(t *testing.T) { synctest.Test(t, test) })
 }
 
-// newCluster opens nodes that do not form a group yet. Call it in a synctest bubble: there the clock stands still while a
-// node computes or writes, so a busy machine causes no election.
+// newCluster opens nodes that do not form a group yet. Call it in a synctest bubble, where the clock does not advance
+// while a node computes or writes, so that a busy machine cannot cause an election.
 func newCluster(t *testing.T, names ...string) *cluster {
 	t.Helper()
 	return newClusterOn(t, newNetwork(), names...)
@@ -140,7 +140,7 @@ func newCluster(t *testing.T, names ...string) *cluster {
 func newClusterOn(t *testing.T, network *network, names ...string) *cluster {
 	t.Helper()
 	c := &cluster{t: t, network: network, log: &logSink{}, nodes: map[string]*node{}}
-	t.TempDir() // the first call has all of them removed, which is to come after the stores are closed
+	t.TempDir() // the first call registers the cleanup, which must run after the stores are closed
 	t.Cleanup(func() {
 		for _, n := range c.made {
 			n.Close()
@@ -155,7 +155,7 @@ func newClusterOn(t *testing.T, network *network, names ...string) *cluster {
 	return c
 }
 
-// add makes one more node.
+// add adds a node.
 func (c *cluster) add(name string) *node {
 	c.t.Helper()
 	bind := freeAddress(c.t)
@@ -211,7 +211,7 @@ func dialTCP(ctx context.Context, address, _ string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "tcp", address)
 }
 
-// freeAddress is an address that no other test has.
+// freeAddress returns an address that no other test uses.
 func freeAddress(t *testing.T) string {
 	t.Helper()
 	host := fmt.Sprintf("127.%d.%d.%d", 1+rand.IntN(250), rand.IntN(250), 1+rand.IntN(250))
@@ -223,7 +223,7 @@ func freeAddress(t *testing.T) string {
 	return listener.Addr().String()
 }
 
-// bootstrappedCluster is a cluster of voters with a leader.
+// bootstrappedCluster returns a cluster of voters with a leader.
 func bootstrappedCluster(t *testing.T, names ...string) *cluster {
 	t.Helper()
 	return bootstrappedOn(t, newNetwork(), names...)
@@ -258,7 +258,7 @@ func (c *cluster) leader() *node {
 	return leader
 }
 
-// follower is a node other than the leader.
+// follower returns a node other than the leader.
 func (c *cluster) follower() *node {
 	c.t.Helper()
 	leader := c.leader()

@@ -49,8 +49,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// proposeUntilKilled proposes while this process leads, and prints each command
-// that was acknowledged with its place in the order.
+// proposeUntilKilled proposes commands while this process is the leader, and prints each acknowledged command with its
+// sequence number.
 func proposeUntilKilled(text string) error {
 	var child childConfig
 	if err := json.Unmarshal([]byte(text), &child); err != nil {
@@ -64,21 +64,21 @@ func proposeUntilKilled(text string) error {
 	if err := store.Bootstrap(ctx, child.Members); err != nil && err != ErrHasState {
 		return err
 	}
-	number := 0 // of all leaderships of this process: no command is proposed twice
+	number := 0 // spans all terms of this process, so that no command is proposed twice
 	return store.Lead(ctx, func(ctx context.Context) error {
 		for {
 			number++
 			command := fmt.Sprintf("%s-%d-%d", store.name, os.Getpid(), number)
 			place, err := store.Propose(ctx, []byte(command))
 			if ctx.Err() != nil || err != nil {
-				return ErrNotLeader // and look again
+				return ErrNotLeader // makes Lead retry
 			}
 			fmt.Printf("%d %s\n", place, command)
 		}
 	})
 }
 
-// acknowledged is what the children have printed: places and commands.
+// acknowledged collects the sequence numbers and commands printed by the children.
 type acknowledged struct {
 	mu     sync.Mutex
 	places map[int]string
@@ -137,8 +137,7 @@ func startChild(t *testing.T, config childConfig, into *acknowledged) *child {
 	return c
 }
 
-// kill ends the process as a loss of the host would, and returns when all that it
-// said was heard.
+// kill kills the process, simulating a host failure, and returns once all of its output has been read.
 func (c *child) kill() {
 	_ = c.cmd.Process.Kill()
 	<-c.read

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// hashicorp/raft ends the process when it cannot write its term or its log.
+// hashicorp/raft panics when it cannot write its term or its log.
 func TestNodeStartsAndWritesOnAFullDisk(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can mount a small disk")

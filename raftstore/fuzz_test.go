@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// stranger is a connection on which somebody has sent bytes without waiting for an answer.
+// stranger is a connection on which an unauthenticated peer has sent bytes without waiting for a response.
 type stranger struct {
 	io.Reader
 	answer bytes.Buffer
@@ -14,7 +14,7 @@ type stranger struct {
 
 func (s *stranger) Write(b []byte) (int, error) { return s.answer.Write(b) }
 
-// FuzzStrangersGetNoConnection sends what strangers may send to the Raft port.
+// FuzzStrangersGetNoConnection sends arbitrary client input to the Raft port.
 func FuzzStrangersGetNoConnection(f *testing.F) {
 	b := endpoint{cluster: "demo", id: "b#1", secret: secret("0123456789abcdef")}
 	hello := func(h clientHello) []byte {
@@ -38,7 +38,7 @@ func FuzzStrangersGetNoConnection(f *testing.F) {
 	})
 }
 
-// FuzzStrangersGetNoProof answers what strangers may answer at a member's address.
+// FuzzStrangersGetNoProof sends arbitrary server responses to a connecting member.
 func FuzzStrangersGetNoProof(f *testing.F) {
 	a := endpoint{cluster: "demo", id: "a#1", secret: secret("0123456789abcdef"), otherSecret: secret("fedcba9876543210")}
 	f.Add([]byte{handshakeVersion, byte(otherMember)})

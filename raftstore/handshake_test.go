@@ -164,7 +164,7 @@ func TestNodeWithAnotherSecretCannotConnectInEitherDirection(t *testing.T) {
 		if n := c.log.count("raft connection refused"); n != 4 {
 			t.Errorf("%d refusals are logged for two pairs with two ends each", n)
 		}
-		// It takes part in nothing, even when it is in the list of members.
+		// It cannot participate, even if it is listed as a member.
 		must(t, a.AddNonvoter(t.Context(), stranger.Self()))
 		c.propose("one")
 		if has, err := stranger.HasState(); has || err != nil {

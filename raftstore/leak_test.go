@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// goroutines are the stacks of those that belong to a store, except the test's own.
+// goroutines returns the stacks of the goroutines that belong to a store, excluding the test's own.
 func goroutines() []string {
 	stacks := make([]byte, 1<<20)
 	stacks = stacks[:runtime.Stack(stacks, true)]
@@ -38,7 +38,7 @@ func wantNoGoroutines(t *testing.T) {
 	}
 }
 
-// descriptors are the open files under a directory.
+// descriptors returns the open files under a directory.
 func descriptors(t *testing.T, under string) []string {
 	t.Helper()
 	entries, err := os.ReadDir("/proc/self/fd")

@@ -9,7 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// roles are the members as "name" for a voter and "name-" for a nonvoter.
+// roles formats the members as "name" for a voter and "name-" for a nonvoter.
 func roles(members []Member) []string {
 	var all []string
 	for _, m := range members {
@@ -22,7 +22,7 @@ func roles(members []Member) []string {
 	return all
 }
 
-// change has the leader, whoever it is, change the members.
+// change applies a membership change on the current leader.
 func (c *cluster) change(what func(leader *node) error) {
 	c.t.Helper()
 	c.eventually("a change of the members", func() bool {
@@ -150,8 +150,8 @@ func TestNodeWithWipedDiskIsANewMember(t *testing.T) {
 	})
 }
 
-// Raft's requests do not name their receiver. If the handshake did not, the wiped node would store
-// entries and vote at its old address as the member that it was before.
+// Raft requests do not identify their receiver. If the handshake did not either, the wiped node would store entries and
+// vote at its old address as its previous incarnation.
 func TestWipedNodeDoesNotCountAsTheMemberThatItWas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := bootstrappedCluster(t, "a", "b", "c")

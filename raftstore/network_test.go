@@ -12,7 +12,7 @@ import (
 	"github.com/ramhq/ram/pg/clock"
 )
 
-// network connects the nodes of one test. It can cut a node off, or delay its answers.
+// network connects the nodes of one test. It can partition a node or delay the responses to it.
 type network struct {
 	listen func(address string) (net.Listener, error)
 	dial   func(ctx context.Context, address, node string) (net.Conn, error)
@@ -20,10 +20,10 @@ type network struct {
 
 	mu    sync.Mutex
 	names map[string]string        // address to node
-	cut   map[string]bool          // nodes that are cut off
-	conns map[net.Conn][2]string   // connections to the nodes at their ends
-	late  map[string]*late         // nodes whose answers are late
-	hung  map[string]chan struct{} // nodes that answer nobody until it is closed
+	cut   map[string]bool          // partitioned nodes
+	conns map[net.Conn][2]string   // the two endpoints of each connection
+	late  map[string]*late         // nodes whose incoming responses are delayed
+	hung  map[string]chan struct{} // nodes that do not respond until the channel is closed
 }
 
 // newNetwork returns a network in memory, which works in a synctest bubble.
@@ -108,7 +108,7 @@ func (l *pipeListener) Close() error {
 	return nil
 }
 
-// hang makes a node receive requests without answering them until the returned function is called.
+// hang makes a node receive requests without responding until the returned function is called.
 func (n *network) hang(node string) (goOn func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -122,10 +122,10 @@ func (n *network) hang(node string) (goOn func()) {
 	}
 }
 
-// late withholds the answers to a node until over is closed. What the node sends after lost is closed
-// does not arrive.
+// late withholds the responses to a node until over is closed. Anything that the node sends after lost is closed is
+// dropped.
 type late struct {
-	held       chan struct{} // gets one for each answer
+	held       chan struct{} // receives one value per response
 	lost, over chan struct{}
 }
 
@@ -137,7 +137,7 @@ func (n *network) delay(node string) *late {
 	return l
 }
 
-// testConn is a connection that a node has made.
+// testConn is an outgoing connection of a node.
 type testConn struct {
 	net.Conn
 	network  *network

@@ -14,8 +14,7 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// lostMajority is a group of three of which only one node is left, closed, with what was
-// proposed.
+// lostMajority returns a group of three nodes, its only surviving node, which is closed, and the proposed commands.
 func lostMajority(t *testing.T, compacting bool) (c *cluster, left *node, want []string) {
 	t.Helper()
 	c = bootstrappedCluster(t, "a", "b", "c")
@@ -109,7 +108,7 @@ func TestRecoveryKeepsEntriesThatMayBeCommittedWithoutMarkingThemCommitted(t *te
 		c, n, want := lostMajority(t, false)
 		// After a power failure the saved index may be too small.
 		must(t, os.Remove(filepath.Join(n.config.Dir, appliedFile)))
-		for range 2 { // looking changes nothing
+		for range 2 { // reading changes nothing
 			r, machine := remains(t, n)
 			if r.Committed != 0 || r.Last < uint64(len(want)) {
 				t.Errorf("knows of %d committed of %d", r.Committed, r.Last)
@@ -178,8 +177,8 @@ func TestOldMembersAndTheNewGroupCannotConnect(t *testing.T) {
 			c.nodes[old.name] = old
 			c.open(old) // with its old directory, and even the same secret
 		}
-		// The two old ones are a majority of the old group: nobody can keep them from
-		// being one, but they stay among themselves.
+		// The two old members are a majority of the old group. That cannot be prevented, but they remain isolated from
+		// the new group.
 		var lead *node
 		c.eventually("the old group to have a leader", func() bool {
 			for _, old := range c.nodes {
@@ -206,9 +205,9 @@ func TestOldMembersAndTheNewGroupCannotConnect(t *testing.T) {
 func TestKilledRecoveryIsFinishedOrStartsAnew(t *testing.T) {
 	for _, killed := range []struct {
 		name string
-		// at leaves the directories as a process that is killed there does.
+		// at leaves the directories as a process killed at that point would.
 		at func(t *testing.T, r *Recovery, machine *commandLog)
-		// inForce says whether the new group is the one that counts.
+		// inForce is set if the new group is the active one.
 		inForce bool
 	}{
 		{"when the new directory is empty", func(t *testing.T, r *Recovery, _ *commandLog) {
@@ -271,7 +270,7 @@ func TestNodeIsRecoveredASecondTime(t *testing.T) {
 		c, n, want := lostMajority(t, false)
 		for _, command := range []string{"first", "second"} {
 			r, machine := remains(t, n)
-			refound(t, r, machine, "not this one") // killed before it came into force
+			refound(t, r, machine, "not this one") // killed before activation
 			must(t, r.Close())
 			r, machine = remains(t, n)
 			_, err := refound(t, r, machine, command).Activate()

@@ -23,7 +23,7 @@ func overwrite(t *testing.T, path string, offset int64, value byte) {
 	must(t, err)
 }
 
-// closed is a single node that has held some commands and was closed.
+// closed returns a single closed node that has applied some commands.
 func closed(t *testing.T) (*cluster, *node) {
 	t.Helper()
 	c := bootstrappedCluster(t, "a")
@@ -159,8 +159,7 @@ func TestCommandOfANewerVersionStopsTheStore(t *testing.T) {
 		}
 		must(t, old.Close())
 
-		// The same program stops again as soon as it learns that the command is committed. A newer
-		// program continues.
+		// The same version stops again as soon as the command is known to be committed. A newer version continues.
 		if err := old.open(t.Context()); err == nil {
 			err = old.Run(t.Context())
 			wantError(t, err, ErrIncompatible)

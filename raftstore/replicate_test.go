@@ -83,7 +83,7 @@ func TestVerifyLeaderIgnoresAnswersToEarlierRequests(t *testing.T) {
 		close(answers.lost)
 		verified := make(chan error)
 		go func() { verified <- leader.VerifyLeader(t.Context()) }()
-		synctest.Wait() // Raft has taken the request
+		synctest.Wait() // Raft has received the request
 		close(answers.over)
 		if err := <-verified; err == nil {
 			t.Error("two members that have not heard the question are taken to have answered it")
@@ -113,7 +113,7 @@ func TestNodeIsBootstrappedOnce(t *testing.T) {
 			t.Error("a bootstrapped node has no state")
 		}
 		wantError(t, a.Bootstrap(t.Context(), members), ErrHasState)
-		// The other may be told the same, or that it is late already.
+		// Bootstrapping the other node either succeeds too, or fails because it already has state.
 		slices.Reverse(members)
 		if err := b.Bootstrap(t.Context(), members); err != nil && !errors.Is(err, ErrHasState) {
 			t.Fatal(err)
@@ -172,7 +172,7 @@ func TestLeadershipIsTransferredToTheNamedVoter(t *testing.T) {
 	})
 }
 
-// An operator's command that meets a transfer is applied, or it is refused and can be sent to the next leader.
+// A command proposed during a transfer is either applied, or rejected so that it can be sent to the next leader.
 func TestEveryProposalDuringATransferHasAKnownOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := bootstrappedCluster(t, "a", "b", "c")
@@ -199,8 +199,8 @@ func TestEveryProposalDuringATransferHasAKnownOutcome(t *testing.T) {
 	})
 }
 
-// The other node does not answer. After the second such transfer with Raft.LeadershipTransfer of
-// hashicorp/raft, the leader would refuse all proposals.
+// The target does not respond. After two such transfers with Raft.LeadershipTransfer of hashicorp/raft, the leader
+// would reject all proposals.
 func TestLeaderWorksAfterFailedTransfers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := bootstrappedCluster(t, "a", "b", "c")
@@ -229,7 +229,7 @@ func TestFollowerThatStartsAnElectionBecomesLeader(t *testing.T) {
 		c.converge("one")
 		follower := c.follower()
 		c.eventually(follower.name+" to lead", func() bool {
-			// It stands again if the latest entry has reached only the others yet: they do not vote for it then.
+			// Retry the election: the others deny their votes if the latest entry has reached only them.
 			must(t, follower.StartElection())
 			return follower.IsLeader() && follower.currentLeadership().number > 0
 		})
@@ -379,7 +379,7 @@ func TestFollowersSoonApplyACommandThatNothingFollows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := bootstrappedCluster(t, "a", "b", "c")
 		for _, n := range c.nodes {
-			n.config.Timeouts.Commit = time.Hour // so that hashicorp/raft does not tell them
+			n.config.Timeouts.Commit = time.Hour // so that hashicorp/raft does not send the commit index
 			c.reopen(n)
 		}
 		c.propose("one")

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// compacting makes the log of every node be replaced by snapshots soon.
+// compacting makes every node compact its log early.
 func (c *cluster) compacting() {
 	for _, n := range c.nodes {
 		n.config.Compaction = Compaction{Threshold: 8, Trailing: 4, Interval: 10 * time.Millisecond}
@@ -15,7 +15,7 @@ func (c *cluster) compacting() {
 	}
 }
 
-// commands are n commands with a prefix.
+// commands returns n commands with a prefix.
 func commands(prefix string, n int) []string {
 	var all []string
 	for i := range n {
@@ -24,7 +24,7 @@ func commands(prefix string, n int) []string {
 	return all
 }
 
-// compacted waits until the log no longer begins at its beginning.
+// compacted waits until the node's first log entries have been removed.
 func (c *cluster) compacted(n *node) {
 	c.t.Helper()
 	c.eventually(n.name+" to compact its log", func() bool {

@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestMembersChangeToAnotherSecret replaces the secret of members one after the other, as their records change. They
-// go on, and who only knows the old secret has no connection left.
+// TestMembersChangeToAnotherSecret rotates the secret on one member at a time, as their cluster state changes. The
+// members keep working, and a node with only the old secret loses its connections.
 func TestMembersChangeToAnotherSecret(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		type secrets struct{ use, other []byte }
@@ -27,7 +27,7 @@ func TestMembersChangeToAnotherSecret(t *testing.T) {
 			known[name] = current
 			c.reopen(n)
 		}
-		former := c.add("former") // has the first secret, and is no member any more
+		former := c.add("former") // has the first secret and is no longer a member
 		a := c.nodes["a"]
 		conn, err := former.stream.Dial(targetOf(a.id, raft.ServerAddress(a.Address())), testTimeout)
 		must(t, err)

@@ -46,8 +46,8 @@ func TestDamagedSnapshotIsNotDecoded(t *testing.T) {
 	}
 }
 
-// A snapshot may contain later entries than the index in its name says, and an older snapshot may arrive
-// when the machine already has more.
+// A snapshot may contain entries beyond the index in its name, and an older snapshot may arrive when the machine is
+// already ahead of it.
 func TestOldSnapshotsAndRepeatedEntriesAreSkipped(t *testing.T) {
 	machine := &commandLog{}
 	a := newFSM(machine, snapshotCodec{cluster: "demo"}, func(uint64) {})

@@ -14,7 +14,7 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// besiege keeps silent connections to a node open, and opens each again when it is closed.
+// besiege keeps idle connections to a node open, reopening each one when it is closed.
 func besiege(t *testing.T, n *node, connections int) {
 	address := n.Address()
 	ctx, stop := context.WithCancel(t.Context())
@@ -39,7 +39,7 @@ func TestSilentStrangersDoNotKeepAClusterFromALeader(t *testing.T) {
 	c := bootstrappedOn(t, newTCPNetwork(), "a", "b", "c")
 	c.propose("one")
 	for _, n := range c.nodes {
-		n.config.Timeouts.Handshake = time.Hour // for which a stranger may be silent
+		n.config.Timeouts.Handshake = time.Hour // how long an unauthenticated client may stay idle
 		c.reopen(n)
 	}
 	c.propose("two")
@@ -56,9 +56,9 @@ func TestSilentStrangersDoNotKeepAClusterFromALeader(t *testing.T) {
 func TestWhoLosesAPlaceAmongUnprovenConnections(t *testing.T) {
 	for _, test := range []struct{ hosts, members, want string }{
 		{"x y z", "", "0"},
-		{"x y z y", "", "1"},  // the host with most of them
+		{"x y z y", "", "1"},  // the host with the most connections
 		{"x y y x", "", "0"},  // the oldest
-		{"m x m m", "m", "1"}, // a member's connections are worth more than any number of others
+		{"m x m m", "m", "1"}, // a member's connections outrank any number of others
 		{"m m n", "m n", "0"}, // unless there are none
 		{"m x y y x y", "m", "2"},
 	} {

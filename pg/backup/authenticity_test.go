@@ -23,7 +23,7 @@ func keyed(t *testing.T) (Config, string) {
 	return c, directoryOf(c)
 }
 
-// publicKey returns what a stranger may know of a key.
+// publicKey returns the public key, which an attacker may have.
 func publicKey(t *testing.T, c Config) age.Recipient {
 	t.Helper()
 	keys, err := readKey(c.KeyFile)
@@ -52,7 +52,7 @@ func writeFile(t *testing.T, path string, text []byte) {
 	}
 }
 
-// asBefore writes an object as versions of ram without authentication codes did, or somebody with the public key.
+// asBefore writes an object without a MAC, as an earlier version of ram or an attacker with the public key would.
 func asBefore(t *testing.T, c Config, name string, content []byte) {
 	t.Helper()
 	plain := c
@@ -131,7 +131,7 @@ func TestObjectsOfStrangersAreRefused(t *testing.T) {
 	if got, err := get(repository(t, c), "wal/x"); err != nil || string(got) != "x" {
 		t.Errorf("the authentic one reads as %q, %v", got, err)
 	}
-	// The standard tool, and versions of ram before this, ignore the code.
+	// The age command and earlier versions of ram ignore the MAC.
 	stored, err := os.Open(filepath.Join(dir, "wal/x.zst.age"))
 	if err != nil {
 		t.Fatal(err)
@@ -146,7 +146,7 @@ func TestObjectsOfStrangersAreRefused(t *testing.T) {
 	}
 }
 
-// forgeSum makes the checksum of a record anew after a change.
+// forgeSum recomputes the checksum of a modified record.
 func forgeSum(t *testing.T, text []byte) []byte {
 	t.Helper()
 	at := bytes.LastIndex(text, []byte(sumLine))
@@ -180,7 +180,7 @@ func TestForgedCatalogEntriesAreShownAndRefused(t *testing.T) {
 	}
 	writeFile(t, filepath.Join(dir, entryName(newer)), forgeSum(t, bytes.ReplaceAll(original, []byte(authentic.ID), []byte(newer))))
 	writeFile(t, filepath.Join(dir, proofName(newer)), forgeSum(t, []byte("{\n  \"format\": 1,\n  \"ok\": true,\n"+sumLine)))
-	// A stranger also declares the authentic one broken.
+	// The attacker also marks the authentic backup as broken.
 	writeFile(t, filepath.Join(dir, proofName(authentic.ID)), forgeSum(t, []byte("{\n  \"format\": 1,\n  \"error\": \"broken\",\n"+sumLine)))
 
 	entries, err := r.Backups(t.Context())

@@ -12,8 +12,7 @@ import (
 	"github.com/ramhq/ram/pg/backup/ident"
 )
 
-// pgbenchPages are pages as pgbench_accounts has them: 61 rows of 97 bytes, most of
-// which are blanks.
+// pgbenchPages returns pages like those of pgbench_accounts: 61 rows of 97 bytes, mostly blanks.
 func pgbenchPages(n int) []byte {
 	const page, rows, row = 8192, 61, 128
 	random := rand.New(rand.NewPCG(1, 2))

@@ -63,7 +63,7 @@ func TestBucketWithoutConditionalWrites(t *testing.T) {
 	}
 	wantError(t, "a second Publish", r.Publish(t.Context(), e), ErrExists)
 	wantError(t, "another's claim", r.Claim(t.Context(), Owner{ClusterID: "2", SystemID: 1}), ErrForeign)
-	// A repository that has not learned it yet says so once, and then knows.
+	// A newly opened repository fails once, and then stops sending the condition.
 	fresh := repository(t, c)
 	wantError(t, "the first attempt", createAbsent(t, fresh, "wal/x"), ErrUnavailable)
 	if err := createAbsent(t, fresh, "wal/x"); err != nil {
@@ -97,7 +97,7 @@ func TestBucketThatFailsIsUnavailable(t *testing.T) {
 	}
 }
 
-// The connection ends before the object does, which is no reason to distrust the backup.
+// A connection that closes mid-object must not be reported as damage.
 func TestBucketThatVanishesInTheMiddleIsNotDamage(t *testing.T) {
 	store := &fakeStore{outage: outage{at: "second half of a download", length: time.Hour, err: io.ErrUnexpectedEOF}}
 	r, content := repository(t, inBucket(t, store)), sample(20*testChunk)

@@ -61,7 +61,7 @@ func TestDamageOfAnyByteOrLengthIsFound(t *testing.T) {
 	content := bytes.Repeat([]byte("ram "), 20)
 	for _, c := range encodings(t) {
 		if c.KeyFile != "" && c.Compression != "zstd" {
-			continue // age is the same around each, and slow
+			continue // the age layer is the same for every compression method, and slow
 		}
 		t.Run(c.label(), func(t *testing.T) {
 			t.Parallel()

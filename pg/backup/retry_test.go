@@ -26,7 +26,7 @@ type outage struct {
 	err error
 }
 
-// fakeStore is an objstore.Bucket in memory that has one outage. It answers repeated requests as MinIO does.
+// fakeStore is an in-memory objstore.Bucket with one outage. It responds to retried requests as MinIO does.
 type fakeStore struct {
 	outage outage
 	// noConditions makes it reject conditional writes, as old S3 servers do.
@@ -37,7 +37,7 @@ type fakeStore struct {
 	ends    time.Time // zero before the outage
 }
 
-// do carries out an operation unless the store is unavailable.
+// do performs an operation unless the store is unavailable.
 func (s *fakeStore) do(ctx context.Context, operation string, effect func() error) error {
 	s.mu.Lock()
 	if s.ends.IsZero() && operation == s.outage.at {

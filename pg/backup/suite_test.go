@@ -128,8 +128,8 @@ func names(t *testing.T, r *Repository, prefix string) []string {
 	return list
 }
 
-// testRepository tests what all stores have in common. place returns a new repository;
-// testRepository sets its Compression and KeyFile.
+// testRepository tests the behavior common to all stores. The place function returns a new repository; testRepository
+// sets its Compression and KeyFile.
 func testRepository(t *testing.T, place func(t *testing.T) Config) {
 	for _, test := range []struct {
 		rule string
@@ -266,7 +266,7 @@ func testReplace(t *testing.T, c Config) {
 	}
 }
 
-// testUncommitted writes so much that an object store has begun the upload.
+// testUncommitted writes enough data for an object store to start a multipart upload.
 func testUncommitted(t *testing.T, c Config) {
 	content := sample(20 << 20)
 	c.Compression = "none"

@@ -73,7 +73,7 @@ func benchBackup(b *testing.B, s *benchmark.Server, compression string) fetchReq
 	return e
 }
 
-// fetchRequest is sent to a process of its own that fetches a backup, so that it can be measured.
+// fetchRequest is sent to a subprocess that fetches a backup, so that its resource use can be measured.
 type fetchRequest struct {
 	Repository backup.Config
 	Entry      backup.Entry

@@ -100,7 +100,7 @@ func TestFilesAreReadableByTheirOwnerOnly(t *testing.T) {
 	}
 }
 
-// A repository says where tablespaces were and what is in them. Somebody may have written that who wants root's rights.
+// Tablespace locations and contents come from the repository, and an attacker could use them to escalate to root.
 func TestTablespacesLendNoRightsOfRoot(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root has rights to lend")

@@ -25,8 +25,7 @@ const testID = "20260102T020000Z-nightly"
 
 const testSegment = 1 << 16
 
-// tempDir is like t.TempDir, but its path is short enough for a Unix socket and has no parent that is
-// closed to PostgreSQL's user.
+// tempDir is like t.TempDir, but its path is short enough for a Unix socket and accessible to PostgreSQL's user.
 func tempDir(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "ramrestore")

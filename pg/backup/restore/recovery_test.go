@@ -25,7 +25,7 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-// roleVariable makes the test binary run another program instead of tests.
+// roleVariable makes the test binary act as a helper process instead of running tests.
 const roleVariable = "RAM_RESTORE_TEST_ROLE"
 
 func TestMain(m *testing.M) {

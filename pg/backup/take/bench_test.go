@@ -37,7 +37,7 @@ func benchServer(b *testing.B) *benchmark.Server {
 	return benchmark.StartServer(b, benchmark.IntFromEnv("RAM_BENCH_SCALE", 40))
 }
 
-// ram takes backups in a process of its own, so that its memory can be measured.
+// ram takes backups in a subprocess, so that its memory use can be measured.
 func ram(s *benchmark.Server, compression string) benchmark.Candidate {
 	return benchmark.Candidate{Name: "ram/" + compression, Command: func(b *testing.B, dir string) *exec.Cmd {
 		return backupCommand(b, backupRequest{

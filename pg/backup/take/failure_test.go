@@ -63,7 +63,7 @@ func TestFailureInTheMiddle(t *testing.T) {
 		s := startPrimary(t)
 		repository, _ := newRepository(t, "zstd", false)
 		o := options(t, s, repository)
-		o.PartSize = 64 * pg.KB // so that parts are there by then
+		o.PartSize = 64 * pg.KB // so that some parts are stored by then
 		o.MaxRate = 8 * pg.MB
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cause := errors.New("cancelled by the operator")

@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// TestProtocolBeforeVersion15 translates the answer of a real server to the older protocol.
+// TestProtocolBeforeVersion15 translates the response of a real server to the older protocol.
 func TestProtocolBeforeVersion15(t *testing.T) {
 	s := startPrimary(t)
 	mkdir(t, s.dir+"/space", 0o700)
@@ -42,7 +42,7 @@ func TestProtocolBeforeVersion15(t *testing.T) {
 	}
 }
 
-// olderProtocol translates the one COPY of version 15 and later to one for each content.
+// olderProtocol splits the single COPY of version 15 and later into one per archive and one for the manifest.
 type olderProtocol struct {
 	messages messageReader
 	next     []pgproto3.BackendMessage

@@ -13,7 +13,7 @@ import (
 )
 
 func TestRefusedBeforeAnythingIsStored(t *testing.T) {
-	// A session that has ended keeps its walsender for a moment, so the limit is higher than needed.
+	// A walsender briefly outlives its closed session, so the limit is higher than needed.
 	s := startPrimary(t, "max_wal_senders=4", "max_replication_slots=1")
 	s.sql(t, "CREATE ROLE guarded LOGIN REPLICATION PASSWORD 'right'", "CREATE ROLE plain LOGIN")
 	holdSlot := func(t *testing.T) {

@@ -20,7 +20,7 @@ import (
 	"github.com/ramhq/ram/pg/backup/internal/manifest"
 )
 
-// script describes a server's answer to BASE_BACKUP, so that a test can change it.
+// script describes a server's response to BASE_BACKUP in a form that tests can modify.
 type script struct {
 	start, stop position
 	tablespaces []tablespace

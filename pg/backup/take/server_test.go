@@ -37,8 +37,7 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// backupRequest is sent to a process of its own that takes a backup, so that a test can kill
-// it.
+// backupRequest is sent to a subprocess that takes a backup, so that a test can kill it.
 type backupRequest struct {
 	Repository backup.Config
 	Options    plainOptions
@@ -91,7 +90,7 @@ func takeRequested() int {
 type server struct {
 	dir     string // holds data and the socket
 	process *os.Process
-	ended   chan struct{} // closed when the postmaster has ended
+	ended   chan struct{} // closed when the postmaster exits
 }
 
 // template is an initialised data directory. Tests copy it, because initdb is slow.
@@ -128,7 +127,7 @@ func owner(t testing.TB) *syscall.Credential {
 	return &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}
 }
 
-// run runs a program of PostgreSQL as its user.
+// run runs a PostgreSQL program as PostgreSQL's user.
 func run(t testing.TB, program string, args ...string) {
 	t.Helper()
 	cmd := exec.Command(filepath.Join(installed.BinDir(t), program), args...)
@@ -196,8 +195,8 @@ func (s *server) conninfo(role string) pg.Conninfo {
 	return pg.Conninfo{"host": s.dir, "port": "5432", "user": role}
 }
 
-// start starts the server and stops it after the test. The kernel sends the parent-death signal
-// when the thread that forked ends, so the goroutine keeps that thread.
+// start starts the server and stops it after the test. The kernel sends the parent-death signal when the forking thread
+// exits, so the goroutine stays locked to that thread.
 func (s *server) start(t testing.TB, settings ...string) *server {
 	t.Helper()
 	args := []string{"-D", s.data(), "-k", s.dir, "-c", "listen_addresses=", "-F", "-c", "shared_buffers=32MB", "-c", "log_statement=none", "-c", "password_encryption=scram-sha-256"}
@@ -244,8 +243,7 @@ func (s *server) start(t testing.TB, settings ...string) *server {
 	return s
 }
 
-// kill ends the postmaster and its children without a shutdown, and waits until the
-// postmaster has ended.
+// kill kills the postmaster and its children without a shutdown, and waits for the postmaster to exit.
 func (s *server) kill() {
 	select {
 	case <-s.ended:
@@ -265,7 +263,7 @@ func (s *server) kill() {
 	_ = guard.KillLeftovers(context.Background(), s.data()) // removes the shared memory
 }
 
-// connect opens a session that ends with the test.
+// connect opens a session that is closed after the test.
 func (s *server) connect(t testing.TB) *pgx.Conn {
 	t.Helper()
 	conn, err := pgx.Connect(context.Background(), s.conninfo("postgres").String()+" dbname=postgres sslmode=disable")

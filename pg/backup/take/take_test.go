@@ -60,8 +60,8 @@ func options(t testing.TB, s *server, repository *backup.Repository) Options {
 	}
 }
 
-// fill creates tables that a restore must bring back: one that is larger than a part, one in
-// a tablespace, an unlogged one, and one for load to write to.
+// fill creates the tables that a restore must recover: one larger than a part, one in a tablespace, an unlogged one,
+// and one for load to write to.
 func fill(t *testing.T, s *server) {
 	t.Helper()
 	space := filepath.Join(s.dir, "space")

@@ -72,7 +72,7 @@ func TestSecondPartialSegmentIsNotStored(t *testing.T) {
 	}
 }
 
-// With archive_mode = always, every standby has a segment that is not full when its primary is replaced.
+// With archive_mode = always, every standby has an incomplete segment when its primary is replaced.
 func TestSecondSegmentInWhichATimelineWasLeftIsNotStored(t *testing.T) {
 	b := newTestArchiver(t, Primary)
 	b.write(t, "00000002.history", []byte("1\t0/380000\tno recovery target specified\n"))

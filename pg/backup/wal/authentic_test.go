@@ -15,8 +15,8 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// keyedOpener opens a repository with a new key. What openRepository stores there is not authentic then, like the
-// objects of earlier versions of ram and those of strangers.
+// keyedOpener opens a repository with a new key. Objects stored through openRepository are then unauthenticated, like
+// those of an earlier version of ram or of an attacker.
 func keyedOpener(t *testing.T, repo string) func(context.Context) (*backup.Repository, error) {
 	t.Helper()
 	text, err := ident.GenerateKey()
@@ -64,7 +64,7 @@ func TestForgedWALDoesNotStopTheArchiving(t *testing.T) {
 	if kept := names(t, repo, "refused/"); len(kept) != 2 {
 		t.Errorf("copies of the forged files: %v", kept)
 	}
-	// What is authentic is never replaced.
+	// An authenticated object is never replaced.
 	b.put(t, segmentFile(3), 2)
 	wantError(t, b.Push(t.Context(), segmentFile(3)), ErrDifferent)
 }

@@ -60,7 +60,7 @@ func pgBackRest(w backlog, level string) benchmark.Candidate {
 	}}
 }
 
-// benchRamd returns the path of ramd: RAM_BENCH_RAMD, or a newly built program.
+// benchRamd returns the path of ramd: RAM_BENCH_RAMD, or a freshly built binary.
 func benchRamd(b *testing.B) string {
 	b.Helper()
 	if path := os.Getenv("RAM_BENCH_RAMD"); path != "" {

@@ -22,7 +22,7 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
-// TestMain also runs the programs that tests and PostgreSQL start from the test binary.
+// TestMain also lets the test binary act as the helper processes that tests and PostgreSQL start.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "wal" {
 		os.Exit(runClient(os.Args[2:]))
@@ -163,7 +163,7 @@ type testRole struct {
 func (r *testRole) set(s Role) { r.mu.Lock(); defer r.mu.Unlock(); r.s = s }
 func (r *testRole) get() Role  { r.reads.Add(1); r.mu.Lock(); defer r.mu.Unlock(); return r.s }
 
-// awaitPolling waits until a Push is blocked, which shows in that it polls the role.
+// awaitPolling waits until a Push is blocked, which is detected by its polling of the role.
 func (r *testRole) awaitPolling(t *testing.T) {
 	t.Helper()
 	enough := r.reads.Load() + 4

@@ -103,7 +103,7 @@ func TestStandbyConfirmsWhatItsPrimaryHasArchived(t *testing.T) {
 	s.switches(t, 1)
 	waitFor(t, "the standby to have nothing left", func() bool { return f.State().Backlog == 0 })
 
-	// After its promotion the standby archives what only it has.
+	// After promotion, the standby archives the WAL that no other server has.
 	d.role.set(Stopping)
 	s.signal(t, syscall.SIGINT)
 	f.role.set(Primary)
@@ -116,8 +116,8 @@ func TestStandbyConfirmsWhatItsPrimaryHasArchived(t *testing.T) {
 	standby.signal(t, syscall.SIGINT)
 }
 
-// During a shutdown, PostgreSQL's archiver tries three times to archive the backlog, with a second
-// between the attempts, unless the exit code of the command tells it to end.
+// During a shutdown, PostgreSQL's archiver makes three attempts to archive the backlog, one second apart, unless the
+// command's exit code makes it exit.
 func TestShutdownDoesNotWaitForTheArchiver(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
@@ -134,7 +134,7 @@ func TestShutdownDoesNotWaitForTheArchiver(t *testing.T) {
 		if stopped := strings.Contains(s.log(), "archive command failed with exit code 255"); stopped != (standing == Stopping) {
 			t.Error("unexpected exit code in the log\n", s.log())
 		}
-		// PostgreSQL reports a fatal error, which ends the archiver, instead of a failure that it retries.
+		// PostgreSQL reports a fatal error, which terminates the archiver, instead of a failure that it retries.
 		ended := strings.Contains(s.log(), "FATAL:  archive command failed")
 		if ended != (standing == Stopping) {
 			t.Errorf("the archiver ended at the first failure: %t\n%s", ended, s.log())
@@ -274,7 +274,7 @@ func TestKilledServiceLosesNothing(t *testing.T) {
 	s.signal(t, syscall.SIGINT)
 }
 
-// startService archives the WAL of a server in a process of its own, until kill is called.
+// startService archives a server's WAL in a subprocess until kill is called.
 func startService(t *testing.T, s *server, d *daemon) (kill func()) {
 	t.Helper()
 	cmd := exec.Command(program(t), "serve", d.home, d.repo, s.wal(), strconv.Itoa(s.account.uid))

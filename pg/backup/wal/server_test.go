@@ -164,7 +164,7 @@ func (s *server) start(t testing.TB, settings ...string) *server {
 	return s
 }
 
-// signal stops the server with a signal and waits until it has ended.
+// signal stops the server with a signal and waits for it to exit.
 func (s *server) signal(t testing.TB, sig syscall.Signal) {
 	t.Helper()
 	if err := s.cmd.Process.Signal(sig); err != nil {
@@ -173,7 +173,7 @@ func (s *server) signal(t testing.TB, sig syscall.Signal) {
 	s.await(t)
 }
 
-// await waits until the server has ended, and returns its error.
+// await waits for the server to exit and returns its error.
 func (s *server) await(t testing.TB) error {
 	t.Helper()
 	if s.conn != nil {
@@ -222,7 +222,7 @@ func (s *server) sql(t testing.TB, statement string) string {
 	return value
 }
 
-// switches ends a number of WAL segments.
+// switches forces count WAL segment switches.
 func (s *server) switches(t testing.TB, count int) {
 	t.Helper()
 	for range count {
@@ -317,7 +317,7 @@ func (d *daemon) stored(t testing.TB) int {
 	return count
 }
 
-// prefetchHits returns how many requests were answered by a prefetch.
+// prefetchHits returns the number of requests served from the spool.
 func (d *daemon) prefetchHits() int {
 	d.Fetcher.mu.Lock()
 	defer d.Fetcher.mu.Unlock()

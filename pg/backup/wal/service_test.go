@@ -18,7 +18,7 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// newTestService starts a service that answers with functions, and returns its socket.
+// newTestService starts a service backed by the given functions and returns its socket.
 func newTestService(t *testing.T, push func(context.Context, string) error, get func(context.Context, string) (*os.File, error)) string {
 	t.Helper()
 	socket := filepath.Join(tempDir(t), "s")

@@ -46,7 +46,7 @@ sso_account_id = 1
 sso_role_name = backup
 `
 
-// services are the metadata services and the token service.
+// services simulates the metadata services and the token service.
 func services(w http.ResponseWriter, r *http.Request) {
 	const credentials = `{"Code": "Success", "AccessKeyId": %q, "SecretAccessKey": "s", "Token": "t", "Expiration": "2100-01-02T03:04:05Z"}`
 	_ = r.ParseForm()
