@@ -34,7 +34,7 @@ type appliedCommand struct {
 // commands so far. It rejects "reject ...", and is too old for "newer ..." unless newVersion is set.
 type commandLog struct {
 	newVersion bool
-	// refuse makes Restore fail.
+	// restoreErr makes Restore fail.
 	refuse error
 
 	mu      sync.Mutex

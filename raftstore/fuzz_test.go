@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// stranger is a connection on which an unauthenticated peer has sent bytes without waiting for a response.
+// untrustedConn is a connection on which an unauthenticated peer has sent bytes without waiting for a response.
 type stranger struct {
 	io.Reader
 	answer bytes.Buffer

@@ -32,7 +32,7 @@ func lostMajority(t *testing.T, compacting bool) (c *cluster, left *node, want [
 	return c, left, want
 }
 
-// remains opens the directory of a stopped node for recovery.
+// openRecovery opens the directory of a stopped node for recovery.
 func remains(t *testing.T, n *node) (*Recovery, *commandLog) {
 	t.Helper()
 	machine := &commandLog{}
@@ -42,7 +42,7 @@ func remains(t *testing.T, n *node) (*Recovery, *commandLog) {
 	return r, machine
 }
 
-// refound makes the new group. Its state has one more command than the machine.
+// createGroup creates the new group. Its state has one more command than the machine.
 func refound(t *testing.T, r *Recovery, machine *commandLog, more string) *NewGroup {
 	t.Helper()
 	next, err := r.CreateGroup(r.Self.Address, func(Member) ([]byte, error) {

@@ -17,8 +17,8 @@ const maxUnproven = 64
 // errCrowded reports that a connection was evicted before its handshake completed.
 var errCrowded = errors.New("too many connections that do not complete raft's handshake; does something else use this port, or is it open to strangers?")
 
-// unproven tracks incoming connections with an incomplete handshake. Unauthenticated clients can open them, so their
-// number is limited. At the limit, a new connection evicts an existing one instead of waiting.
+// pendingHandshakes tracks incoming connections with an incomplete handshake. Unauthenticated clients can open them, so
+// their number is limited. At the limit, a new connection evicts an existing one instead of waiting.
 type unproven struct {
 	mu    sync.Mutex // guards the following fields
 	conns []unprovenConn
@@ -84,7 +84,7 @@ func toClose(conns []unprovenConn, memberHosts []string) int {
 	return index
 }
 
-// refusals logs rejected connections. Each kind of reason is logged once per peer until a connection succeeds. The
+// rejectionLog logs rejected connections. Each kind of reason is logged once per peer until a connection succeeds. The
 // total is also rate-limited, because unauthenticated clients control their addresses and parts of the reasons.
 type refusals struct {
 	logger zerolog.Logger

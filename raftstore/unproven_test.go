@@ -14,7 +14,7 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// besiege keeps idle connections to a node open, reopening each one when it is closed.
+// holdIdleConnections keeps idle connections to a node open, reopening each one when it is closed.
 func besiege(t *testing.T, n *node, connections int) {
 	address := n.Address()
 	ctx, stop := context.WithCancel(t.Context())

@@ -38,7 +38,7 @@ type origin struct {
 	object string      // the full name
 }
 
-// code returns the MAC of content.
+// mac returns the MAC of content.
 func (o origin) code(key []byte, kind string, content []byte) []byte {
 	mac := hmac.New(sha256.New, key)
 	for _, field := range []string{kind, o.system.String(), o.object} {

@@ -114,7 +114,7 @@ func (u *fileUpload) commit() error {
 	return nil
 }
 
-// place moves the file to its final name. It retries if a concurrent deletion removes the parent directory.
+// publish moves the file to its final name. It retries if a concurrent deletion removes the parent directory.
 func (u *fileUpload) place() error {
 	for attempt := 0; ; attempt++ {
 		err := u.makeDirs(path.Dir(u.name))

@@ -46,7 +46,7 @@ type Entry struct {
 	// Unauthenticated is set if the repository has a key and the entry has no valid MAC. Such a backup is restored only
 	// if it is selected explicitly.
 	Unauthenticated bool `json:"-"`
-	// Refused is the reason why an unauthenticated backup must not be restored. It is empty if
+	// Rejected is the reason why an unauthenticated backup must not be restored. It is empty if
 	// Config.AllowUnauthenticated permits the restore. A rejected entry contains no strings, parts or tablespaces read
 	// from the repository.
 	Refused string `json:"-"`
@@ -63,7 +63,7 @@ func (e Entry) CheckUsable() error {
 	return nil
 }
 
-// refusal is an error message that wraps ErrUnauthenticated.
+// rejection is an error message that wraps ErrUnauthenticated.
 type refusal string
 
 func (r refusal) Error() string { return string(r) }

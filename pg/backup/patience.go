@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// patience holds the timeouts for store operations. Both must be nonzero.
+// timeouts holds the time limits for store operations. Both must be nonzero.
 type patience struct {
 	request time.Duration // for small requests: open, list, remove, or one Read
 	upload  time.Duration // for uploading a few megabytes, including retries
@@ -15,18 +15,18 @@ type patience struct {
 
 func defaultPatience() patience { return patience{request: 2 * time.Minute, upload: 5 * time.Minute} }
 
-// errNoAnswer is the cause with which a watch cancels its context.
+// errNoAnswer is the cause with which a watchdog cancels its context.
 var errNoAnswer = errors.New("it does not answer")
 
-// A watch cancels a context when a single step exceeds a timeout. It is not safe for concurrent use.
+// A watchdog cancels a context when a single step exceeds a timeout. It is not safe for concurrent use.
 type watch struct {
 	cancel context.CancelCauseFunc
 	timer  *time.Timer
 	limit  time.Duration
 }
 
-// watched returns a context that is canceled if any step, delimited by calls to begin and end, takes longer than limit.
-// The caller must call the watch's cancel function.
+// withWatchdog returns a context that is canceled if any step, delimited by calls to begin and end, takes longer than
+// limit. The caller must call the watchdog's cancel function.
 func watched(ctx context.Context, limit time.Duration) (context.Context, *watch) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	timer := time.AfterFunc(limit, func() { cancel(errNoAnswer) })

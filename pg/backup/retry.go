@@ -62,7 +62,7 @@ func isTemporary(err error) bool {
 	return errors.Is(err, objstore.ErrTemporary) || errors.Is(err, objstore.ErrConflict) || errors.Is(err, errNoAnswer)
 }
 
-// repeat calls attempt until it succeeds, it fails permanently, or the retry period expires.
+// withRetries calls attempt until it succeeds, it fails permanently, or the retry period expires.
 func (c retryingClient) repeat(ctx context.Context, attempt func() error) error {
 	deadline := time.Now().Add(c.retry.For)
 	for retry := 0; ; retry++ {
@@ -80,7 +80,7 @@ func (c retryingClient) repeat(ctx context.Context, attempt func() error) error 
 	}
 }
 
-// call is like repeat, with a timeout for each attempt.
+// call is like withRetries, with a timeout for each attempt.
 func (c retryingClient) call(ctx context.Context, timeout time.Duration, attempt func(context.Context) error) error {
 	return c.repeat(ctx, func() error {
 		ctx, cancel := context.WithTimeoutCause(ctx, timeout, errNoAnswer)

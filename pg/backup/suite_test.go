@@ -43,7 +43,7 @@ func repository(t *testing.T, c Config) *Repository {
 // inDirectory returns a new repository that has an owner.
 func inDirectory(t *testing.T) Config { return claimed(t, nowhere(t)) }
 
-// nowhere returns a repository whose directory does not exist yet.
+// missingDirectory returns a repository whose directory does not exist yet.
 func nowhere(t *testing.T) Config { return Config{URL: "file://" + t.TempDir() + "/repository"} }
 
 func claimed(t testing.TB, c Config) Config {
@@ -128,8 +128,8 @@ func names(t *testing.T, r *Repository, prefix string) []string {
 	return list
 }
 
-// testRepository tests the behavior common to all stores. The place function returns a new repository; testRepository
-// sets its Compression and KeyFile.
+// testRepository tests the behavior common to all stores. It sets Compression and KeyFile in the configurations that
+// newRepository returns.
 func testRepository(t *testing.T, place func(t *testing.T) Config) {
 	for _, test := range []struct {
 		rule string

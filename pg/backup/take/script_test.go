@@ -112,7 +112,7 @@ func manifestFile(path, content string) manifest.File {
 	return manifest.File{Path: path, Size: int64(len(content)), CRC32C: crc32.Checksum([]byte(content), castagnoli)}
 }
 
-// answer returns the server's messages, in the protocol with one COPY or in the older one.
+// response returns the server's messages, in the protocol with one COPY or in the older one.
 func (s script) answer(singleCopy bool) []pgproto3.BackendMessage {
 	result := func(rows ...[][]byte) []pgproto3.BackendMessage {
 		m := []pgproto3.BackendMessage{&pgproto3.RowDescription{}}

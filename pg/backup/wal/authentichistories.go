@@ -71,7 +71,7 @@ func authenticateHistory(ctx context.Context, r *backup.Repository, name string,
 	return err
 }
 
-// agrees reports whether h equals one of the known histories or is a prefix of one.
+// isConsistent reports whether h equals one of the known histories or is a prefix of one.
 func agrees(h pg.TimelineHistory, known []pg.TimelineHistory) bool {
 	for _, k := range known {
 		before := k.Ancestors

@@ -84,7 +84,7 @@ func printError(stderr io.Writer, op, file, reason string) {
 	fmt.Fprintf(stderr, "ramd wal %s: %s: %s\n", op, file, reason)
 }
 
-// client sends requests to ramd. Its silence field is the idle timeout for responses.
+// client sends requests to ramd. It fails if it receives nothing within its timeout.
 type client struct {
 	socket  string
 	silence time.Duration

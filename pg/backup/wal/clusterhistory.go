@@ -18,7 +18,7 @@ const maxHistorySize = 1 << 20
 // See https://www.postgresql.org/docs/current/continuous-archiving.html#BACKUP-TIMELINES.
 type ClusterHistory struct {
 	history pg.TimelineHistory
-	// ended is set if the cluster has also left the history's last timeline, so that later timelines are not part of
+	// superseded is set if the cluster has also left the history's last timeline, so that later timelines are not part of
 	// this history.
 	ended bool
 }

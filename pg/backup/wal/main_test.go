@@ -295,7 +295,7 @@ func wantError(t testing.TB, err, is error, says ...string) {
 	}
 }
 
-// program returns the path of a copy of the test binary that PostgreSQL's user may run.
+// testBinary returns the path of a copy of the test binary that PostgreSQL's user may run.
 func program(t testing.TB) string {
 	t.Helper()
 	shared.Lock()

@@ -14,7 +14,7 @@ type request struct {
 	File string `json:"file"`
 }
 
-// answer is a JSON response line from the service. Any number of codeWait responses may precede the final one. A
+// response is a JSON line from the service. Any number of codeWait responses may precede the final one. A
 // successful fetch response is followed by Size bytes of content.
 type answer struct {
 	Code  code   `json:"code"`

@@ -25,7 +25,7 @@ type account struct {
 	name, key  string
 }
 
-// place holds the components of the service address.
+// endpoint holds the components of the service address.
 type place struct {
 	account, domain, protocol string
 	cdn, emulator             bool
