@@ -219,14 +219,14 @@ func RenameRemoved(dir string) (aside string, err error) {
 			break
 		}
 		if err != nil {
-			return "", fmt.Errorf("set raft directory aside: %w", err)
+			return "", fmt.Errorf("rename raft directory: %w", err)
 		}
 	}
 	if err := os.Rename(dir, aside); err != nil {
-		return "", fmt.Errorf("set raft directory aside: %w", err)
+		return "", fmt.Errorf("rename raft directory: %w", err)
 	}
 	if err := syncDirectory(filepath.Dir(dir)); err != nil {
-		return "", fmt.Errorf("set raft directory aside: %w", err)
+		return "", fmt.Errorf("rename raft directory: %w", err)
 	}
 	return aside, nil
 }

@@ -30,7 +30,7 @@ var (
 	ErrLocked = errors.New("another ramd is already using it; stop that ramd, or give this one its own --data-dir")
 
 	// ErrForeign indicates that the directory belongs to another node or cluster.
-	ErrForeign = errors.New("it was made for another node")
+	ErrForeign = errors.New("it was created for another node")
 
 	// ErrNewerFormat indicates that a newer ramd created the directory.
 	ErrNewerFormat = errors.New("it was written by a newer ramd")
@@ -49,9 +49,9 @@ type NotLeaderError struct {
 // Error returns a message that includes the leader, if known.
 func (e *NotLeaderError) Error() string {
 	if e.Leader == "" {
-		return ErrNotLeader.Error() + ", and it knows no leader at the moment; try again"
+		return ErrNotLeader.Error() + ", and no leader is known; try again"
 	}
-	return fmt.Sprintf("%v; the leader is %s at %s", ErrNotLeader, e.Leader, e.Address)
+	return fmt.Sprintf("%v; the leader is node %s at %s", ErrNotLeader, e.Leader, e.Address)
 }
 
 // Is makes errors.Is(err, ErrNotLeader) true.

@@ -43,9 +43,9 @@ const (
 // Handshake errors. They appear in the log and are worded for operators.
 var (
 	errNoSecret     = errors.New("this node has not received the cluster's raft secret yet")
-	errOtherNode    = errors.New("the other side speaks for another node than it has proven to be")
-	errWrongSecret  = errors.New("the other side does not know this cluster's raft secret")
-	errNotHandshake = errors.New("the other side does not use ramd's raft protocol; check that its address in the spec is that of a ramd")
+	errOtherNode    = errors.New("the peer claims to be a different node than it authenticated as")
+	errWrongSecret  = errors.New("the peer does not have this cluster's raft secret")
+	errNotHandshake = errors.New("the peer does not use ramd's raft protocol; check that its address in the spec is that of a ramd")
 )
 
 func (v handshakeStatus) err() error {
@@ -57,7 +57,7 @@ func (v handshakeStatus) err() error {
 	case otherCluster:
 		return errors.New("the other ramd belongs to another cluster; check the raft addresses in the spec")
 	case otherMember:
-		return errors.New("another member answers at this address, or the same node after it has lost its raft directory")
+		return errors.New("another member is listening at this address, or the same node after it has lost its raft directory")
 	case noSecretYet:
 		return errors.New("the other ramd has not received the raft secret yet")
 	case wrongSecret:
@@ -74,7 +74,7 @@ type refusedError struct {
 }
 
 func (e *refusedError) Error() string {
-	return fmt.Sprintf("raft connection with %s refused: %v", e.peer, e.err)
+	return fmt.Sprintf("raft connection with %s rejected: %v", e.peer, e.err)
 }
 
 func (e *refusedError) Unwrap() error { return e.err }

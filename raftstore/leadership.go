@@ -31,7 +31,7 @@ func (s *Store) setLeading(leading bool) {
 	}
 	s.mu.Unlock()
 	if changed {
-		message := "this node is not the raft leader any more"
+		message := "this node is no longer the raft leader"
 		if leading {
 			message = "this node is the raft leader now"
 		}
@@ -258,7 +258,7 @@ func (s *Store) transferTo(ctx context.Context, term uint64, to raft.Server) err
 	timeout := time.AfterFunc(s.timeouts.Election, func() { cancel(context.DeadlineExceeded) })
 	defer timeout.Stop()
 	if s.appending.Acquire(ctx, allEntries) != nil {
-		return fmt.Errorf("transfer raft leadership to %s: %w", memberOf(to).Name, context.Cause(ctx))
+		return fmt.Errorf("transfer raft leadership to node %s: %w", memberOf(to).Name, context.Cause(ctx))
 	}
 	defer s.appending.Release(allEntries)
 	answer := make(chan error, 1) // buffered: the request cannot be canceled and may outlive this call
@@ -272,10 +272,10 @@ func (s *Store) transferTo(ctx context.Context, term uint64, to raft.Server) err
 		select {
 		case err := <-answer:
 			if err != nil {
-				return fmt.Errorf("transfer raft leadership to %s: %w", memberOf(to).Name, err)
+				return fmt.Errorf("transfer raft leadership to node %s: %w", memberOf(to).Name, err)
 			}
 		case <-ctx.Done():
-			return fmt.Errorf("transfer raft leadership to %s: %w", memberOf(to).Name, context.Cause(ctx))
+			return fmt.Errorf("transfer raft leadership to node %s: %w", memberOf(to).Name, context.Cause(ctx))
 		case <-s.stopped:
 			return s.stopReason()
 		case <-time.After(transferPoll):

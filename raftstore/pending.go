@@ -15,7 +15,7 @@ import (
 const maxUnproven = 64
 
 // errCrowded reports that a connection was evicted before its handshake completed.
-var errCrowded = errors.New("too many connections that do not complete raft's handshake; does something else use this port, or is it open to strangers?")
+var errCrowded = errors.New("too many connections do not complete the raft handshake; check that only ramd nodes can reach this port")
 
 // pendingHandshakes tracks incoming connections with an incomplete handshake. Unauthenticated clients can open them, so
 // their number is limited. At the limit, a new connection evicts an existing one instead of waiting.
@@ -117,9 +117,9 @@ func (r *refusals) failed(peer, id string, reason error) {
 	r.lines++
 	switch {
 	case r.lines < maxRefusalsLogged:
-		r.logger.Warn().Str("peer", peer).Str("id", id).Err(reason).Msg("raft connection refused")
+		r.logger.Warn().Str("peer", peer).Str("id", id).Err(reason).Msg("raft connection rejected")
 	case r.lines == maxRefusalsLogged:
-		r.logger.Warn().Msg("many more raft connections are refused; they are not logged in this minute")
+		r.logger.Warn().Msg("too many rejected raft connections; suppressing further messages for this minute")
 	}
 }
 

@@ -252,7 +252,7 @@ func (n *NewGroup) Activate() (aside string, err error) {
 		return "", fmt.Errorf("recover: %w", err)
 	}
 	if err := n.remains.exchange(aside); err != nil {
-		return "", fmt.Errorf("recover: put the new raft directory in its place: %w", err)
+		return "", fmt.Errorf("recover: install the new raft directory: %w", err)
 	}
 	return aside, nil
 }

@@ -65,7 +65,7 @@ func (b *bucket) failure(ctx context.Context, name string, err error) error {
 	case errors.Is(err, objstore.ErrExists):
 		return fmt.Errorf("object %s: %w in %s", name, ErrExists, b.place)
 	case errors.Is(err, objstore.ErrDenied):
-		return fmt.Errorf("object %s in %s: %w: the credentials that ramd finds do not allow it: %w", name, b.place, ErrUnavailable, err)
+		return fmt.Errorf("object %s in %s: %w: permission denied for ramd's credentials: %w", name, b.place, ErrUnavailable, err)
 	}
 	return fmt.Errorf("object %s in %s: %w: %w", name, b.place, ErrUnavailable, err)
 }

@@ -11,10 +11,10 @@ import (
 var (
 	// errConflict indicates that another request is creating the object concurrently. A retry shows which one
 	// succeeded.
-	errConflict = fmt.Errorf("%w: another request creates it at this moment", ErrUnavailable)
+	errConflict = fmt.Errorf("%w: another request is creating it", ErrUnavailable)
 	// errNoConditions indicates that the server does not support conditional creation. The next attempt is
 	// unconditional.
-	errNoConditions = fmt.Errorf("%w: the server cannot create an object only if there is none", ErrUnavailable)
+	errNoConditions = fmt.Errorf("%w: the server does not support conditional writes", ErrUnavailable)
 )
 
 // bucketUpload is an upload in progress. The object becomes visible only when commit completes it.

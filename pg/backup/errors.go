@@ -14,7 +14,7 @@ var (
 	// ErrForeign indicates that the repository belongs to another cluster.
 	ErrForeign = errors.New("the repository belongs to another cluster")
 	// ErrKey indicates that the key is missing or invalid, or cannot decrypt the object.
-	ErrKey = errors.New("no key opens it")
+	ErrKey = errors.New("no matching key")
 	// ErrUnauthenticated indicates that the repository has a key and the object has no valid MAC under that key.
 	ErrUnauthenticated = errors.New("not authenticated")
 	// ErrDamaged indicates that the object is truncated or was modified after it was written.

@@ -142,7 +142,7 @@ func (r *reader) next() error {
 func (r *reader) readFrame(n int) error {
 	_, err := io.CopyN(r.frame, r.compressed, int64(n))
 	if err == io.EOF {
-		err = errors.New("it is cut off")
+		err = errors.New("it is truncated")
 	}
 	if err != nil {
 		return r.explain(err)

@@ -58,7 +58,7 @@ func checkRecord(text []byte) (covered, code []byte, err error) {
 	}
 	code, err = hex.DecodeString(string(text[begin+len(codeLine) : at-len("\",\n")]))
 	if err != nil {
-		return nil, nil, fmt.Errorf("%w: its authentication code is not one", ErrDamaged)
+		return nil, nil, fmt.Errorf("%w: its authentication code is malformed", ErrDamaged)
 	}
 	return text[:begin], code, nil
 }
@@ -177,8 +177,8 @@ func (r *Repository) authenticateRecord(ctx context.Context, name string, covere
 			return nil
 		}
 	}
-	return fmt.Errorf("%w: none of the keys in %s has made its authentication code: compare that file with your copy of the key. "+
-		"If it is the right key, somebody without it has written or changed the object: find out who can write to the repository", ErrUnauthenticated, r.key.file)
+	return fmt.Errorf("%w: none of the keys in %s matches its authentication code: compare that file with your copy of the key. "+
+		"If it is the right key, the object was written or changed without it: review write access to the repository", ErrUnauthenticated, r.key.file)
 }
 
 // unreadable reports whether an error means that a record exists but cannot be read.

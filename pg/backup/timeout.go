@@ -16,7 +16,7 @@ type patience struct {
 func defaultPatience() patience { return patience{request: 2 * time.Minute, upload: 5 * time.Minute} }
 
 // errNoAnswer is the cause with which a watchdog cancels its context.
-var errNoAnswer = errors.New("it does not answer")
+var errNoAnswer = errors.New("the request timed out")
 
 // A watchdog cancels a context when a single step exceeds a timeout. It is not safe for concurrent use.
 type watch struct {

@@ -29,7 +29,7 @@ func (r *Repository) TryWrite(ctx context.Context) error {
 		return err
 	}
 	defer u.abort()
-	if _, err := u.Write([]byte("ram tries whether it can write here; this can be deleted\n")); err != nil {
+	if _, err := u.Write([]byte("write test by ram; this object can be deleted\n")); err != nil {
 		return err
 	}
 	if err := u.commit(); err != nil {

@@ -252,7 +252,7 @@ func (w *Writer) resolveCommit(commitErr error) error {
 	case errors.Is(err, ErrNotFound):
 		return commitErr
 	case err != nil:
-		return fmt.Errorf("%w; cannot tell whether this upload has created it: %w", commitErr, err)
+		return fmt.Errorf("%w; cannot determine whether this upload created it: %w", commitErr, err)
 	case !bytes.Equal(hash.Sum(nil), w.stored.hash.Sum(nil)):
 		return commitErr
 	}

@@ -78,7 +78,7 @@ func Register(scheme string, driver Driver) { drivers[scheme] = driver }
 func Open(scheme, name string, query url.Values) (Bucket, error) {
 	driver := drivers[scheme]
 	if driver == nil {
-		return nil, fmt.Errorf("this program has no driver for %s URLs", scheme)
+		return nil, fmt.Errorf("this binary has no driver for %s URLs", scheme)
 	}
 	return driver(name, query)
 }

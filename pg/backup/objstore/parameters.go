@@ -59,7 +59,7 @@ func (p *Parameters) Flag(keys ...string) bool {
 func (p *Parameters) Choice(key string, values ...string) string {
 	text := p.Text(key)
 	if text != "" && !slices.Contains(values, text) {
-		p.fail("parameter %s of the URL has to be one of %q", key, values)
+		p.fail("parameter %s of the URL must be one of %q", key, values)
 	}
 	return text
 }

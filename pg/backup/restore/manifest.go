@@ -56,7 +56,7 @@ func (r *objectReader) explain(object string, err error) error {
 func localName(name string) (string, error) {
 	clean := path.Clean(strings.TrimSuffix(name, "/"))
 	if strings.ContainsRune(name, 0) || !filepath.IsLocal(clean) {
-		return "", fmt.Errorf("the path %q leads out of the directory", name)
+		return "", fmt.Errorf("the path %q is outside the directory", name)
 	}
 	return clean, nil
 }

@@ -151,7 +151,7 @@ func (u *unpacker) unpackFile(name string, size int64, content io.Reader, buffer
 		}
 	}
 	if hasSum && sum != expectedSum {
-		return fmt.Errorf("file %q has CRC32C %08x, the manifest says %08x", listed, sum, expectedSum)
+		return fmt.Errorf("file %q has CRC32C %08x, the manifest lists %08x", listed, sum, expectedSum)
 	}
 	if err := to.Close(); err != nil {
 		return &writeError{err}

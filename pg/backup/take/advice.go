@@ -39,7 +39,7 @@ func nextAction(err error, role string) string {
 	var network net.Error
 	switch {
 	case errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, io.EOF), errors.Is(err, net.ErrClosed), errors.As(err, &network):
-		return "make sure that the server runs (its log says why it stopped), then take another backup"
+		return "make sure that the server is running (see its log for why it stopped), then take another backup"
 	}
 	return ""
 }
@@ -52,13 +52,13 @@ func serverAction(err *pgconn.PgError, role string) string {
 	case "28P01", "28000":
 		return fmt.Sprintf("check the password of role %s, and that pg_hba.conf allows it to connect for replication", role)
 	case "53300":
-		return "raise max_wal_senders, or wait until another backup has ended or a standby has disconnected"
+		return "raise max_wal_senders, or wait until another backup has finished or a standby has disconnected"
 	case "53400":
 		return "raise max_replication_slots, or drop an unused replication slot"
 	case "42501":
 		return fmt.Sprintf("give role %s the attribute REPLICATION", role)
 	case "57P01":
-		return "the server's log says whether it was stopped or the backup needed more WAL than max_slot_wal_keep_size allows; in the second case raise that setting, then take another backup"
+		return "the server's log shows whether it was stopped or the backup needed more WAL than max_slot_wal_keep_size allows; in the second case raise that setting, then take another backup"
 	case "57P02", "57P03":
 		return "take another backup when the server is running"
 	case "XX001":

@@ -229,7 +229,7 @@ func (r *receiver) verify() error {
 		return fmt.Errorf("the manifest lists the WAL ranges %+v, but the server reported %+v; take another backup", r.manifest.WALRanges, needed)
 	}
 	if r.label.start != start {
-		return fmt.Errorf("backup_label says that the backup started at %s on timeline %d, but the server reported %s on %d; take another backup",
+		return fmt.Errorf("backup_label shows that the backup started at %s on timeline %d, but the server reported %s on %d; take another backup",
 			r.label.start.lsn, r.label.start.timeline, start.lsn, start.timeline)
 	}
 	if id := r.manifest.SystemID; id != 0 && id != r.source.systemID {

@@ -70,11 +70,11 @@ func FetchVia(socket, file, to string, mustKnow bool, stderr io.Writer) int {
 			return exitFailed
 		}
 		if reason != printed {
-			printError(stderr, "fetch", file, reason+"; trying again")
+			printError(stderr, "fetch", file, reason+"; retrying")
 			printed = reason
 		}
 		if time.Now().After(end) {
-			printError(stderr, "fetch", file, reason+"; recovery stops, because it cannot tell where the WAL ends: start the server again when the archive can be reached")
+			printError(stderr, "fetch", file, reason+"; recovery stops, because the end of the WAL cannot be determined: start the server again when the archive can be reached")
 			return exitFatal
 		}
 	}
@@ -105,7 +105,7 @@ func (c client) exchange(r request, content func(io.Reader) error) (answer, erro
 	for {
 		a, err := c.receive(conn, lines)
 		if err != nil {
-			return answer{}, fmt.Errorf("no answer from ramd, because it was stopped or hangs: %w", err)
+			return answer{}, fmt.Errorf("no response from ramd, which was stopped or is unresponsive: %w", err)
 		}
 		if a.Code == codeWait {
 			continue

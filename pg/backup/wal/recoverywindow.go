@@ -50,7 +50,7 @@ func FindRecoveryWindow(ctx context.Context, r *backup.Repository, e backup.Entr
 // descends from the backup.
 func FindRecoveryWindowOn(ctx context.Context, r *backup.Repository, e backup.Entry, t pg.Timeline) (RecoveryWindow, error) {
 	if !pg.ValidSegmentSize(e.SegmentSize) || e.Timeline == 0 || e.StopLSN == 0 {
-		return RecoveryWindow{}, fmt.Errorf("cannot tell how far backup %s can be recovered, because its catalog entry is damaged", e.ID)
+		return RecoveryWindow{}, fmt.Errorf("cannot determine how far backup %s can be recovered, because its catalog entry is damaged", e.ID)
 	}
 	known, err := readHistories(ctx, r)
 	if err != nil {

@@ -45,9 +45,9 @@ func requiredBy(kept []backup.Entry, known histories) (RequiredWAL, error) {
 		}
 		switch {
 		case e.Damaged != "":
-			return RequiredWAL{}, fmt.Errorf("cannot tell which WAL backup %s needs, because its catalog entry is damaged (%s); delete that backup", e.ID, e.Damaged)
+			return RequiredWAL{}, fmt.Errorf("cannot determine which WAL backup %s needs, because its catalog entry is damaged (%s); delete that backup", e.ID, e.Damaged)
 		case !pg.ValidSegmentSize(e.SegmentSize) || e.Timeline == 0 || e.StartLSN == 0:
-			return RequiredWAL{}, fmt.Errorf("cannot tell which WAL backup %s needs, because its catalog entry has no valid start; delete that backup", e.ID)
+			return RequiredWAL{}, fmt.Errorf("cannot determine which WAL backup %s needs, because its catalog entry has no valid start; delete that backup", e.ID)
 		case required.segmentSize != 0 && required.segmentSize != e.SegmentSize:
 			return RequiredWAL{}, fmt.Errorf("backup %s has WAL segments of %s, but other backups have %s; delete the backups of one size", e.ID, pg.Bytes(e.SegmentSize), pg.Bytes(required.segmentSize))
 		}

@@ -72,11 +72,11 @@ func (h segmentHeader) check(name pg.WALFile, id pg.SystemID) error {
 	case !name.Fits(h.segmentSize):
 		return fmt.Errorf("its name does not exist with a segment size of %s", pg.Bytes(h.segmentSize))
 	case h.start != name.StartLSN(h.segmentSize):
-		return fmt.Errorf("it has WAL from %s on, but its name means %s", h.start, name.StartLSN(h.segmentSize))
+		return fmt.Errorf("its WAL starts at %s, but its name implies %s", h.start, name.StartLSN(h.segmentSize))
 	case h.timeline == 0 || h.timeline > name.Timeline:
 		// A lower timeline is valid: a promotion copies the beginning of the segment, including
 		// the page headers, from the previous timeline.
-		return fmt.Errorf("it has WAL of timeline %d, but its name means timeline %d", h.timeline, name.Timeline)
+		return fmt.Errorf("it has WAL of timeline %d, but its name implies timeline %d", h.timeline, name.Timeline)
 	}
 	return nil
 }

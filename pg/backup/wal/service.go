@@ -93,7 +93,7 @@ func (s *Service) Serve(ctx context.Context) error {
 // serve handles the single request on a connection.
 func (s *Service) serve(ctx context.Context, conn *net.UnixConn) {
 	if err := s.authorize(conn); err != nil {
-		s.cfg.Logger.Warn().Err(err).Msg("refused a connection to the WAL socket")
+		s.cfg.Logger.Warn().Err(err).Msg("rejected a connection to the WAL socket")
 		_ = send(conn, answer{Code: codeRefused, Error: err.Error()})
 		return
 	}
@@ -102,7 +102,7 @@ func (s *Service) serve(ctx context.Context, conn *net.UnixConn) {
 	line, err := lines.ReadBytes('\n')
 	var r request
 	if err != nil || json.Unmarshal(line, &r) != nil || r.V != protocolVersion {
-		_ = send(conn, answer{Code: codeRefused, Error: "ramd does not understand the request; make sure that archive_command and restore_command start the same version of ramd"})
+		_ = send(conn, answer{Code: codeRefused, Error: "invalid request; make sure that archive_command and restore_command start the same version of ramd"})
 		return
 	}
 	_ = conn.SetReadDeadline(time.Time{})
@@ -178,7 +178,7 @@ func (s *Service) handle(ctx context.Context, r request) (answer, *os.File) {
 	case opFetch:
 		return s.fetch(ctx, r.File)
 	}
-	return answer{Code: codeRefused, Error: fmt.Sprintf("ramd does not know the request %q; make sure that archive_command and restore_command start the same version of ramd", r.Op)}, nil
+	return answer{Code: codeRefused, Error: fmt.Sprintf("unknown request %q; make sure that archive_command and restore_command start the same version of ramd", r.Op)}, nil
 }
 
 func pushAnswer(err error) answer {

@@ -166,7 +166,7 @@ func (a *Archiver) recordFailure(file string, err error) {
 	defer a.mu.Unlock()
 	if a.status.err == "" {
 		a.status.errSince = time.Now()
-		a.cfg.Logger.Warn().Str("file", file).Err(err).Msg("WAL archiving fails; ramd keeps trying")
+		a.cfg.Logger.Warn().Str("file", file).Err(err).Msg("WAL archiving is failing; retrying")
 	}
 	a.status.failedFile, a.status.err = file, err.Error()
 }

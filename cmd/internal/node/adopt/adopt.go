@@ -179,7 +179,7 @@ func (s Server) adopt(ctx context.Context, a state.Assignment) error {
 	if err := s.Instance.Data.Adopt(former.Files, a.Generation); err != nil {
 		return errors.Join(err, former.StartedBy.Enable(s.Instance.SystemUser()))
 	}
-	s.Log.Info().Int("pid", former.Server.PID).Msg("taking over PostgreSQL: stopping the server that ramd did not start")
+	s.Log.Info().Int("pid", former.Server.PID).Msg("adopting PostgreSQL: stopping the server that ramd did not start")
 	return s.restart(agent.Committed(ctx), a)
 }
 
@@ -244,7 +244,7 @@ func (s Server) checkRole(ctx context.Context, a state.Assignment) (err error) {
 func (s Server) inspectOutside(ctx context.Context, a state.Assignment) (former Former, found pg.ExistingServer, err error) {
 	server, is := s.Instance.Sessions.Outside()
 	if !is {
-		return former, found, errors.New("PostgreSQL has ended: start it as you did before")
+		return former, found, errors.New("PostgreSQL has exited: start it as you did before")
 	}
 	if found, err = ReadSettings(ctx, server, s.Instance.SystemUser(), a.Adoption.Superuser, a.Server.Version); err != nil {
 		return former, found, err
@@ -305,19 +305,19 @@ func (s Server) giveBack(ctx context.Context) error {
 	}
 	if _, runs := s.Instance.Sessions.Outside(); !runs { // an interrupted call may have started it
 		if err := s.Instance.Data.GiveBack(former.Files); err != nil {
-			return fmt.Errorf("put back the configuration files of PostgreSQL: %w", err)
+			return fmt.Errorf("restore the configuration files of PostgreSQL: %w", err)
 		}
-		s.Log.Warn().Str("reason", former.Failed).Msg("PostgreSQL did not start with the configuration of the spec: starting it as it was before")
+		s.Log.Warn().Str("reason", former.Failed).Msg("PostgreSQL did not start with the configuration of the spec: rolling back to its previous configuration")
 		if err := former.Server.Start(ctx, s.Instance.SystemUser(), s.Instance.DataDir()); err != nil {
 			return err
 		}
 	}
 	if err := former.StartedBy.Enable(s.Instance.SystemUser()); err != nil {
-		s.Log.Error().Err(err).Msg("the host does not start PostgreSQL at the next boot: write auto into start.conf")
+		s.Log.Error().Err(err).Msg("the host will not start PostgreSQL at the next boot: set start.conf to auto")
 	}
 	wakeManager(s.Instance)
 	if _, err := former.Server.AwaitReady(ctx, s.Instance.SystemUser(), s.Instance.DataDir(), s.Instance.Sessions.Outside, giveBackTimeout); err != nil {
-		return fmt.Errorf("with its former configuration: %w", err)
+		return fmt.Errorf("with its previous configuration: %w", err)
 	}
 	former.GivenBack = true
 	return s.Instance.Data.WriteState(FormerFile, former)
@@ -377,7 +377,7 @@ func awaitArchived(ctx context.Context, inst *instance.Instance) error {
 			return err
 		}
 		if !clock.Sleep(ctx, 100*time.Millisecond) {
-			return fmt.Errorf("archive_command has yet to archive %s, for which clients would wait: correct archive_command, and the take-over continues", state.Count(waiting, "WAL segment"))
+			return fmt.Errorf("archive_command has yet to archive %s, for which clients would wait: correct archive_command, and the adoption continues", state.Count(waiting, "WAL segment"))
 		}
 	}
 }

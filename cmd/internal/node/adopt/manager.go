@@ -23,7 +23,7 @@ func observeManager(inst *instance.Instance) (runs, returns bool) {
 func holdManager(inst *instance.Instance) error {
 	if manager, runs := outside.FindManager(inst.SystemUser(), inst.DataDir()); runs {
 		if err := manager.Hold(); err != nil {
-			return fmt.Errorf("put %s on hold: %w", manager, err)
+			return fmt.Errorf("suspend %s: %w", manager, err)
 		}
 	}
 	return nil
@@ -60,7 +60,7 @@ func (s Server) endManager(ctx context.Context) error {
 		return err
 	}
 	if manager, runs := outside.FindManager(s.Instance.SystemUser(), s.Instance.DataDir()); runs {
-		s.Log.Info().Int("pid", manager.PID).Str("unit", manager.Unit).Msg("ending " + manager.Name + ": the server belongs to ram now")
+		s.Log.Info().Int("pid", manager.PID).Str("unit", manager.Unit).Msg("stopping " + manager.Name + ": ram now manages the server")
 		if err := manager.End(ctx); err != nil {
 			return err
 		}

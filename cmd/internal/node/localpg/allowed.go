@@ -58,7 +58,7 @@ func (p *hostPolicy) rememberUsed(server state.Server) {
 		err = renameio.WriteFile(p.usedFile(), append(text, '\n'), 0o600)
 	}
 	if err != nil {
-		p.log.Warn().Err(err).Msg("could not note what this host allows PostgreSQL; if its disk is lost, the host's administrator may have to allow it again")
+		p.log.Warn().Err(err).Msg("could not save the allowed user and paths of PostgreSQL; if its disk is lost, they may have to be allowed again")
 	}
 }
 

@@ -58,7 +58,7 @@ func (ar *Archive) Serve(ctx context.Context) error {
 		if errors.Is(err, errRepositoryChanged) {
 			continue
 		}
-		ar.log.Warn().Err(err).Msg("PostgreSQL can neither archive WAL nor restore it from the repository; trying again in 5 s")
+		ar.log.Warn().Err(err).Msg("PostgreSQL can neither archive WAL nor restore it from the repository; retrying in 5 s")
 		clock.Sleep(ctx, 5*time.Second)
 	}
 	return nil
@@ -153,12 +153,12 @@ func (ar *Archive) enableRestoreCommand() (enabled bool, disable func()) {
 		return false, func() {}
 	}
 	if err := service.restore.Enable(); err != nil {
-		ar.log.Warn().Err(err).Msg("could not enable the restore_command of PostgreSQL; pg_rewind has to do without WAL from the repository")
+		ar.log.Warn().Err(err).Msg("could not enable the restore_command of PostgreSQL; pg_rewind runs without WAL from the repository")
 		return false, func() {}
 	}
 	return true, func() {
 		if err := service.restore.Disable(); err != nil {
-			ar.log.Warn().Err(err).Msg("could not disable the restore_command of PostgreSQL; trying again")
+			ar.log.Warn().Err(err).Msg("could not disable the restore_command of PostgreSQL; retrying")
 		}
 	}
 }
@@ -203,7 +203,7 @@ func (pr *provisioner) newRecoverySource(ctx context.Context, repository string,
 			return file, err
 		}
 		if segment, _ := pg.ParseWALFile(name); segment.Kind == pg.WALSegment && !needed(segment) {
-			pr.log.Warn().Err(err).Msg("the recovery does without a file in the archive")
+			pr.log.Warn().Err(err).Msg("skipping an unusable archive file that the recovery does not need")
 			return nil, wal.ErrNotFound
 		}
 		s.refused.Store(&err)
@@ -223,7 +223,7 @@ func (pr *provisioner) newRecoverySource(ctx context.Context, repository string,
 		group.Go(func() error { return service.Serve(ctx) })
 		group.Go(func() error { return fetcher.Run(ctx) })
 		if err := group.Wait(); err != nil {
-			pr.log.Warn().Err(err).Msg("PostgreSQL gets no more WAL from the repository for its recovery, which may fail now")
+			pr.log.Warn().Err(err).Msg("stopped serving WAL from the repository; the recovery may fail")
 		}
 	}()
 	return s, nil

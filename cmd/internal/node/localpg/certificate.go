@@ -100,7 +100,7 @@ func (k *certificateKeeper) update(inst *instance.Instance, rec *state.Record, a
 	if err != nil {
 		if text := err.Error(); text != k.certificateFile.logged { // it may be for want of disk space
 			k.certificateFile.logged = text
-			k.log.Warn().Err(err).Msg("could not renew the certificate of PostgreSQL; trying again")
+			k.log.Warn().Err(err).Msg("could not renew the certificate of PostgreSQL; retrying")
 		}
 		return
 	}
@@ -170,7 +170,7 @@ func (k *certificateKeeper) checkCertificate(inst *instance.Instance, a state.As
 	c.failures++
 	c.checkAt = time.Now().Add(min(time.Duration(c.failures)*100*time.Millisecond, 5*time.Second))
 	if c.failures >= certificateFailures {
-		c.problem = fmt.Sprintf("PostgreSQL does not prove by its certificate who it is: %v: see %s", err, inst.LogFile())
+		c.problem = fmt.Sprintf("could not verify the certificate of PostgreSQL: %v: see %s", err, inst.LogFile())
 	}
 }
 

@@ -44,7 +44,7 @@ func (c *controller) configPaths(inst *instance.Instance, a state.Assignment, ob
 	if a.FollowsAsBefore() {
 		former, _, err := adopt.ReadFormer(inst)
 		if err != nil {
-			c.log.Warn().Err(err).Msg("it is not known how this standby replicated before it was taken over")
+			c.log.Warn().Err(err).Msg("could not read the replication settings that this standby had before its adoption")
 		}
 		paths.FormerConninfo, paths.FormerSlot = former.Conninfo, former.Slot
 	}
@@ -65,7 +65,7 @@ func (c *controller) writeSecretFiles(inst *instance.Instance, a state.Assignmen
 	}
 	current, _, err := c.certificates.ensureCertificate(inst, a, true)
 	if err != nil && len(current.PEM) > 0 { // a failover must not fail because a certificate cannot be renewed
-		c.log.Warn().Err(err).Msg("could not renew the certificate of PostgreSQL; it keeps the one that it has")
+		c.log.Warn().Err(err).Msg("could not renew the certificate of PostgreSQL; keeping the current one")
 		return nil
 	}
 	return err

@@ -85,18 +85,18 @@ func (d *Disks) keepReserve(f *fileSystem) {
 	case f.reserve.Path == "" || want == f.Reserve:
 	case want == 0:
 		if err := f.reserve.GiveUp(); err != nil {
-			log.Error().Err(err).Msg("the disk is full, and its reserve could not be given up")
+			log.Error().Err(err).Msg("the disk is full, and its reserve could not be freed")
 			return
 		}
 		f.Reserve = 0
-		log.Warn().Msg("the disk is full: PostgreSQL gets the space that ramd kept in reserve")
+		log.Warn().Msg("the disk is full: freed the reserved space for PostgreSQL")
 	default:
 		if err := f.reserve.Make(int64(want)); err != nil {
 			log.Debug().Err(err).Msg("no disk space could be reserved")
 			return
 		}
 		f.Reserve = want
-		log.Info().Msg("reserved disk space for the time when the disk is full")
+		log.Info().Msg("reserved disk space for emergencies")
 	}
 }
 

@@ -16,7 +16,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-var errNoSecrets = errors.New("the passwords of the cluster have not arrived on this node yet")
+var errNoSecrets = errors.New("this node has not received the passwords of the cluster yet")
 
 // Execute implements agent.Host.
 func (m *Manager) Execute(ctx context.Context, a state.Assignment, action nodeplan.Action, progress func(done, total pg.Bytes)) error {
@@ -26,7 +26,7 @@ func (m *Manager) Execute(ctx context.Context, a state.Assignment, action nodepl
 	}
 	if a.Role != state.RolePrimary {
 		if err := inst.Clients.AdmitClients(ctx); err != nil {
-			m.log.Warn().Err(err).Msg("clients may wait for PostgreSQL on this node, although it is not the primary any more")
+			m.log.Warn().Err(err).Msg("clients may wait for PostgreSQL on this node, although it is no longer the primary")
 		}
 	}
 	m.latest.setStopping(action.Kind == nodeplan.ActStop || action.Kind == nodeplan.ActShutDown || action.Kind == nodeplan.ActKill)
@@ -91,13 +91,13 @@ func (m *Manager) execute(
 	case nodeplan.ActRetireData:
 		keptAs, err := inst.Data.Retire(ctx, time.Now().UTC(), action.Reason)
 		if err == nil && keptAs != "" {
-			m.log.Info().Str("kept", keptAs).Msg("renamed the data directory of PostgreSQL; delete it when its data are not needed any more")
+			m.log.Info().Str("kept", keptAs).Msg("renamed the data directory of PostgreSQL; delete it when it is no longer needed")
 		}
 		return err
 	case nodeplan.ActDeleteReplaced:
 		return errors.Join(inst.Data.RemoveReplaced(ctx, m.data.walToKeep(ctx, a)), m.data.removeFormerData(inst, a))
 	}
-	return fmt.Errorf("this version of ramd does not know the action %q: upgrade ramd on this node", action.Kind)
+	return fmt.Errorf("this version of ramd does not support the action %q: upgrade ramd on this node", action.Kind)
 }
 
 // finalCommitTimeout is short because a primary that is to be restored may be broken.
@@ -137,7 +137,7 @@ func reload(ctx context.Context, inst *instance.Instance, a state.Assignment) er
 		}
 		if !clock.Sleep(ctx, 10*time.Millisecond) {
 			if refusal != nil {
-				return fmt.Errorf("PostgreSQL refuses ramd's queries, also after it was told to load its configuration: %w", refusal)
+				return fmt.Errorf("PostgreSQL still rejects ramd's queries after a configuration reload: %w", refusal)
 			}
 			return fmt.Errorf("PostgreSQL did not load its new configuration within %s: see %s", reloadTimeout, inst.LogFile())
 		}
@@ -187,7 +187,7 @@ func (m *Manager) StopServer(ctx context.Context) error {
 	}
 	_, isOutside := inst.Sessions.Outside()
 	if !inst.Process.BelongsToRam() || isOutside && known && released.Failed == "" {
-		m.log.Info().Msg("PostgreSQL goes on, because it does not belong to ram")
+		m.log.Info().Msg("leaving PostgreSQL running, because ram does not manage it")
 		return nil
 	}
 	return m.control.stopWithoutReaders(ctx, inst)

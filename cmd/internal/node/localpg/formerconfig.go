@@ -117,7 +117,7 @@ func (f *accessFiles) readFormer(ctx context.Context, inst *instance.Instance, f
 	}{{"hba_file", &f.hba, &found.HBA}, {"ident_file", &f.ident, &found.Ident}} {
 		path, err := value(file.setting)
 		if err != nil {
-			return nil, fmt.Errorf("the configuration from before ram cannot be read: %w", err)
+			return nil, fmt.Errorf("could not read the configuration from before the adoption: %w", err)
 		}
 		kept, replaced := inst.Data.FormerConfig(path)
 		if replaced {

@@ -155,7 +155,7 @@ func tryFiles(c *spec.Cluster, n spec.Node, as program.User) error {
 // tryRepository reads the key file of a repository, and writes to it unless it belongs to another cluster. keys are
 // those of HostCheck.
 func (ck *Checker) tryRepository(ctx context.Context, c *spec.Cluster, r spec.Repository) (findings []state.HostFinding, keys []string) {
-	ctx, cancel := context.WithTimeoutCause(ctx, repositoryTrialTimeout, fmt.Errorf("no answer within %s", repositoryTrialTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, repositoryTrialTimeout, fmt.Errorf("timed out after %s", repositoryTrialTimeout))
 	defer cancel()
 	var h hostCheck
 	object := "repository " + r.Name

@@ -67,7 +67,7 @@ func (r JobRunner) RunJob(ctx context.Context, job state.Job, progress func(phas
 	case state.JobRestorePoint:
 		return r.createRestorePoint(ctx, job)
 	}
-	return state.JobResult{}, fmt.Errorf("this version of ramd does not know the job %q: upgrade ramd on this node", job.Kind)
+	return state.JobResult{}, fmt.Errorf("this version of ramd does not support the job %q: upgrade ramd on this node", job.Kind)
 }
 
 func (r JobRunner) backUp(ctx context.Context, job state.Job, progress jobProgress) (state.JobResult, error) {
@@ -184,7 +184,7 @@ func (r JobRunner) checkOwner(ctx context.Context, repository *backup.Repository
 	case err != nil:
 		return err
 	case owner.ClusterID != r.repositories.Owner().ClusterID:
-		return errors.Join(fmt.Errorf("%w: that cluster took it over while the backup was taken", backup.ErrForeign), repository.DeleteBackup(ctx, id))
+		return errors.Join(fmt.Errorf("%w: that cluster claimed it while the backup was taken", backup.ErrForeign), repository.DeleteBackup(ctx, id))
 	}
 	return nil
 }
@@ -237,7 +237,7 @@ func (r JobRunner) prune(ctx context.Context, job state.Job, progress jobProgres
 	result.Segments = expired.Objects
 	result.Text = fmt.Sprintf("%s, and %d files of WAL that only they needed", strings.Join(result.Deleted, ", "), expired.Objects)
 	if expired.Unreadable != "" {
-		result.Text += fmt.Sprintf("; WAL of a timeline stays until all older backups have expired, because its history cannot be read (%s)", expired.Unreadable)
+		result.Text += fmt.Sprintf("; WAL of a timeline is kept until all older backups have expired, because its history cannot be read (%s)", expired.Unreadable)
 	}
 	result.Catalog, err = repositories.CatalogOf(ctx, repository)
 	return result, err

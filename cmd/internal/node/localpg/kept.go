@@ -143,7 +143,7 @@ func (m *Manager) Retire(ctx context.Context, id pg.SystemID) {
 				return
 			}
 			if observed.Data.NotAdopted(observed.Server) {
-				m.log.Info().Msg("left PostgreSQL and its data as they are, because ram has not taken them over")
+				m.log.Info().Msg("left PostgreSQL and its data as they are, because ram has not adopted them")
 				return
 			}
 			action := nodeplan.NextAction(a, observed)
@@ -153,7 +153,7 @@ func (m *Manager) Retire(ctx context.Context, id pg.SystemID) {
 			err = m.Execute(ctx, a, action, func(_, _ pg.Bytes) {})
 		}
 		if err != nil {
-			m.log.Warn().Err(err).Msg("could not stop PostgreSQL and rename its data directory after this node was removed; trying again")
+			m.log.Warn().Err(err).Msg("could not stop PostgreSQL and rename its data directory after this node was removed; retrying")
 			clock.Sleep(ctx, time.Second)
 		}
 	}

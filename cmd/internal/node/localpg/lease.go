@@ -87,7 +87,7 @@ func (l *Lease) remaining(term uint64) (time.Duration, error) {
 	defer l.mu.Unlock()
 	remaining := time.Until(l.confirmedLease.expires)
 	if l.confirmedLease.term != term || remaining <= 0 {
-		return 0, fmt.Errorf("this node has no lease to run the primary of term %d: a majority of the ramds has to answer first", term)
+		return 0, fmt.Errorf("this node has no lease to run the primary of term %d: a majority of the voters must grant one first", term)
 	}
 	return remaining, nil
 }

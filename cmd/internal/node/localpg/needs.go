@@ -82,7 +82,7 @@ func (nc *needsChecker) drift(ctx context.Context, inst *instance.Instance, secr
 	}
 	seen, err := checkNeeds(ctx, inst, secrets)
 	if err != nil {
-		nc.log.Debug().Err(err).Msg("could not check the roles and the database that ram needs; trying again")
+		nc.log.Debug().Err(err).Msg("could not check the roles and the database that ram needs; retrying")
 		return nil
 	}
 	nc.setNeeds(seen)

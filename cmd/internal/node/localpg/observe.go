@@ -114,7 +114,7 @@ func (m *Manager) Statistics(ctx context.Context) []instance.Statistic {
 	}
 	statistics, err := inst.Monitor.Statistics(ctx)
 	if err != nil {
-		m.log.Debug().Err(err).Msg("there are no statistics of PostgreSQL")
+		m.log.Debug().Err(err).Msg("could not read the statistics of PostgreSQL")
 	}
 	return statistics
 }
@@ -208,7 +208,7 @@ func (w *syncWatcher) syncEffectiveLSN(ctx context.Context, inst *instance.Insta
 		firstNames := last.observed && last.value == "" && names != ""
 		shown, end, err := inst.Replication.EffectiveSyncNames(ctx, firstNames)
 		if err != nil {
-			w.log.Debug().Err(err).Msg("could not see whether synchronous_standby_names is in force; trying again")
+			w.log.Debug().Err(err).Msg("could not check whether synchronous_standby_names has taken effect; retrying")
 		}
 		if err == nil && shown == names {
 			effective = end

@@ -90,7 +90,7 @@ func (k *passwordKeeper) update(ctx context.Context, inst *instance.Instance, re
 		next, err = k.replicatedPasswords(ctx, inst, rec, a, observed)
 	}
 	if err != nil {
-		k.log.Debug().Err(err).Msg("could not change to the new passwords of the cluster yet; trying again")
+		k.log.Debug().Err(err).Msg("could not change to the new passwords of the cluster yet; retrying")
 		return
 	}
 	k.mu.Lock()
@@ -98,7 +98,7 @@ func (k *passwordKeeper) update(ctx context.Context, inst *instance.Instance, re
 	k.mu.Unlock()
 	if secrets, ok := k.secrets(); ok && running {
 		if err := writePasswordFile(inst, secrets); err != nil {
-			k.log.Warn().Err(err).Msg("could not give PostgreSQL its new password for replication; trying again")
+			k.log.Warn().Err(err).Msg("could not give PostgreSQL its new password for replication; retrying")
 			k.mu.Lock()
 			k.passwords.version = 0
 			k.mu.Unlock()

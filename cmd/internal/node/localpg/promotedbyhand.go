@@ -45,7 +45,7 @@ func (pw *promotionWatcher) promotedByHand(ctx context.Context, inst *instance.I
 		return nil
 	case isStandby && !observed.Promoting && server.Timeline != 0:
 		if err := inst.History.RecordStandby(server.Timeline); err != nil {
-			pw.log.Warn().Err(err).Msg("could not record that PostgreSQL runs as a standby; if somebody promotes it by hand, its data may be rewound")
+			pw.log.Warn().Err(err).Msg("could not record that PostgreSQL runs as a standby; if it is promoted manually, its data may be rewound")
 		}
 		return nil
 	case isStandby, !observed.Data.WasPrimary():
@@ -84,11 +84,11 @@ func (pr *provisioner) whyRetain(a state.Assignment) (why string, diverged *pg.D
 	halfRewound := observed.Data.Rewinding // with the primary's ram.json, so that it looks like a copy that somebody has made
 	switch {
 	case diverged != nil:
-		why = "it was promoted by hand, and then replaced by a new copy"
+		why = "it was promoted manually, and then replaced by a new clone"
 	case unreadable:
-		why = "it could not be read, and was replaced by a new copy"
+		why = "it could not be read, and was replaced by a new clone"
 	case a.ReplacesCopy && !halfRewound:
-		why = "somebody had put it there, and it was replaced by a new copy"
+		why = "it was pre-seeded, and was replaced by a new clone"
 	case a.KeepOldCopy:
 		why = "the cluster was restored from a backup"
 	}

@@ -127,7 +127,7 @@ func (rl *releaser) release(ctx context.Context, inst *instance.Instance, a stat
 	}
 	if r.Patroni != "" && a.Role == state.RolePrimary {
 		if _, err := conn.Exec(ctx, allowRewind); err != nil {
-			return fmt.Errorf("let role %s do what pg_rewind does: %w", state.StandbyRole, err)
+			return fmt.Errorf("grant role %s the privileges for pg_rewind: %w", state.StandbyRole, err)
 		}
 	}
 	if err := r.removeOthers(inst); err != nil {
@@ -155,7 +155,7 @@ func (rl *releaser) startReleased(ctx context.Context, inst *instance.Instance, 
 		if err := inst.Process.Stop(ctx, guard.Fast, stopTimeout); err != nil && !errors.Is(err, guard.ErrNotRunning) {
 			return nil, err
 		}
-		rl.log.Info().Str("as", r.runsAs()).Msg("PostgreSQL is no longer ram's: starting it as the host does")
+		rl.log.Info().Str("as", r.runsAs()).Msg("releasing PostgreSQL: starting it without ram")
 		err = r.start(ctx, inst)
 	}
 	var server outside.Server
@@ -172,7 +172,7 @@ func (rl *releaser) startReleased(ctx context.Context, inst *instance.Instance, 
 	if _, runs := inst.Sessions.Outside(); !runs {
 		return nil, errors.Join(err, rl.keepUnreleased(ctx, inst, a, *r, err))
 	} else if errors.As(err, &refused) && strings.HasPrefix(refused.Code, "28") { // of pg_hba.conf, or of the role
-		return nil, fmt.Errorf("PostgreSQL runs without ram, and does not let role %s in on its Unix socket: %w", a.Release.Superuser, err)
+		return nil, fmt.Errorf("PostgreSQL runs without ram, and rejects logins of role %s on its Unix socket: %w", a.Release.Superuser, err)
 	}
 	return nil, fmt.Errorf("PostgreSQL runs without ram, which has yet to remove its roles, slots and files there: %w", err)
 }
@@ -204,7 +204,7 @@ func (rl *releaser) keepUnreleased(ctx context.Context, inst *instance.Instance,
 	}
 	for _, file := range r.Files { // those in the data directory are written again below
 		if err := file.PutBack(inst.SystemUser()); err != nil {
-			rl.log.Error().Err(err).Str("path", file.Path).Msg("this file of yours could not be put back")
+			rl.log.Error().Err(err).Str("path", file.Path).Msg("could not restore the original configuration file")
 		}
 	}
 	r.Failed, r.Run = strings.Join(strings.Fields(failure.Error()), " "), a.Release.Run

@@ -52,7 +52,7 @@ func (pr *provisioner) restore(ctx context.Context, inst *instance.Instance, a s
 	}
 	attempt := restoreAttempt{serial: a.Serial, backup: entry.ID, walEnd: window.To}
 	if pr.lastFailedRestore.restoreAttempt == attempt && time.Since(pr.lastFailedRestore.at) < retryRestoreAfter {
-		pr.log.Info().Msg("did not repeat the restore: it cannot reach its target, because the repository has no more WAL than at the last try")
+		pr.log.Info().Msg("did not repeat the restore: it cannot reach its target, because the repository has no more WAL than at the last attempt")
 		return pr.lastFailedRestore.err
 	}
 	source, err := pr.newRecoverySource(ctx, a.Restore.Repository, neededSegments(ctx, repository, entry, window, target))
@@ -189,7 +189,7 @@ func (pr *provisioner) recoveryTarget(ctx context.Context, repository *backup.Re
 	}
 	window, err := wal.FindRecoveryWindowOn(ctx, repository, entry, source.Timeline)
 	if err != nil {
-		return target, window, fmt.Errorf("find out how far the WAL in the repository reaches: %w", err)
+		return target, window, fmt.Errorf("find the end of the WAL in the repository: %w", err)
 	}
 	if point, known := pr.repositories.Record().FindRestorePoint(source.Target.RestorePoint); known {
 		// Given the name, PostgreSQL would stop at the first restore point of that name.

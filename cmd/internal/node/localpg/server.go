@@ -132,7 +132,7 @@ func (s *Server) instance(ctx context.Context, want state.Server) (*instance.Ins
 		s.log.Warn().Err(err).Msg("could not attach to the guard of the running PostgreSQL server")
 	}
 	if err := s.lease.restoreLease(ctx, inst); err != nil && !errors.Is(err, guard.ErrNotRunning) {
-		s.log.Warn().Err(err).Msg("could not give the running PostgreSQL server a lease; it gets one when a majority of the voters answers")
+		s.log.Warn().Err(err).Msg("could not give the running PostgreSQL server a lease; it gets one when a majority of the voters responds")
 	}
 	s.watchExit()
 	go s.installExtension(inst)

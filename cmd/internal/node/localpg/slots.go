@@ -71,7 +71,7 @@ func (m *Manager) createLogicalSlots(inst *instance.Instance, a state.Assignment
 		problem := ""
 		for _, s := range missing {
 			if err := inst.Slots.CreateLogicalSlot(ctx, instance.LogicalSlot(s)); err != nil {
-				m.log.Warn().Err(err).Msg("could not create a logical replication slot that the spec declares; trying again")
+				m.log.Warn().Err(err).Msg("could not create a logical replication slot that the spec declares; retrying")
 				problem = slotProblem(err)
 			}
 		}

@@ -196,7 +196,7 @@ func (c *controller) whyNotRestart(ctx context.Context, inst *instance.Instance,
 		return err.Error()
 	}
 	if err != nil {
-		c.log.Warn().Err(err).Msg("could not find out whether PostgreSQL starts with new settings; only its next start shows it")
+		c.log.Warn().Err(err).Msg("could not test whether PostgreSQL starts with the new settings; they are untested until its next start")
 	}
 	return ""
 }
@@ -252,7 +252,7 @@ func (c *controller) startAgain(ctx context.Context, inst *instance.Instance, a 
 		return failure
 	}
 	if ended.Reason == nil {
-		c.log.Warn().Err(failure).Msg("PostgreSQL ended during its start for an unknown reason; starting it once more")
+		c.log.Warn().Err(failure).Msg("PostgreSQL exited during startup for an unknown reason; retrying once")
 		if failure = start(); failedStart(failure) == nil {
 			return failure
 		}

@@ -180,7 +180,7 @@ func (b *Backups) tryBackup(ctx context.Context, r spec.Repository, id string, b
 	case errors.Is(err, backup.ErrKey), errors.Is(err, backup.ErrUnauthenticated), errors.Is(err, backup.ErrDamaged), errors.Is(err, backup.ErrNotFound):
 		now.problem = state.UnusableBackup{Reason: err.Error(), Unauthenticated: errors.Is(err, backup.ErrUnauthenticated)}
 	default:
-		b.log.Debug().Err(err).Str("backup", id).Msg("could not find out whether this node can read the newest backup; trying again")
+		b.log.Debug().Err(err).Str("backup", id).Msg("could not check whether this node can read the newest backup; retrying")
 		now.next = time.Now().Add(retryBackupAfter)
 		if now.what == before.what {
 			now.problem = before.problem

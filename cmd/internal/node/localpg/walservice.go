@@ -258,6 +258,6 @@ func (s *walService) update(a state.Assignment, observed nodeplan.HostState, not
 		change, what = s.restore.Enable, "enable"
 	}
 	if err := change(); err != nil {
-		s.archive.log.Warn().Err(err).Msgf("could not %s the restore_command of PostgreSQL; trying again", what)
+		s.archive.log.Warn().Err(err).Msgf("could not %s the restore_command of PostgreSQL; retrying", what)
 	}
 }

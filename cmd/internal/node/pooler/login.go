@@ -35,7 +35,7 @@ func (n *Node) ensureLogin(ctx context.Context, rec *state.Record, inst *instanc
 	n.loginEnsured = time.Now()
 	var err error
 	if n.databases, err = inst.Roles.EnsurePoolerLogin(ctx, loginWith(rec.Secrets), n.databases); err != nil {
-		n.cfg.Logger.Debug().Err(err).Msg("could not make sure that poolers can look up roles; trying again")
+		n.cfg.Logger.Debug().Err(err).Msg("could not make sure that poolers can look up roles; retrying")
 	}
 }
 
@@ -58,7 +58,7 @@ func (n *Node) removeLogin(ctx context.Context, rec *state.Record) (again bool) 
 		exists, err = inst.Roles.HasPoolerLogin(ctx, login)
 	}
 	if err != nil {
-		n.cfg.Logger.Debug().Err(err).Msg("could not look for the role of the poolers; trying again")
+		n.cfg.Logger.Debug().Err(err).Msg("could not check for the role of the poolers; retrying")
 		return true
 	}
 	if !exists {
@@ -75,7 +75,7 @@ func (n *Node) removeLogin(ctx context.Context, rec *state.Record) (again bool) 
 	n.removalFailed = time.Now()
 	if reason := err.Error(); reason != n.removalProblem {
 		n.removalProblem = reason
-		n.cfg.Logger.Warn().Str("reason", reason).Msg("could not drop the role of the poolers, which the spec no longer has; trying again every ten minutes")
+		n.cfg.Logger.Warn().Str("reason", reason).Msg("could not drop the role of the poolers, which the spec no longer has; retrying every ten minutes")
 	}
 	return true
 }

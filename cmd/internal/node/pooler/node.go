@@ -112,7 +112,7 @@ func (n *Node) update(ctx context.Context, s *service) (again bool) {
 	if _, ok := rec.Spec.Node(n.cfg.Node); !ok || !s.wanted(rec.Spec.Pooler) {
 		s.setReport(nil)
 		if err := s.stop(ctx); err != nil {
-			n.cfg.Logger.Warn().Err(err).Msg("could not stop PgBouncer, which the spec no longer has; trying again")
+			n.cfg.Logger.Warn().Err(err).Msg("could not stop PgBouncer, which the spec no longer has; retrying")
 			return true
 		}
 		return !s.reads && n.removeLogin(ctx, rec)

@@ -67,7 +67,7 @@ func (s *service) note(p *spec.Pooler, status pgbouncer.Status, err error) {
 		report.Problem = err.Error()
 	}
 	if report.Problem != "" && report.Problem != state.PoolerStarting && report.Problem != s.logged {
-		s.cfg.Logger.Warn().Str("reason", report.Problem).Bool("read_port", s.reads).Msg("the pooler of this node does not work as it should")
+		s.cfg.Logger.Warn().Str("reason", report.Problem).Bool("read_port", s.reads).Msg("the pooler of this node is unhealthy")
 	}
 	s.logged = report.Problem
 	s.setReport(&report)
@@ -88,7 +88,7 @@ func (s *service) keepRunning(ctx context.Context, settings pgbouncer.Settings, 
 	}
 	port := settings.Config.Pooler.Port
 	if holder := instance.PortHolder(settings.Config.Host, port); holder != "" && !isOwn(holder, a.Status) && settings.Hook == nil {
-		return pgbouncer.Status{}, fmt.Errorf("port %d is taken by %s: stop that, or choose another port in the pooler block (Debian's package starts a PgBouncer of its own; to end it: systemctl disable --now pgbouncer)", port, holder)
+		return pgbouncer.Status{}, fmt.Errorf("port %d is taken by %s: stop that, or choose another port in the pooler block (Debian's package starts a PgBouncer of its own; to stop it: systemctl disable --now pgbouncer)", port, holder)
 	}
 	if !notRunning {
 		return a.Status, nil
@@ -144,7 +144,7 @@ func (s *service) spawn(ctx context.Context, settings pgbouncer.Settings, as sys
 	var said pgbouncer.Response
 	if err := json.NewDecoder(io.LimitReader(out, pgbouncer.MaxResponse)).Decode(&said); err != nil {
 		_ = cmd.Process.Kill() // ramd may be about to end, and could not tell it to stop yet
-		return fmt.Errorf("the pooler has ended without an answer; see %s", logs.Name())
+		return fmt.Errorf("the pooler exited without a response; see %s", logs.Name())
 	}
 	if said.Error != "" {
 		return errors.New(said.Error)
@@ -178,7 +178,7 @@ func (s *service) hold(ctx context.Context, p *spec.Pooler) ([]pooling.OpenTrans
 		return nil, err
 	}
 	if p.HoldTimeoutAction != spec.HoldGiveUp {
-		s.cfg.Logger.Warn().Dur("waited", limit).Msg("a planned change of the primary begins although transactions are running; it ends them")
+		s.cfg.Logger.Warn().Dur("waited", limit).Msg("starting a planned change of the primary although transactions are open; they will be aborted")
 	}
 	if len(a.Open) == 0 {
 		a.Open = make([]pooling.OpenTransaction, 1) // of which nothing is known

@@ -91,7 +91,7 @@ func IsBackupID(id string) bool { return id != "" && id != state.BackupLatest }
 func whyUnsuitable(e backup.Entry, t state.RecoveryTarget) string {
 	switch {
 	case e.Refused != "":
-		return "is refused: " + e.Refused
+		return "is rejected: " + e.Refused
 	case e.Damaged != "":
 		return "is damaged: " + e.Damaged
 	case e.Verification != nil && !e.Verification.OK:

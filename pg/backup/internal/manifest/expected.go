@@ -57,7 +57,7 @@ func (e *Expected) Receive(path string, size int64) (crc32c uint32, hasSum bool,
 	case f.received:
 		return 0, false, fmt.Errorf("the backup has file %q twice", path)
 	case f.size != size:
-		return 0, false, fmt.Errorf("file %q has %d bytes, the manifest says %d", path, size, f.size)
+		return 0, false, fmt.Errorf("file %q has %d bytes, the manifest lists %d", path, size, f.size)
 	}
 	f.received = true
 	e.received++

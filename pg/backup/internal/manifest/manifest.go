@@ -66,7 +66,7 @@ func Read(from io.Reader, each func(File) error) (Manifest, error) {
 		return Manifest{}, fmt.Errorf("backup manifest: %w", err)
 	}
 	if got := hex.EncodeToString(sum.hash.Sum(nil)); got != p.checksum {
-		return Manifest{}, fmt.Errorf("%w: its content has %s, and it says %s", ErrChecksum, got, p.checksum)
+		return Manifest{}, fmt.Errorf("%w: computed %s, expected %s", ErrChecksum, got, p.checksum)
 	}
 	return p.manifest, nil
 }

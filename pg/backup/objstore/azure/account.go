@@ -98,7 +98,7 @@ func (p place) address() (*url.URL, error) {
 	}
 	u, err := url.Parse(cmp.Or(p.protocol, "https") + "://" + host)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" {
-		return nil, errors.New("the storage account, its domain and its protocol make no URL")
+		return nil, errors.New("the storage account, domain and protocol do not form a valid URL")
 	}
 	return u, nil
 }
