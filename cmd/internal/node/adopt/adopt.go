@@ -1,6 +1,6 @@
 // Package adopt is the host side of an adoption (reconcile/operation/adopt). It restarts a server that ram did not
-// start, under the guard and with ram's configuration, and restores the former configuration if that fails. It also
-// ends the Patroni or repmgrd that managed the server.
+// start, under the guard and with ram's configuration, and restores the previous configuration if that fails. It also
+// stops the Patroni or repmgrd that managed the server.
 package adopt
 
 import (
@@ -23,13 +23,13 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Host is the ordinary management of the local server, on which an adoption builds.
+// Host provides the regular operations on the local server that an adoption builds on.
 type Host interface {
 	// CheckRestart returns why the server would not start with an assignment, or an empty string.
 	CheckRestart(ctx context.Context, a state.Assignment) string
 	// CheckLease returns an error unless the node holds the primary's lease of a term.
 	CheckLease(term uint64) error
-	// CreateRoles creates the roles of ram on a running primary.
+	// CreateRoles creates ram's roles on a running primary.
 	CreateRoles(ctx context.Context) error
 	WriteSecretFiles(a state.Assignment) error
 	// WriteConfig writes the configuration files of a stopped server.
@@ -38,14 +38,15 @@ type Host interface {
 	Start(ctx context.Context, a state.Assignment, holdsClients bool) error
 }
 
-// Server is a server whose assignment has an adoption. Only the agent's goroutine may use it.
+// Server is a server that is being adopted. Only the agent's goroutine may use it.
 type Server struct {
 	Instance *instance.Instance
 	Host     Host
 	Log      zerolog.Logger
 }
 
-// Execute carries out an action. Ordinary executes it as on any other server, which is all that most actions need.
+// Execute carries out an action. The function ordinary executes the action as on any other server, which suffices for
+// most actions.
 func (s Server) Execute(ctx context.Context, a state.Assignment, action nodeplan.Action, ordinary func() error) error {
 	switch action.Kind {
 	case nodeplan.ActAdopt:
@@ -63,36 +64,38 @@ func (s Server) Execute(ctx context.Context, a state.Assignment, action nodeplan
 	case nodeplan.ActStop:
 		return withoutManager(s.Instance, replacesPrimary(a), ordinary)
 	case nodeplan.ActPromote:
-		// Patroni could otherwise overwrite the new primary's configuration, and end synchronous replication.
+		// Patroni could otherwise overwrite the new primary's configuration and disable synchronous replication.
 		runs, _ := observeManager(s.Instance)
 		return withoutManager(s.Instance, runs, ordinary)
 	}
 	return ordinary()
 }
 
-// Former is kept on disk while a server is taken over, and afterwards for the way back.
+// Former describes a server before its adoption. It is stored on disk for a rollback or a later release.
 type Former struct {
-	// Server is how it ran before. Files are the names of its configuration files in the data directory.
+	// Server describes the original process. Files are the names of its configuration files in the data directory.
 	Server outside.Server `json:"server"`
 	Files  []string       `json:"files"`
-	// ConfigFile is its postgresql.conf, and Configured are the settings that it had from files and the command line.
+	// ConfigFile is the path of its postgresql.conf. Configured names the settings that came from files or the command
+	// line.
 	ConfigFile string   `json:"config_file,omitempty"`
 	Configured []string `json:"configured,omitempty"`
-	// StartedBy is set if the host started the server at boot. It does so again if the server is given back.
+	// StartedBy is set if the host started the server at boot. A rollback enables that again.
 	StartedBy outside.DebianCluster `json:"started_by,omitzero"`
-	// PIDFile is its external_pid_file, by which Debian's tools see that the server runs. It stays.
+	// PIDFile is its external_pid_file, which Debian's tools use to detect the running server. ram keeps it.
 	PIDFile string `json:"pid_file,omitempty"`
-	// Conninfo and Slot are those with which a standby found its primary.
+	// Conninfo and Slot are the primary_conninfo and primary_slot_name of a standby.
 	Conninfo string `json:"conninfo,omitempty"`
 	Slot     string `json:"slot,omitempty"`
-	// Adopted is set before the leader hears that it runs as assigned. From then on it never gets its former configuration back.
+	// Adopted is set before the node reports the assignment as applied. From then on the adoption is never rolled back.
 	Adopted bool `json:"adopted,omitempty"`
-	// Failed is why it did not start with ramd's configuration, in an attempt of Run (state.Adoption). GivenBack is set once it has
-	// run again as before.
+	// Failed is the reason why the server did not start with ramd's configuration in Run (see state.Adoption).
+	// GivenBack is set once the rollback is complete.
 	Failed    string `json:"failed,omitempty"`
 	GivenBack bool   `json:"given_back,omitempty"`
 	Run       uint64 `json:"run,omitempty"`
-	// Manager is the paused Patroni or repmgrd that managed the server, and ManagerEnded is set once it has ended and cannot come back.
+	// Manager is the paused Patroni or repmgrd that managed the server. ManagerEnded is set once it has been stopped
+	// permanently.
 	Manager      *outside.Manager `json:"manager,omitempty"`
 	ManagerEnded bool             `json:"manager_ended,omitempty"`
 }
@@ -100,7 +103,8 @@ type Former struct {
 // FormerFile is the name of the state file that holds Former.
 const FormerFile = "former-server.json"
 
-// ReadFormer reads FormerFile. known is false if ram has never tried to adopt the server.
+// ReadFormer reads FormerFile. known is false if ram has never tried to adopt the server. It returns an error if the
+// file cannot be read or decoded.
 func ReadFormer(inst *instance.Instance) (former Former, known bool, err error) {
 	known, err = inst.Data.ReadState(FormerFile, &former)
 	return former, known, err
@@ -122,8 +126,8 @@ func Observe(inst *instance.Instance, a state.Assignment, observed *nodeplan.Hos
 	return nil
 }
 
-// failureFor returns why the server did not start, as long as that counts: an operator may want another attempt, but not before the
-// server runs as it did, and not with the assignment that has failed. The new one comes a moment after the new run.
+// failureFor returns the reason why the server did not start, unless a new attempt supersedes it. That requires a
+// completed rollback and an assignment of a later run, which arrives shortly after the run begins.
 func (f Former) failureFor(wanted state.Adoption) (reason string, givenBack bool) {
 	if f.GivenBack && wanted.Run > f.Run {
 		return "", false
@@ -131,8 +135,8 @@ func (f Former) failureFor(wanted state.Adoption) (reason string, givenBack bool
 	return f.Failed, f.GivenBack
 }
 
-// adopt restarts a server that somebody else has started, on its data, under a guard and with ramd's configuration. All that
-// can be done before clients notice is done first. If ramd is killed on the way, the usual actions go on from what is there: once
+// adopt restarts an externally started server on its existing data, under a guard and with ramd's configuration. All
+// preparation is done before clients are affected. If ramd is killed midway, the regular actions resume the work: once
 // the data directory has ramd's marker, the server counts as one that was started without a guard.
 func (s Server) adopt(ctx context.Context, a state.Assignment) error {
 	former, found, err := s.inspectOutside(ctx, a)
@@ -175,7 +179,7 @@ func (s Server) adopt(ctx context.Context, a state.Assignment) error {
 	if err := former.StartedBy.Disable(s.Instance.SystemUser()); err != nil {
 		return fmt.Errorf("PostgreSQL was not stopped, because the host would start it at boot, outside of ram: %w", err)
 	}
-	// From here on the server is restarted, also by another ramd.
+	// From here on the server will be restarted, by the next ramd if necessary.
 	if err := s.Instance.Data.Adopt(former.Files, a.Generation); err != nil {
 		return errors.Join(err, former.StartedBy.Enable(s.Instance.SystemUser()))
 	}
@@ -194,21 +198,21 @@ func (s Server) restart(ctx context.Context, a state.Assignment) error {
 	}
 	if a.MakesWay() {
 		wakeManager(s.Instance)
-		return nil // what comes next depends on what the server has left behind
+		return nil // the next step depends on the WAL that the server left unarchived
 	}
 	if err := s.Host.WriteConfig(a); err != nil {
 		return s.giveBackIfStopped(ctx, a, err)
 	}
-	return s.start(ctx, a, false) // clients were refused since the stop, and try again at once
+	return s.start(ctx, a, false) // connections have been refused since the stop, and clients retry at once
 }
 
-// start starts a server as start does. If that fails while it is taken over, it gets its former configuration back.
+// start starts the server. If that fails during the adoption, it rolls back to the previous configuration.
 func (s Server) start(ctx context.Context, a state.Assignment, holdsClients bool) error {
 	if !replacesPrimary(a) {
 		return s.giveBackIfStopped(ctx, a, s.Host.Start(ctx, a, holdsClients))
 	}
 	defer wakeManager(s.Instance)
-	err := holdManager(s.Instance) // a ramd that was killed may not have done it
+	err := holdManager(s.Instance) // a ramd that was killed may not have suspended it
 	if err == nil {
 		err = s.Host.Start(ctx, a, holdsClients)
 	}
@@ -218,13 +222,13 @@ func (s Server) start(ctx context.Context, a state.Assignment, holdsClients bool
 	return s.endManager(ctx)
 }
 
-// replacesPrimary reports whether an assignment takes over the primary of an existing cluster, which does not belong to ram yet.
+// replacesPrimary reports whether a adopts the primary of an existing cluster that ram does not manage yet.
 func replacesPrimary(a state.Assignment) bool {
 	return a.Adoption != nil && a.SystemID == 0 && a.Role == state.RolePrimary
 }
 
-// checkRole returns an error if somebody has promoted the server, or made it a standby, since the agent observed it. That may be a
-// minute ago.
+// checkRole returns an error if the server was promoted or demoted since the agent observed it, which may be a minute
+// ago.
 func (s Server) checkRole(ctx context.Context, a state.Assignment) (err error) {
 	var now nodeplan.HostState
 	if now.Data, err = s.Instance.Data.Inspect(ctx); err != nil {
@@ -239,8 +243,8 @@ func (s Server) checkRole(ctx context.Context, a state.Assignment) (err error) {
 	return nil
 }
 
-// inspectOutside reads from a running server what has to be known of it later. It returns an error if somebody else would start or
-// stop the server.
+// inspectOutside collects the facts about a running server that are needed later. It returns an error if another tool
+// would start or stop the server.
 func (s Server) inspectOutside(ctx context.Context, a state.Assignment) (former Former, found pg.ExistingServer, err error) {
 	server, is := s.Instance.Sessions.Outside()
 	if !is {
@@ -264,7 +268,7 @@ func (s Server) inspectOutside(ctx context.Context, a state.Assignment) (former 
 	if debian := outside.DebianClusterOf(former.ConfigFile); debian.StartsAtBoot(s.Instance.SystemUser()) {
 		former.StartedBy = debian
 	} else if before, _, err := ReadFormer(s.Instance); err == nil && !before.GivenBack {
-		former.StartedBy = before.StartedBy // ramd was killed after it had changed that
+		former.StartedBy = before.StartedBy // ramd was killed after it had disabled the start at boot
 	}
 	if manager, manages := outside.FindManager(s.Instance.SystemUser(), s.Instance.DataDir()); manages {
 		former.Manager = &manager
@@ -276,8 +280,8 @@ func (s Server) inspectOutside(ctx context.Context, a state.Assignment) (former 
 	return former, found, err
 }
 
-// giveBackIfStopped is called when ramd has tried to bring up a server. If that failed while the server is taken over, whatever the
-// reason, the server gets its former configuration back and runs as before. It returns the failure.
+// giveBackIfStopped handles the result of an attempt to start a server. After any failure during the adoption, it
+// restores the previous configuration and restarts the server with it. It returns the failure.
 func (s Server) giveBackIfStopped(ctx context.Context, a state.Assignment, failure error) error {
 	if failure == nil || ctx.Err() != nil || a.Adoption == nil || a.SystemID != 0 || guard.Postmaster(s.Instance.DataDir()) != 0 {
 		return failure
@@ -293,11 +297,12 @@ func (s Server) giveBackIfStopped(ctx context.Context, a state.Assignment, failu
 	return errors.Join(failure, s.giveBack(context.WithoutCancel(ctx)))
 }
 
-// giveBackTimeout is how long a server may take to come up with its former configuration before the agent reports that it waits.
+// giveBackTimeout is how long a server may take to start with its previous configuration before the agent reports the
+// delay.
 const giveBackTimeout = 10 * time.Second
 
-// giveBack starts a server again as it was before ramd tried to take it over. An error means that it does not run yet, and that
-// giveBack has to be called again.
+// giveBack rolls back an adoption and starts the server as it ran before. After an error the server is not running yet,
+// and the call must be retried.
 func (s Server) giveBack(ctx context.Context) error {
 	former, _, err := ReadFormer(s.Instance)
 	if err != nil {
@@ -323,8 +328,8 @@ func (s Server) giveBack(ctx context.Context) error {
 	return s.Instance.Data.WriteState(FormerFile, former)
 }
 
-// Confirm notes that a server runs as assigned, so that it never gets its former configuration back. Only after that may the
-// leader hear of it: from then on another node can become the primary.
+// Confirm records that a server runs as assigned, after which its adoption is never rolled back. It must succeed before
+// that is reported to the leader, because another node can then become the primary.
 func Confirm(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
 	if a.Adoption == nil {
 		return nil
@@ -342,7 +347,8 @@ func Confirm(ctx context.Context, inst *instance.Instance, a state.Assignment) e
 	return inst.Data.WriteState(FormerFile, former)
 }
 
-// ReadSettings reads the settings of a running server, and whom it lets in.
+// ReadSettings reads the settings and the valid pg_hba.conf rules of a running server. It returns an error if it cannot
+// log in as role or a query fails.
 func ReadSettings(ctx context.Context, server outside.Server, as program.User, role string, major int) (found pg.ExistingServer, err error) {
 	login := server.Login(as, role, major)
 	login.Plain = true
@@ -363,7 +369,7 @@ func ReadSettings(ctx context.Context, server outside.Server, as program.User, r
 	return found, err
 }
 
-// unarchivedTimeout is how long a take-over waits for WAL that is not archived yet. A clean shutdown would archive it while clients
+// unarchivedTimeout is how long an adoption waits for unarchived WAL. A clean shutdown would archive it while clients
 // wait.
 const unarchivedTimeout = time.Minute
 

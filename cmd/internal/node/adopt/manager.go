@@ -18,8 +18,8 @@ func observeManager(inst *instance.Instance) (runs, returns bool) {
 	return runs, !runs
 }
 
-// holdManager stops the process of a paused Patroni or repmgrd while another program restarts or promotes its server. wakeManager lets
-// it go on, and endManager ends it.
+// holdManager suspends the process of a paused Patroni or repmgrd while ramd restarts or promotes its server.
+// wakeManager resumes it, and endManager terminates it.
 func holdManager(inst *instance.Instance) error {
 	if manager, runs := outside.FindManager(inst.SystemUser(), inst.DataDir()); runs {
 		if err := manager.Hold(); err != nil {
@@ -29,8 +29,8 @@ func holdManager(inst *instance.Instance) error {
 	return nil
 }
 
-// withoutManager carries out a change of a server. If hold is set, its former manager is on hold meanwhile and afterwards, and goes on if
-// the change fails.
+// withoutManager calls change. If hold is set, it first suspends the server's previous manager, and resumes it only if
+// change fails.
 func withoutManager(inst *instance.Instance, hold bool, change func() error) error {
 	if !hold {
 		return change()
@@ -45,15 +45,15 @@ func withoutManager(inst *instance.Instance, hold bool, change func() error) err
 	return err
 }
 
-// wakeManager lets the manager of a server go on after holdManager.
+// wakeManager undoes holdManager.
 func wakeManager(inst *instance.Instance) {
 	if manager, runs := outside.FindManager(inst.SystemUser(), inst.DataDir()); runs {
 		_ = manager.GoOn()
 	}
 }
 
-// endManager ends the program that managed a server before it was taken over, and keeps it from coming back. What it leaves behind
-// says that it is paused, so that one that is started by mistake does nothing.
+// endManager terminates the server's previous manager and prevents its restart. The manager's stored state remains
+// paused, so that it does nothing if it is started by mistake.
 func (s Server) endManager(ctx context.Context) error {
 	former, _, err := ReadFormer(s.Instance)
 	if err != nil || former.Manager == nil || former.ManagerEnded {

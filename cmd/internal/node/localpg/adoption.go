@@ -54,7 +54,7 @@ func (h adoptionHost) Start(ctx context.Context, a state.Assignment, holdsClient
 	return h.m.control.start(ctx, h.inst, a, holdsClients)
 }
 
-// tryAdoption finds out whether a running server can be taken over, and what that changes there.
+// tryAdoption checks whether a running server can be adopted, and collects the facts that show what would change.
 func (h *hostCheck) tryAdoption(ctx context.Context, ck *Checker, c *spec.Cluster, as program.User, dir *datadir.Dir) {
 	existing := state.ExistingData(c)
 	if existing == nil || h.Data.State != pg.DirCluster || h.Data.SystemID != existing.SystemID {
@@ -64,7 +64,7 @@ func (h *hostCheck) tryAdoption(ctx context.Context, ck *Checker, c *spec.Cluste
 	server, runs := outside.Find(as, dir.Path)
 	switch {
 	case runs && server.SocketDir == dir.SocketDir(), !runs && h.Data.Generation > 0:
-		return // it is ram's already
+		return // already adopted
 	case !runs && h.Data.BackupLabel && ck.repositories.Record().SystemID != 0:
 		return // a base backup for a new standby
 	case !runs:
@@ -101,6 +101,6 @@ func (h *hostCheck) tryAdoption(ctx context.Context, ck *Checker, c *spec.Cluste
 		found.StartConf = debian.StartConf()
 	}
 	found.KeptIn = dir.FormerConfigDir()
-	found.Settings = slices.DeleteFunc(found.Settings, func(s pg.RunningSetting) bool { return s.Name == "primary_conninfo" }) // it may have a password
+	found.Settings = slices.DeleteFunc(found.Settings, func(s pg.RunningSetting) bool { return s.Name == "primary_conninfo" }) // it may contain a password
 	h.Existing = &found
 }

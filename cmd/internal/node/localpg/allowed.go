@@ -17,7 +17,7 @@ import (
 	"github.com/ramhq/ram/spec/hostfile"
 )
 
-// refusals are the attributes of a server that this host does not allow.
+// refusals holds an error for each attribute of a server that this host does not allow.
 type refusals struct{ user, programs, dataDir error }
 
 func (r refusals) any() error {
@@ -27,7 +27,7 @@ func (r refusals) any() error {
 	return nil
 }
 
-// notAllowedError is returned for a server that this host does not allow. Nothing of it exists.
+// notAllowedError is returned for a server that this host does not allow. No part of that server has been created.
 type notAllowedError struct{ error }
 
 // hostPolicy checks a server against the host file.
@@ -36,11 +36,11 @@ type hostPolicy struct {
 	allowed hostfile.Host
 }
 
-// usedFile names what this host has allowed last, so that it stays allowed when the disk with the data is lost. Only
-// ramd can write it.
+// usedFile is the file with the most recently allowed server, which stays allowed if the data disk is lost. Only ramd
+// can write it.
 func (p *hostPolicy) usedFile() string { return filepath.Join(p.stateDir, "allowed.json") }
 
-// used returns the programs, user and data directory that this host has allowed last.
+// used returns the most recently allowed binaries, user and data directory.
 func (p *hostPolicy) used() (server state.Server) {
 	if text, err := os.ReadFile(p.usedFile()); err == nil {
 		_ = json.Unmarshal(text, &server)
@@ -62,15 +62,15 @@ func (p *hostPolicy) rememberUsed(server state.Server) {
 	}
 }
 
-// refusedOf returns what this host does not allow of a server. What PostgreSQL uses already stays allowed: the
-// administrator has set it up before there was a file for this.
+// refusedOf checks server against the host's policy. Attributes that PostgreSQL already uses stay allowed, because the
+// administrator set them up before the host file existed.
 func (p *hostPolicy) refusedOf(server state.Server) (r refusals) {
 	if p.allowed.Unrestricted {
 		return r
 	}
 	path, err := datadir.Resolve(p.dataDirOf(server))
 	if err != nil {
-		return r // opening the server explains it
+		return r // opening the server reports the error
 	}
 	as, err := sysuser.LookUp(server.User)
 	if err != nil {
@@ -85,8 +85,8 @@ func (p *hostPolicy) refusedOf(server state.Server) (r refusals) {
 	return r
 }
 
-// isOwned reports whether a data directory belongs to a user already, or one beside it that a replacement has left, or the
-// directory in which it would be made. Then root gives nothing away.
+// isOwned reports whether uid already owns the data directory, a sibling left by a replacement, or the directory in
+// which it would be created. In that case root grants the user no new access.
 func isOwned(path string, uid uint32) bool {
 	dirs, _ := filepath.Glob(escapeGlob(path) + ".ram-*")
 	for dirs = append(dirs, path); ; path = filepath.Dir(path) {
@@ -108,13 +108,13 @@ func escapeGlob(path string) string {
 	return strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`).Replace(path)
 }
 
-// isOwn reports whether a directory has data of this node.
+// isOwn reports whether a directory holds this node's data.
 func (p *hostPolicy) isOwn(as sysuser.User, path string) bool {
 	marker, marked, err := datadir.ReadMarker(as, path)
 	return err == nil && marked && marker.Cluster == p.cluster && marker.Node == p.node
 }
 
-// ranFrom reports whether the server of a data directory was started last with the programs of a directory.
+// ranFrom reports whether the server in path was last started with the binaries in binDir.
 func ranFrom(as sysuser.User, path, binDir string) bool {
 	text, exists, err := as.ReadFile(filepath.Join(path, "postmaster.opts"))
 	if err != nil || !exists {

@@ -15,18 +15,17 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// savedAppliedSerial is what the next ramd reads, so that it has nothing to apply again if the
-// server has kept running.
+// savedAppliedSerial is saved so that the next ramd need not apply the assignment again if the server has kept running.
 type savedAppliedSerial struct {
 	Serial uint64 `json:"serial"`
-	// PID is that of the postmaster. Another server has another one.
+	// PID is the postmaster's PID, which identifies the running server.
 	PID int `json:"pid"`
 	// Needs is the value of needsVersion with which the assignment was applied.
 	Needs int `json:"needs"`
 }
 
-// needsVersion grows whenever ensureNeeds begins to create something more. After an upgrade, the ramd of
-// the primary then applies its assignment again.
+// needsVersion must be incremented whenever ensureNeeds creates additional objects. After an upgrade, the primary's
+// ramd then applies its assignment again.
 const needsVersion = 1
 
 // appliedSerials stores which assignment has been applied. It is safe for concurrent use.
@@ -43,7 +42,7 @@ type appliedSerials struct {
 
 func (s *appliedSerials) appliedSerialFile() string { return filepath.Join(s.stateDir, "settled.json") }
 
-// setApplied has the leader hear that the assignment is applied. A server that was taken over stays ram's from then on.
+// setApplied marks the assignment as applied, which is then reported to the leader. This makes an adoption final.
 func (s *appliedSerials) setApplied(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
 	if err := adopt.Confirm(ctx, inst, a); err != nil {
 		return err
@@ -52,9 +51,9 @@ func (s *appliedSerials) setApplied(ctx context.Context, inst *instance.Instance
 	return nil
 }
 
-// setAppliedSerial records that the server is as the assignment describes it. The file only
-// saves work, so it is not synced to disk. The serial of an assignment that detaches the server
-// is not saved: each ramd has to detach it itself before it promises anything.
+// setAppliedSerial records that the server matches the assignment. The file only saves work, so it is not synced to
+// disk. The serial of an assignment that detaches the server is not saved: each ramd must detach the server itself
+// before it makes a promise.
 func (s *appliedSerials) setAppliedSerial(a state.Assignment) {
 	s.mu.Lock()
 	s.appliedSerial = a.Serial
@@ -72,8 +71,8 @@ func (s *appliedSerials) setAppliedSerial(a state.Assignment) {
 	}
 }
 
-// restoreAppliedSerial reads the file of an earlier ramd once. The file counts if the same
-// server still runs with the same configuration.
+// restoreAppliedSerial reads the file of an earlier ramd, once. The file is valid if the same server still runs with
+// the same configuration.
 func (s *appliedSerials) restoreAppliedSerial(observed nodeplan.HostState) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

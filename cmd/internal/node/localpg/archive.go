@@ -27,7 +27,7 @@ import (
 const (
 	walSocket       = "wal.sock"     // of the walService
 	restoreSwitch   = "wal.shut"     // exists while restore_command is disabled
-	archivedMarkers = "wal-ahead"    // directory with a marker file for each segment that was archived before PostgreSQL asked
+	archivedMarkers = "wal-ahead"    // directory with a marker for each segment archived ahead of archive_command
 	recoverySocket  = "recover.sock" // of a recoverySource
 )
 
@@ -42,13 +42,12 @@ type Archive struct {
 	mu sync.Mutex // guards what follows
 	// walService is nil until Serve has started one.
 	walService *walService
-	// lastStreaming is when the server was last seen to receive WAL, or was no running standby.
+	// lastStreaming is when the server was last observed to be streaming, or not to be a running standby.
 	lastStreaming time.Time
 }
 
-// Serve moves WAL between PostgreSQL and the repository until ctx ends. It waits until
-// the directory for its socket can be made, for which the system user of PostgreSQL has to
-// exist.
+// Serve moves WAL between PostgreSQL and the repository until ctx is done, and then returns nil. It retries until it
+// can create the directory for its socket, which requires PostgreSQL's system user to exist.
 func (ar *Archive) Serve(ctx context.Context) error {
 	for ctx.Err() == nil {
 		err := ar.runWALService(ctx)
@@ -82,7 +81,7 @@ func (ar *Archive) runWALService(ctx context.Context) error {
 	return service.run(ctx)
 }
 
-// update tells the WAL service in which state the server is.
+// update passes the server's state to the WAL service.
 func (ar *Archive) update(a state.Assignment, observed nodeplan.HostState) {
 	now := time.Now()
 	ar.latest.setAssignment(a)
@@ -97,14 +96,14 @@ func (ar *Archive) update(a state.Assignment, observed nodeplan.HostState) {
 	}
 }
 
-// role returns what the local server may do in the archive. It is called often.
+// role returns the local server's role in archiving. It is called frequently.
 func (ar *Archive) role() wal.Role {
 	a, stopping := ar.latest.activity()
 	// Before a restore replaces a primary, its last WAL still has to be archived.
 	restoring := a.KeepOldCopy
 	hasLease := ar.lease.holds(a.Term)
 	switch {
-	case pgconf.ArchivedByOther(a): // what waits in pg_wal is not for ramd
+	case pgconf.ArchivedByOther(a): // another tool archives the files in pg_wal
 		return wal.NoRole
 	case stopping && !restoring, a.Role == state.RoleRetired, a.Detached() && !restoring:
 		return wal.Stopping
@@ -118,8 +117,7 @@ func (ar *Archive) role() wal.Role {
 	return wal.NoRole
 }
 
-// freeSpace returns the free space of the file system of a directory. If the directory does not
-// exist, the nearest parent that does counts.
+// freeSpace returns the free space on the file system of dir, or of its nearest existing parent.
 func freeSpace(dir string) pg.Bytes {
 	var s unix.Statfs_t
 	for ; ; dir = filepath.Dir(dir) {
@@ -167,12 +165,12 @@ func (ar *Archive) enableRestoreCommand() (enabled bool, disable func()) {
 type recoverySource struct {
 	restoreCommand string
 	cancel         context.CancelFunc
-	done           chan struct{} // closed when its goroutine has ended
-	// refused is why the recovery did not get a file that it needs; nil if there was none.
+	done           chan struct{} // closed when its goroutine has exited
+	// refused is the error for a required file that could not be served, or nil.
 	refused atomic.Pointer[error]
 }
 
-// explain adds to the error of a recovery why it did not get a file from the repository. PostgreSQL only says which.
+// explain adds to a recovery error the reason why a file could not be served. PostgreSQL only reports the file's name.
 func (s *recoverySource) explain(err error) error {
 	if refused := s.refused.Load(); err != nil && refused != nil {
 		return fmt.Errorf("%w: %w", *refused, err)
@@ -180,9 +178,9 @@ func (s *recoverySource) explain(err error) error {
 	return err
 }
 
-// newRecoverySource starts a recoverySource. The caller closes it. needed says whether the recovery must have a segment
-// from the archive. Any other one counts as missing if it is damaged or not authentic: the backup has a copy of it, or
-// it lies behind the target or the end of the archive.
+// newRecoverySource starts a recoverySource, which the caller must close. needed reports whether the recovery requires
+// a segment from the archive. Any other segment is treated as missing if it is damaged or not authentic: either the
+// backup contains it, or it lies beyond the target or the end of the archive.
 func (pr *provisioner) newRecoverySource(ctx context.Context, repository string, needed func(pg.WALFile) bool) (*recoverySource, error) {
 	socket := filepath.Join(pr.runDir(), recoverySocket)
 	fetcher, err := wal.NewFetcher(wal.FetcherConfig{
@@ -234,7 +232,7 @@ func (s *recoverySource) close() {
 	<-s.done
 }
 
-// awaitBacklog waits until the WAL files that are complete now have been archived, or returns why they are not.
+// awaitBacklog waits until all currently completed WAL files have been archived.
 func (ar *Archive) awaitBacklog(ctx context.Context) error {
 	service := ar.service()
 	if service == nil {

@@ -20,34 +20,34 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// certificateFile is what the server's file with its certificate and key has.
+// certificateFile caches the file with the server's certificate and key.
 type certificateFile struct {
-	// current is the certificate. When it was last looked at, it was one for purpose.
+	// current is the certificate. At the last check it was valid for purpose.
 	current transport.ServerCertificate
-	// names are those of current if an authority of the cluster has signed it. Otherwise anybody may have chosen them.
+	// names are the names in current if a CA of the cluster has signed it. Otherwise they cannot be trusted.
 	names    []string
 	purpose  string
 	lookedAt time.Time
-	// problem is why others do not accept a certificate of an operator's; empty if they do.
+	// problem is the reason why other nodes reject an operator-provided certificate, or empty.
 	problem string
-	// endsSoon says when others will not accept it any more, if that is soon.
+	// endsSoon is a warning if the certificate expires soon.
 	endsSoon string
-	own      string // the file of an operator's; empty for ramd's
-	logged   string // the latest error of a renewal
+	own      string // path of an operator-provided certificate; empty for ramd's
+	logged   string // the most recently logged renewal error
 }
 
-// certificate is how the local server proves who it is.
+// certificate is the verification state of the server's certificate.
 type certificate struct {
-	// version is that of the secrets to whose authority the server's certificate belongs.
+	// version is the version of the secrets whose CA signed the certificate.
 	version uint64
-	// provedBy has shown its certificate to this ramd. proved and problem are as in state.Report.
+	// provedBy is the postmaster and certificate that this ramd verified. proved and problem are as in state.Report.
 	provedBy shownCertificate
 	proved   bool
 	problem  string
 	endsSoon string // as in certificateFile
 	inUse    []state.Certificate
 	checking bool
-	failures int // consecutive ones, of checks
+	failures int // consecutive failed checks
 	checkAt  time.Time
 }
 
@@ -58,10 +58,10 @@ type shownCertificate struct {
 }
 
 const (
-	certificateInterval = time.Minute // between two looks at the age of the certificate
+	certificateInterval = time.Minute // between checks of the certificate's age
 	certificateTimeout  = 2 * time.Second
-	// certificateFailures is how many checks have to fail, which takes some 5 s, before operators are told: a server that
-	// has just started needs a moment.
+	// certificateFailures is the number of failed checks, about 5 s, after which a problem is reported. It gives a
+	// server time to start.
 	certificateFailures = 10
 )
 
@@ -77,7 +77,7 @@ type certificateKeeper struct {
 	certificate certificate
 }
 
-// update renews the certificate of a running server when that is due, and finds out whether the server shows it.
+// update renews the certificate of a running server when due, and verifies that the server presents it.
 func (k *certificateKeeper) update(inst *instance.Instance, rec *state.Record, a state.Assignment, observed nodeplan.HostState) {
 	running := observed.Server.State == pg.ServerRunning
 	if a.TLS == state.TLSOff || !running {
@@ -98,14 +98,14 @@ func (k *certificateKeeper) update(inst *instance.Instance, rec *state.Record, a
 		err = inst.Process.Reload()
 	}
 	if err != nil {
-		if text := err.Error(); text != k.certificateFile.logged { // it may be for want of disk space
+		if text := err.Error(); text != k.certificateFile.logged { // the disk may be full
 			k.certificateFile.logged = text
 			k.log.Warn().Err(err).Msg("could not renew the certificate of PostgreSQL; retrying")
 		}
 		return
 	}
 	if observed.LoadedSerial != a.Serial {
-		return // it may have yet to hear of TLS
+		return // it may not have loaded the TLS settings yet
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -118,7 +118,7 @@ func (k *certificateKeeper) update(inst *instance.Instance, rec *state.Record, a
 	if ends := current.Ends(); !ends.IsZero() {
 		c.inUse = []state.Certificate{state.NewCertificate(state.ForPostgres, k.certificateFile.own, ends, time.Now())}
 	}
-	if k.certificateFile.problem != "" { // perhaps it has expired since it was proved
+	if k.certificateFile.problem != "" { // it may have expired since it was verified
 		c.problem, c.proved, c.provedBy = k.certificateFile.problem, false, shownCertificate{}
 		return
 	}
@@ -174,8 +174,8 @@ func (k *certificateKeeper) checkCertificate(inst *instance.Instance, a state.As
 	}
 }
 
-// ensureCertificate makes sure that the server has a certificate of the cluster's authority for its addresses, and returns
-// it. It reports whether it has replaced the one that was there. With look, it also looks whether the file is as it was.
+// ensureCertificate ensures that the server has a certificate for its addresses from the cluster's CA. It returns the
+// certificate and whether it was replaced. If look is set, it reads the file even if the cache is fresh.
 func (k *certificateKeeper) ensureCertificate(inst *instance.Instance, a state.Assignment, look bool) (current transport.ServerCertificate, replaced bool, err error) {
 	if a.TLSCAFile != "" {
 		return k.ownCertificate(inst, a)
@@ -191,7 +191,7 @@ func (k *certificateKeeper) ensureCertificate(inst *instance.Instance, a state.A
 	case err != nil:
 		return f.current, false, err
 	case !bytes.Equal(text, f.current.PEM):
-		f.current, _ = transport.ParseServerCertificate(text) // one that is damaged is replaced
+		f.current, _ = transport.ParseServerCertificate(text) // a damaged one is replaced
 	case known:
 		return f.current, false, nil
 	}
@@ -221,7 +221,7 @@ func (k *certificateKeeper) ensureCertificate(inst *instance.Instance, a state.A
 	return f.current, replaced, nil
 }
 
-// ownCertificate returns the certificate that an operator has given to the server, and whether it has changed.
+// ownCertificate returns the operator-provided certificate and whether it has changed.
 func (k *certificateKeeper) ownCertificate(inst *instance.Instance, a state.Assignment) (current transport.ServerCertificate, replaced bool, err error) {
 	path := a.Settings["ssl_cert_file"]
 	if !filepath.IsAbs(path) {
@@ -247,8 +247,8 @@ func (k *certificateKeeper) ownCertificate(inst *instance.Instance, a state.Assi
 	return current, replaced, nil
 }
 
-// readOwnCertificate reads a certificate of an operator's, and returns an error if it does not prove to others that a server
-// is that of the host.
+// readOwnCertificate reads an operator-provided certificate. It returns an error if other nodes could not verify it for
+// host.
 func readOwnCertificate(as sysuser.User, path, authoritiesPath, host string) (transport.ServerCertificate, error) {
 	text, err := readLinked(as, path)
 	if err != nil {
@@ -265,7 +265,7 @@ func readOwnCertificate(as sysuser.User, path, authoritiesPath, host string) (tr
 	return own, err
 }
 
-// readLinked reads a file with the rights of PostgreSQL's user. Programs that renew certificates often put a link there.
+// readLinked reads a file as PostgreSQL's user. It follows symbolic links, which certificate renewal tools often use.
 func readLinked(as sysuser.User, path string) (text []byte, err error) {
 	real := path
 	err = as.Do(func() (err error) {
@@ -282,9 +282,9 @@ func readLinked(as sysuser.User, path string) (text []byte, err error) {
 	return text, err
 }
 
-// certificateNames returns the names by which others reach the server. While a node moves, that is also its former address,
-// which the server's certificate has already. That the server says where it listens is not enough: a superuser in SQL could have
-// it name another node, and be given a certificate with which to pass for that one.
+// certificateNames returns the names by which other nodes reach the server. While a node moves, they include its
+// previous address, provided that the current certificate has it. The server's listen address alone is not trusted: a
+// SQL superuser could set it to another node's name and obtain a certificate to impersonate that node.
 func (k *certificateKeeper) certificateNames(a state.Assignment) []string {
 	names := []string{a.Server.Host}
 	if k.node != a.Server.Host {

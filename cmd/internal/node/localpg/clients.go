@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	// holdLimit is how long new clients wait at most while the primary restarts. If it takes longer,
-	// a failover may have begun, and they had better try the other nodes.
+	// holdLimit is the maximum time that new clients wait while the primary restarts. After that a failover may have
+	// begun, and they should try the other nodes.
 	holdLimit = 5 * time.Second
-	// lookupTimeout is how long the name server may take for the names of the nodes.
+	// lookupTimeout limits the DNS lookup of the nodes' host names.
 	lookupTimeout = 100 * time.Millisecond
 )
 
@@ -53,7 +53,7 @@ func (ch *clientHolder) hold(ctx context.Context) *guard.Hold {
 			h.Except = append(h.Except, address)
 			continue
 		}
-		found, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", n.Host) // a node that is not found waits like others
+		found, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", n.Host) // an unresolved node waits like any client
 		h.Except = append(h.Except, found...)
 	}
 	return h
@@ -73,14 +73,14 @@ func (ch *clientHolder) recordSenderAddrs(senders []pg.WALSender) {
 	}
 }
 
-// crashHold says what the guard of a server does after a crash.
+// crashHold describes whether the guard of a server holds clients after a crash.
 type crashHold struct {
 	serverPID int
 	holds     bool
 }
 
-// prepareCrash has new clients wait after a crash of the primary, if no other node has the data. Otherwise there is
-// a failover, and clients find the new primary earlier if they are refused at once.
+// prepareCrash configures the guard to hold new clients after a crash of the primary, if no other node has the data.
+// Otherwise a failover follows, and clients find the new primary sooner if their connections are refused at once.
 func (ch *clientHolder) prepareCrash(ctx context.Context, inst *instance.Instance, serverPID int) {
 	cluster := ch.repositories.Record().Spec
 	ch.mu.Lock()
@@ -112,7 +112,7 @@ func hasOneServer(c *spec.Cluster) bool {
 	return servers == 1
 }
 
-// holdClients makes new clients wait for the restart of the primary that follows.
+// holdClients makes new clients wait during the upcoming restart of the primary.
 func (ch *clientHolder) holdClients(ctx context.Context, inst *instance.Instance) {
 	err := inst.Clients.HoldClients(ctx, *ch.hold(ctx))
 	if err == nil {

@@ -32,8 +32,7 @@ type controller struct {
 	applied      *appliedSerials
 }
 
-// configPaths returns the parts of the configuration that only this host knows, for a server in
-// the observed state.
+// configPaths returns the host-specific parts of the configuration for a server in the observed state.
 func (c *controller) configPaths(inst *instance.Instance, a state.Assignment, observed nodeplan.HostState) pgconf.HostValues {
 	runsAsPrimary := observed.Server.State == pg.ServerRunning && observed.Refusal == "" && !observed.Server.Recovery
 	wasPromoted := runsAsPrimary || observed.Data.WasPrimary()
@@ -52,8 +51,8 @@ func (c *controller) configPaths(inst *instance.Instance, a state.Assignment, ob
 	return paths
 }
 
-// writeSecretFiles writes the files that the configuration of an assignment names, which are not in the data directory
-// and may be older or missing: the password for the upstream, and the server's certificate.
+// writeSecretFiles writes the password file for the upstream and the server's certificate. The configuration refers to
+// them, but they are outside the data directory and may be stale or missing.
 func (c *controller) writeSecretFiles(inst *instance.Instance, a state.Assignment) error {
 	secrets, ok := c.passwords.secrets()
 	if !ok {
@@ -122,8 +121,8 @@ func (c *controller) detach(ctx context.Context, inst *instance.Instance, a stat
 	return nil
 }
 
-// start starts the server. If holdsClients is set, new clients of a primary wait until it accepts them, which takes those a second
-// that come too early.
+// start starts the server. If holdsClients is set, new clients of a primary wait until it accepts connections; this
+// delays a client that connects too early by a second.
 func (c *controller) start(ctx context.Context, inst *instance.Instance, a state.Assignment, holdsClients bool) (err error) {
 	if err = c.writeSecretFiles(inst, a); err != nil {
 		return err
@@ -132,7 +131,8 @@ func (c *controller) start(ctx context.Context, inst *instance.Instance, a state
 		Args:     map[string]string{pgconf.StartedSetting: strconv.FormatUint(a.Serial, 10)},
 		Timeout:  startTimeout,
 		Watchdog: c.watchdog,
-		// The agent has to see that state: the WAL may be in the archive, and another node may become the primary.
+		// The agent must observe a standby that waits for WAL: the WAL may be in the archive, or another node may
+		// become the primary.
 		LeaveWaiting: a.Role == state.RoleStandby,
 	}
 	if cluster := c.repositories.Record().Spec; cluster != nil {
@@ -147,10 +147,9 @@ func (c *controller) start(ctx context.Context, inst *instance.Instance, a state
 		}
 		if a.Role == state.RolePrimary {
 			if holdsClients {
-				options.Hold = c.clients.hold(ctx) // may ask a name server
+				options.Hold = c.clients.hold(ctx) // may perform a DNS lookup
 			}
-			// Ask when the server is about to start: whatever came before has taken a part of the
-			// lease.
+			// Read the lease just before the start, because the preceding steps have used part of it.
 			if options.Lease, err = c.lease.remaining(a.Term); err != nil {
 				return err
 			}
@@ -179,7 +178,7 @@ func (c *controller) start(ctx context.Context, inst *instance.Instance, a state
 	return err
 }
 
-// stopWithoutReaders stops a server when the clients that read there through poolers have gone to others.
+// stopWithoutReaders stops a server after the poolers have moved their read-only clients to other servers.
 func (c *controller) stopWithoutReaders(ctx context.Context, inst *instance.Instance) error {
 	if err := inst.Clients.SendReadersAway(ctx, pooling.LoginRole); err != nil {
 		c.log.Debug().Err(err).Msg("clients that read through poolers may notice that PostgreSQL stops")

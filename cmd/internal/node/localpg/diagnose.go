@@ -32,12 +32,12 @@ const (
 
 // diagnostics is the state of the periodic checks of the local server.
 type diagnostics struct {
-	// pid is the postmaster that latest is about. latest is nil before its first check, and is never modified.
+	// pid is the postmaster that latest describes. latest is nil before its first check, and is never modified.
 	pid    int
 	latest *pg.Diagnostics
 	// due is the time of the next check, and succeededAt that of the last successful one or of the server's start.
 	due, succeededAt time.Time
-	// loggedFault was found at loggedAt, in the copy of the data with this generation. It outlasts a restart.
+	// loggedFault was found at loggedAt, in the data directory of this generation. It survives a server restart.
 	loggedFault string
 	loggedAt    time.Time
 	generation  uint64

@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	// diskInterval is how often the disk space is looked at while less than half of a disk is free, and
-	// idleDiskInterval how often otherwise.
+	// diskInterval is the time between disk space checks while less than half of a disk is free. Otherwise it is
+	// idleDiskInterval.
 	diskInterval     = time.Second
 	idleDiskInterval = 3 * time.Second
 )
@@ -34,9 +34,9 @@ type Disks struct {
 	disks []state.FileSystem
 }
 
-// Watch looks at the disk space of the node until ctx ends, and gives up what it has reserved when
-// PostgreSQL needs it. It does so apart from the reports and from the actions of the agent, because a disk
-// may hang, and because PostgreSQL needs space while it is being started.
+// Watch monitors the node's disk space until ctx is done, and frees the reserve when PostgreSQL needs it. It runs
+// independently of the agent's reports and actions, because a disk may hang, and because PostgreSQL needs space during
+// startup. It always returns nil.
 func (d *Disks) Watch(ctx context.Context) error {
 	for {
 		found := d.fileSystems()
@@ -77,7 +77,7 @@ func (d *Disks) full() string {
 	return ""
 }
 
-// keepReserve makes the reserve of a file system, or gives it up.
+// keepReserve allocates or frees the reserve of a file system.
 func (d *Disks) keepReserve(f *fileSystem) {
 	want := f.WantedReserve()
 	log := d.log.With().Str("disk", f.String()).Stringer("size", max(want, f.Reserve)).Logger()
@@ -106,8 +106,7 @@ type diskPlace struct {
 	path string
 }
 
-// diskPlaces returns what the node has on disks, in the order of state.DiskUse. A directory that does not
-// exist is left out.
+// diskPlaces returns the directories that the node uses, in the order of state.DiskUse. They need not exist.
 func (d *Disks) diskPlaces(as sysuser.User) []diskPlace {
 	data := d.server.dataDir()
 	places := []diskPlace{{state.UseData, data}, {state.UseWAL, d.server.walDir()}}
@@ -125,13 +124,13 @@ func (d *Disks) diskPlaces(as sysuser.User) []diskPlace {
 	return append(places, diskPlace{state.UseRamd, d.stateDir})
 }
 
-// fileSystem is a file system with the place of its reserve, which is empty if it has none.
+// fileSystem is a file system and its reserve, whose path is empty if it has none.
 type fileSystem struct {
 	state.FileSystem
 	reserve datadir.Reserve
 }
 
-// fileSystems returns the space of every file system that the node uses, by what it holds.
+// fileSystems returns the space and the uses of every file system that the node uses.
 func (d *Disks) fileSystems() []fileSystem {
 	var list []fileSystem
 	index := map[uint64]int{} // by device
@@ -179,7 +178,7 @@ func (d *Disks) fileSystems() []fileSystem {
 	return list
 }
 
-// spaceAt returns the space that users other than root have on the file system of a path.
+// spaceAt returns the space available to unprivileged users on the file system of path.
 func spaceAt(path string) (state.FileSystem, error) {
 	var s unix.Statfs_t
 	if err := unix.Statfs(path, &s); err != nil {
@@ -191,7 +190,7 @@ func spaceAt(path string) (state.FileSystem, error) {
 	return state.FileSystem{Size: used + free, Free: free, NoInodes: s.Files > 0 && s.Ffree == 0}, nil
 }
 
-// isReadOnly reports whether a path is on a read-only mount. The mounts of one file system may differ in that.
+// isReadOnly reports whether path is on a read-only mount. This may differ between mounts of one file system.
 func isReadOnly(path string) bool {
 	var s unix.Statfs_t
 	return unix.Statfs(path, &s) == nil && s.Flags&unix.ST_RDONLY != 0

@@ -71,19 +71,19 @@ func (env *environment) fixedConfigPaths(inst *instance.Instance) pgconf.HostVal
 	}
 }
 
-// initialConfig returns the configuration of a data directory that is about to be made.
+// initialConfig returns the configuration for a new data directory.
 func (env *environment) initialConfig(inst *instance.Instance, a state.Assignment) pg.ConfigFiles {
 	return pgconf.FilesFor(a, env.fixedConfigPaths(inst))
 }
 
-// primaryConninfo returns how the ramd of a standby logs in to the primary as superuser.
+// primaryConninfo returns the parameters with which a standby's ramd connects to the primary as superuser.
 func (env *environment) primaryConninfo(a state.Assignment) pg.Conninfo {
 	c := pgconf.UpstreamConninfo(a, pg.OwnSuperuser, env.authoritiesFile())
 	c["application_name"], c["connect_timeout"] = "ramd", "5"
 	return c
 }
 
-// untilClosed returns a context that ends after a time, and when the manager is closed.
+// untilClosed returns a context that is canceled after limit or when the manager is closed.
 func (env *environment) untilClosed(limit time.Duration) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	go func() {

@@ -103,9 +103,8 @@ func (m *Manager) execute(
 // finalCommitTimeout is short because a primary that is to be restored may be broken.
 const finalCommitTimeout = 3 * time.Second
 
-// commitBeforeRestore commits a small transaction on a primary that is about to be restored to
-// an earlier time. Recovery to a time ends at the first commit after it, and fails if there is
-// none.
+// commitBeforeRestore commits a small transaction on a primary that is about to be restored to an earlier time.
+// Recovery to a time stops at the first commit after that time, and fails if there is none.
 func (m *Manager) commitBeforeRestore(ctx context.Context, inst *instance.Instance) {
 	ctx, cancel := context.WithTimeout(ctx, finalCommitTimeout)
 	defer cancel()
@@ -154,7 +153,7 @@ func promote(ctx context.Context, inst *instance.Instance, a state.Assignment) e
 	return inst.Replication.Promote(ctx)
 }
 
-// finish does what needs a running server, and then the assignment counts as applied.
+// finish performs the steps that need a running server, and then marks the assignment as applied.
 func (m *Manager) finish(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
 	rec := m.repositories.Record()
 	if !rec.Formed() {
@@ -172,7 +171,8 @@ func (m *Manager) finish(ctx context.Context, inst *instance.Instance, a state.A
 	return m.applied.setApplied(ctx, inst, a)
 }
 
-// StopServer stops PostgreSQL because the operator stops the whole node. One that is not ram's yet, or not any more, goes on.
+// StopServer stops PostgreSQL when the operator stops the whole node. A server that has not been adopted yet, or has
+// been released, keeps running. It returns an error if the server cannot be opened or stopped.
 func (m *Manager) StopServer(ctx context.Context) error {
 	inst, err := m.Server.instance(ctx, state.Server{})
 	if errors.As(err, new(notAllowedError)) {

@@ -20,7 +20,7 @@ import (
 	"github.com/ramhq/ram/spec/hostfile"
 )
 
-// repositoryTrialTimeout is how long a repository may take in a host check.
+// repositoryTrialTimeout limits the check of one repository in a host check.
 const repositoryTrialTimeout = 4 * time.Second
 
 // Checker tests whether a spec or a restore would work on this host. It is safe for concurrent use.
@@ -30,9 +30,8 @@ type Checker struct {
 	policy *hostPolicy
 }
 
-// CheckHost tries on this host what a spec asks for: the system user, PostgreSQL's programs, the place of
-// the data directory, the port, the files that the spec names, and access to the repositories. It leaves
-// nothing behind.
+// CheckHost tests the spec's requirements on this host: the system user, PostgreSQL's binaries, the location of the
+// data directory, the port, the files that the spec names, and access to the repositories. It leaves nothing behind.
 func (ck *Checker) CheckHost(ctx context.Context, c *spec.Cluster) state.HostCheck {
 	n, known := c.Node(ck.node)
 	if !known || n.Witness {
@@ -56,10 +55,10 @@ func (ck *Checker) CheckHost(ctx context.Context, c *spec.Cluster) state.HostChe
 	return found.HostCheck
 }
 
-// hostCheck is a HostCheck while it is made.
+// hostCheck builds a state.HostCheck.
 type hostCheck struct{ state.HostCheck }
 
-// add adds an error, if there is one, as a finding about attributes of an object.
+// add records a non-nil error as a finding about attributes of an object.
 func (h *hostCheck) add(err error, object string, attributes ...string) {
 	if err != nil {
 		h.Findings = append(h.Findings, state.HostFinding{Object: object, Attributes: attributes, Text: err.Error()})
@@ -102,7 +101,7 @@ func (h *hostCheck) tryServer(ctx context.Context, ck *Checker, c *spec.Cluster,
 		return
 	}
 	h.FreeSpace = freeSpace(path)
-	if rec := ck.repositories.Record(); rec.SystemID == 0 || rec.Assignments[n.Name].Role == "" { // afterwards the server is ram's, and the spec may still say that it exists
+	if rec := ck.repositories.Record(); rec.SystemID == 0 || rec.Assignments[n.Name].Role == "" { // later the server is adopted, although the spec may still list it as existing
 		h.tryAdoption(ctx, ck, c, programs.User, dir)
 	}
 	if h.Data.State == pg.DirAbsent {
@@ -113,7 +112,7 @@ func (h *hostCheck) tryServer(ctx context.Context, ck *Checker, c *spec.Cluster,
 	}
 }
 
-// findPrograms is program.Find. Every plan asks for it, so programs that are in use already are not run again.
+// findPrograms is like program.Find, but does not run binaries that are already in use, because every plan calls it.
 func (ck *Checker) findPrograms(want state.Server, as program.User) (program.Binaries, error) {
 	if inst := ck.server.openedFor(want); inst != nil && inst.Binaries().CheckFiles() == nil {
 		return inst.Binaries(), nil
@@ -121,7 +120,7 @@ func (ck *Checker) findPrograms(want state.Server, as program.User) (program.Bin
 	return program.Find(want.BinDir, want.Version, as)
 }
 
-// fileSettings are PostgreSQL's settings that name a file without which it does not start with SSL.
+// fileSettings are the settings that name a file that PostgreSQL needs to start with SSL.
 var fileSettings = []string{"ssl_ca_file", "ssl_cert_file", "ssl_crl_file", "ssl_dh_params_file", "ssl_key_file"}
 
 func fileAttributes() []string {
@@ -132,8 +131,8 @@ func fileAttributes() []string {
 	return attributes
 }
 
-// tryFiles looks for the files that PostgreSQL's settings name. Relative names are left out: they are in the
-// data directory, which a clone brings.
+// tryFiles checks that the files named by fileSettings exist. It skips relative paths: those files are in the data
+// directory and arrive with a clone.
 func tryFiles(c *spec.Cluster, n spec.Node, as program.User) error {
 	var problems []error
 	for _, name := range fileSettings {
@@ -152,8 +151,8 @@ func tryFiles(c *spec.Cluster, n spec.Node, as program.User) error {
 	return errors.Join(problems...)
 }
 
-// tryRepository reads the key file of a repository, and writes to it unless it belongs to another cluster. keys are
-// those of HostCheck.
+// tryRepository reads the key file of a repository, and tests writing to the repository unless it belongs to another
+// cluster. keys is the repository's entry in HostCheck.Keys.
 func (ck *Checker) tryRepository(ctx context.Context, c *spec.Cluster, r spec.Repository) (findings []state.HostFinding, keys []string) {
 	ctx, cancel := context.WithTimeoutCause(ctx, repositoryTrialTimeout, fmt.Errorf("timed out after %s", repositoryTrialTimeout))
 	defer cancel()
@@ -188,8 +187,7 @@ func (ck *Checker) tryRepository(ctx context.Context, c *spec.Cluster, r spec.Re
 	return h.Findings, keys
 }
 
-// isWritten reports whether the cluster stores anything in a repository. One from which it only restores may
-// be read-only.
+// isWritten reports whether the cluster writes to a repository. One that is only used for restores may be read-only.
 func isWritten(c *spec.Cluster, repository string) bool {
 	return c.Archive != nil && c.Archive.Repository == repository ||
 		slices.ContainsFunc(c.Backups, func(b spec.Backup) bool { return b.Repository == repository })

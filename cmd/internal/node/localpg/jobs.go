@@ -18,8 +18,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// JobRunner runs the backup jobs that the leader gives to this node. It implements
-// agent.JobRunner. There is one job at a time in the whole cluster.
+// JobRunner runs the backup jobs that the leader assigns to this node. It implements agent.JobRunner. Only one job runs
+// in the cluster at a time.
 type JobRunner struct {
 	environment
 	server    *Server
@@ -35,8 +35,7 @@ func NewJobRunner(m *Manager, r repositories.Set) JobRunner {
 	return JobRunner{environment: env, server: m.Server, latest: m.latest, passwords: m.passwords, archive: m.Archive}
 }
 
-// jobProgress tells what a job does at the moment, and how much of it is done. A total of zero
-// means that this is not known.
+// jobProgress reports the current phase of a job and its progress. A total of zero means unknown.
 type jobProgress func(phase string, done, total pg.Bytes)
 
 func (p jobProgress) in(phase string) func(done, total pg.Bytes) {
@@ -117,9 +116,8 @@ func (r JobRunner) backUp(ctx context.Context, job state.Job, progress jobProgre
 	return result, err
 }
 
-// backupOfJob returns the backup that an earlier ramd took for this job, if it was killed
-// before it could report the backup. An older backup may have the same job number, because a
-// recovered cluster may count its jobs anew.
+// backupOfJob returns the backup that an earlier ramd took for this job but did not report before it was killed. An
+// older backup may have the same job number, because numbering may restart in a recovered cluster.
 func backupOfJob(backups []backup.Entry, job state.Job) (backup.Entry, bool) {
 	i := slices.IndexFunc(backups, func(e backup.Entry) bool {
 		return e.Job == job.ID && e.Name == job.Name && e.Damaged == "" && !e.Unauthenticated && e.Started.After(job.Started.Add(-time.Minute))
@@ -162,8 +160,8 @@ func (r JobRunner) awaitRestartpoint(ctx context.Context) error {
 	return inst.Replication.AwaitRestartpoint(ctx, r.primaryConninfo(a))
 }
 
-// backupSource returns how to connect to the local server for a backup. If other hosts need TLS, the socket is open to the
-// replication role, and saves the work of encryption.
+// backupSource returns the connection parameters for a backup of the local server. If remote connections require TLS,
+// the replication role may use the Unix socket, which avoids the cost of encryption.
 func (r JobRunner) backupSource() pg.Conninfo {
 	server := r.server.address()
 	inst, a := r.server.opened(), r.latest.currentAssignment()
@@ -189,8 +187,8 @@ func (r JobRunner) checkOwner(ctx context.Context, repository *backup.Repository
 	return nil
 }
 
-// deleteIncomplete deletes what interrupted backups have left in the repository. None of them
-// can still be in progress, because there is one job at a time.
+// deleteIncomplete deletes the remains of interrupted backups. None can still be in progress, because only one job runs
+// at a time.
 func (r JobRunner) deleteIncomplete(ctx context.Context, repository *backup.Repository) error {
 	incomplete, err := repository.IncompleteBackups(ctx)
 	if err != nil {
@@ -215,8 +213,7 @@ func (r JobRunner) prune(ctx context.Context, job state.Job, progress jobProgres
 	defer repository.Close()
 	for i, id := range job.Delete {
 		progress(fmt.Sprintf("deleting %d of %d backups", i+1, len(job.Delete)), 0, 0)
-		// If the backup does not exist, it was deleted by hand or by a job that was killed
-		// before it could report.
+		// A missing backup was deleted manually, or by a job that was killed before it could report.
 		if err := repository.DeleteBackup(ctx, id); err != nil && !errors.Is(err, backup.ErrNotFound) {
 			return result, err
 		}

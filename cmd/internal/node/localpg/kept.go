@@ -14,25 +14,24 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// keptInterval is how often this host is searched for what it keeps, and remeasureAfter how soon something
-// is measured again whose size could not be found out.
+// keptInterval is the time between scans for retained files. remeasureAfter is the delay before a failed size
+// measurement is retried.
 const (
 	keptInterval   = 5 * time.Second
 	remeasureAfter = 10 * time.Minute
 )
 
-// keptFiles knows what this host keeps and does not use, and how large that is.
+// keptFiles caches the unused files that this host retains, and their sizes.
 type keptFiles struct {
 	mu       sync.Mutex // guards what follows
 	files    []pg.KeptFiles
 	lookedAt time.Time
-	// measured is when the size of each path was last looked for.
+	// measured is the time of the last attempt to measure each path.
 	measured  map[string]time.Time
 	measuring bool
 }
 
-// list returns what is kept. Sizes are zero until they are known: measuring can take long, and nothing
-// waits for it.
+// list returns the retained files. Sizes are zero until they have been measured in the background, which can be slow.
 func (k *keptFiles) list(inst *instance.Instance, closed <-chan struct{}) []pg.KeptFiles {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -55,7 +54,7 @@ func (k *keptFiles) list(inst *instance.Instance, closed <-chan struct{}) []pg.K
 		at, seen := k.measured[file.Path]
 		switch {
 		case !seen && file.Temporary:
-			at = now // most often it is gone before long
+			at = now // it is usually removed soon
 		case !k.measuring && found[i].Size == 0 && now.Sub(at) > remeasureAfter:
 			at, due = now, append(due, file.Path)
 		}
@@ -69,7 +68,7 @@ func (k *keptFiles) list(inst *instance.Instance, closed <-chan struct{}) []pg.K
 	return k.files
 }
 
-// measure finds out the sizes of some of the files.
+// measure updates the sizes of the files in paths.
 func (k *keptFiles) measure(inst *instance.Instance, paths []string, closed <-chan struct{}) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -89,20 +88,20 @@ func (k *keptFiles) measure(inst *instance.Instance, paths []string, closed <-ch
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.measuring = false
-	k.files = slices.Clone(k.files) // reports have the other slice
+	k.files = slices.Clone(k.files) // reports share the old slice
 	for i, file := range k.files {
 		k.files[i].Size = max(file.Size, sizes[file.Path])
 	}
 }
 
-// forget has the next list look again.
+// forget makes the next call of list scan again.
 func (k *keptFiles) forget() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.lookedAt = time.Time{}
 }
 
-// kept returns what this host keeps of PostgreSQL's data and does not use.
+// kept returns the unused PostgreSQL data that this host retains.
 func (m *Manager) kept() []pg.KeptFiles {
 	inst := m.Server.opened()
 	if inst == nil {
@@ -111,7 +110,8 @@ func (m *Manager) kept() []pg.KeptFiles {
 	return m.keptFiles.list(inst, m.closed)
 }
 
-// RemoveKept deletes what this host keeps, as far as it is among the given paths.
+// RemoveKept deletes the retained files that are among paths. It returns an error if the server cannot be opened or a
+// deletion fails.
 func (m *Manager) RemoveKept(ctx context.Context, paths []string) error {
 	inst, err := m.Server.instance(ctx, state.Server{})
 	if err != nil {
@@ -121,17 +121,17 @@ func (m *Manager) RemoveKept(ctx context.Context, paths []string) error {
 	return inst.Data.RemoveKept(paths)
 }
 
-// Remains returns what this node leaves on its host after it was removed from the cluster.
+// Remains returns the directories that this node leaves on its host after its removal from the cluster.
 func (m *Manager) Remains() state.Remains {
 	wal, _ := filepath.Glob(m.Server.dataDir() + ".ram-wal-*")
-	data, _ := filepath.Glob(m.Server.dataDir() + ".ram-removed-*") // their names end in the time
+	data, _ := filepath.Glob(m.Server.dataDir() + ".ram-removed-*") // their names end in a timestamp
 	slices.Sort(data)
 	return state.Remains{RamdDir: m.stateDir, Data: append(wal, data...)}
 }
 
-// Retire stops PostgreSQL and renames its data directory, after this node was removed from the
-// cluster while it could not be told. It does not touch the data of another cluster, nor data that
-// ram has not taken over. It tries again until it succeeds or ctx ends.
+// Retire stops PostgreSQL and renames its data directory after this node was removed from the cluster while
+// unreachable. It does not touch the data of another cluster, or data that ram has not adopted. It retries until it
+// succeeds or ctx is done.
 func (m *Manager) Retire(ctx context.Context, id pg.SystemID) {
 	a := state.Assignment{Role: state.RoleRetired, Serial: 1, SystemID: id}
 	for ctx.Err() == nil {

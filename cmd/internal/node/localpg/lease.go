@@ -20,15 +20,15 @@ type lease struct {
 	expires time.Time
 }
 
-// worthReplacingBy reports whether the guard has to be told of a newer lease: if it is of
-// another term, expires earlier, or adds a tenth or more to the remaining time.
+// worthReplacingBy reports whether a newer lease must be sent to the guard: if it is for another term, expires earlier,
+// or adds at least a tenth to the remaining time.
 func (l lease) worthReplacingBy(newer lease) bool {
 	gain := newer.expires.Sub(l.expires)
 	return newer.term != l.term || gain < 0 || gain >= time.Until(l.expires)/10
 }
 
-// RenewLease implements agent.Host. The guard gets a duration, which is computed just before it is
-// sent: the call may have waited for long.
+// RenewLease implements agent.Host. The guard receives a duration, which is computed just before sending because the
+// call may have been delayed.
 func (m *Manager) RenewLease(ctx context.Context, term uint64, until time.Time) error {
 	inst := m.Server.opened()
 	sent, err := m.Lease.renew(ctx, inst, lease{term, until})
@@ -47,7 +47,7 @@ type Lease struct {
 	// confirmedLease is the newest lease that the voters granted. A server that starts as the
 	// primary begins with it.
 	confirmedLease lease
-	// guardLease is the lease that the guard of the running server has.
+	// guardLease is the lease held by the guard of the running server.
 	guardLease lease
 }
 
@@ -100,15 +100,15 @@ func (l *Lease) Left() time.Duration {
 }
 
 const (
-	// suspendedLease is longer than any server runs.
+	// suspendedLease is effectively infinite.
 	suspendedLease = 10 * 365 * 24 * time.Hour
 	// restartGrace is added to the first lease after a suspension. If all ramds were stopped,
 	// they need time to find each other.
 	restartGrace = 15 * time.Second
 )
 
-// SuspendLease suspends the lease of a local primary: it runs on without ramd, until the next ramd
-// on this node calls restoreLease.
+// SuspendLease suspends the lease of a local primary, so that it keeps running without ramd until the next ramd on this
+// node calls restoreLease.
 func (m *Manager) SuspendLease(ctx context.Context) { m.Lease.suspend(ctx, m.Server.opened()) }
 
 func (l *Lease) suspend(ctx context.Context, inst *instance.Instance) {
@@ -126,9 +126,9 @@ func (l *Lease) suspend(ctx context.Context, inst *instance.Instance) {
 	}
 }
 
-// restoreLease ends the suspension of a lease by an earlier ramd: the server gets a lease that
-// expires, even before this ramd has reached another one, because it may never reach a majority.
-// It must return before renew is called for inst, or it could replace a granted lease with a longer one.
+// restoreLease undoes a suspension by an earlier ramd. It gives the server an expiring lease before this ramd has
+// contacted any other, because it may never reach a majority. It must return before renew is called for inst, or it
+// could replace a granted lease with a longer one.
 func (l *Lease) restoreLease(ctx context.Context, inst *instance.Instance) error {
 	current, ok := inst.Process.Lease()
 	if !ok {

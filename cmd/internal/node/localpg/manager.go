@@ -62,27 +62,26 @@ type Manager struct {
 
 // Config is the argument of New. All fields but Watchdog and Env are required.
 type Config struct {
-	// Spec is the spec that ramd was started with. Node is the entry of this node in it.
+	// Spec is the spec that ramd was started with, and Node is this node's entry in it.
 	Spec *spec.Cluster
 	Node spec.Node
 	// DataDir is ramd's own directory, not that of PostgreSQL.
 	DataDir string
-	// Host says what a spec may ask of this host.
+	// Host is the host's policy, which limits what a spec may use.
 	Host hostfile.Host
 	// GuardCommand starts the guard, the parent process of the server. Env is added to its
 	// environment.
 	GuardCommand, Env []string
 	// Watchdog is the device that resets this host when the guard hangs. It may be empty.
 	Watchdog string
-	// Record returns the replicated record of the cluster.
+	// Record returns the cluster state.
 	Record func() *state.Record
 	Logger zerolog.Logger
 	// ArchiveLogger is for the archiving and restoring of WAL.
 	ArchiveLogger zerolog.Logger
 }
 
-// New returns the manager of the local server. It does not look for a running server yet. The caller
-// closes it.
+// New returns the manager of the local server. It does not attach to a running server yet. The caller must close it.
 func New(c Config) *Manager {
 	env := environment{
 		cluster: c.Spec.Name, node: c.Node.Name, stateDir: c.DataDir, guardCommand: c.GuardCommand, log: c.Logger,
@@ -139,11 +138,11 @@ func (c Config) existing() *state.Adoption {
 // server returns the local server as assigned or, before the first assignment, as in the spec.
 func (c Config) server() state.Server {
 	rec := c.Record()
-	// The spec may want another place, to which the data has yet to move.
+	// The spec may name a new location to which the data has not moved yet.
 	if a := rec.Assignments[c.Node.Name]; a.Role != "" {
 		return a.Server
 	}
-	// The spec in force may have been corrected since ramd was started.
+	// The applied spec may have been corrected since ramd was started.
 	if inForce := rec.Spec; inForce != nil {
 		if n, ok := inForce.Node(c.Node.Name); ok && !n.Witness {
 			return state.ServerOf(inForce, n)

@@ -14,24 +14,23 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// needs is what was last seen of the roles and the database that ram cannot do without. Everybody
-// with the rights of a superuser can change them.
+// needs is the last observed state of the roles and the database that ram requires. Any superuser can change them.
 type needs struct {
 	checkedAt time.Time
 	drift     []state.Drift
-	// peoplesRole is the role with which people get a superuser's session.
+	// peoplesRole is the superuser role for operators' sessions.
 	peoplesRole string
 }
 
-// needsInterval is how often a primary checks what ram needs in its databases.
+// needsInterval is how often a primary checks the required roles and database.
 const needsInterval = 2 * time.Second
 
-// ensureNeeds creates or corrects, on the primary, what ram needs in the databases. The standbys get it
-// by replication.
+// ensureNeeds creates or repairs the required roles and database on the primary. The standbys receive them by
+// replication.
 func ensureNeeds(ctx context.Context, inst *instance.Instance, rec *state.Record) error {
 	if previous := rec.Rotation.Previous; previous != nil {
-		// All roles get their new passwords in the right order. The ones below would otherwise make the standbys believe
-		// that this is done.
+		// Change all passwords in the required order first. Otherwise the changes below would make the standbys treat
+		// the rotation as complete.
 		if err := replacePasswords(ctx, inst, *previous, rec.Secrets); err != nil {
 			return err
 		}
@@ -64,8 +63,7 @@ type needsChecker struct {
 	needs needs
 }
 
-// drift reports what somebody dropped or changed on the primary of what ram needs in the databases,
-// after the assignment was applied.
+// drift returns the required objects that were dropped or changed on the primary after the assignment was applied.
 func (nc *needsChecker) drift(ctx context.Context, inst *instance.Instance, secrets state.Secrets, a state.Assignment, observed nodeplan.HostState) []state.Drift {
 	if a.Role != state.RolePrimary || observed.Server.State != pg.ServerRunning || observed.Server.Recovery {
 		nc.setNeeds(needs{})

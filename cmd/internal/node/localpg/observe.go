@@ -20,9 +20,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Observe implements agent.Host. Besides observing, it does the small regular work that needs no
-// action of its own: it moves the slots of a standby forward, creates logical slots on the
-// primary, and tells the archive in which state the server is.
+// Observe implements agent.Host. It also does periodic work that needs no action of its own: it advances the slots of a
+// standby, creates logical slots on the primary, and passes the server's state to the archive.
 func (m *Manager) Observe(ctx context.Context, a state.Assignment) (nodeplan.HostState, error) {
 	observed, err := m.observe(ctx, a)
 	if err != nil {
@@ -34,7 +33,7 @@ func (m *Manager) Observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	return observed, err
 }
 
-// observe does the work of Observe. With an error it returns what it has found so far.
+// observe implements Observe. On error it returns a partial observation.
 func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.HostState, error) {
 	var observed nodeplan.HostState
 	inst, err := m.Server.instance(ctx, a.Server)
@@ -49,8 +48,8 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	case observed.Server.State == pg.ServerRunning:
 		observed.Refusal = err.Error()
 	case observed.Server.State == pg.ServerUnresponsive && !observed.Server.Guarded:
-		// A server whose guard and socket were deleted, for example by rm -r, cannot tell more.
-		// The agent has to know of it.
+		// The server's guard and socket were deleted, for example by rm -r. No more can be observed, but the agent must
+		// see that the server exists.
 	default:
 		return nodeplan.HostState{}, err
 	}
@@ -91,8 +90,8 @@ func (m *Manager) Ping(ctx context.Context) pg.ServerState {
 	return inst.Monitor.Ping(ctx)
 }
 
-// PrimaryOnly returns what the local server, which is the primary, has and its standbys have not. It
-// may be called at any time.
+// PrimaryOnly returns the state that only the local primary has, and not its standbys. A failure is reported in the
+// Problem field. It may be called at any time.
 func (m *Manager) PrimaryOnly(ctx context.Context) pg.PrimaryOnly {
 	inst, err := m.Server.instance(ctx, state.Server{})
 	if err != nil {
@@ -105,7 +104,8 @@ func (m *Manager) PrimaryOnly(ctx context.Context) pg.PrimaryOnly {
 	return found
 }
 
-// Statistics returns what the local server counts; nothing while it has more urgent things to do. It may be called at any time.
+// Statistics returns the local server's statistics, or nil unless it is a running primary or a streaming standby. It
+// may be called at any time.
 func (m *Manager) Statistics(ctx context.Context) []instance.Statistic {
 	inst, server := m.Server.opened(), m.latest.observation().Server
 	// A standby without an upstream may be about to be promoted.
@@ -119,8 +119,8 @@ func (m *Manager) Statistics(ctx context.Context) []instance.Statistic {
 	return statistics
 }
 
-// observeFiles adds what the files on this host tell, and what can be said about the configuration.
-// promotedPID is the postmaster that was last started or promoted as a primary.
+// observeFiles adds the state of the data directory and the configuration to observed. promotedPID is the postmaster
+// that was last started or promoted as a primary.
 func (m *Manager) observeFiles(ctx context.Context, inst *instance.Instance, a state.Assignment, observed *nodeplan.HostState) (promotedPID int, err error) {
 	observed.LoadedSerial = serialIn(observed.Server, pgconf.SerialSetting)
 	observed.StartedSerial = serialIn(observed.Server, pgconf.StartedSetting)
@@ -140,8 +140,8 @@ func (m *Manager) observeFiles(ctx context.Context, inst *instance.Instance, a s
 	if observed.Refusal != "" {
 		observed.StartedSerial = startedSerialOnDisk(inst)
 	}
-	// A configuration that the server has loaded was once written: if the files do not show its
-	// serial, somebody changed them.
+	// A configuration that the server has loaded was written earlier, so files without its serial were changed
+	// externally.
 	if a.Serial > 0 && (observed.WrittenSerial == a.Serial || observed.LoadedSerial == a.Serial) {
 		paths := m.control.configPaths(inst, a, *observed)
 		observed.Drift, observed.KeptDrift = pgconf.FindDrift(a, paths, observed.Files)
@@ -156,8 +156,8 @@ func (m *Manager) observeFiles(ctx context.Context, inst *instance.Instance, a s
 
 var startedOption = regexp.MustCompile(regexp.QuoteMeta(pgconf.StartedSetting) + `=(\d+)`)
 
-// startedSerialOnDisk returns the assignment for which the running server was started, from the
-// file in which the postmaster notes its command line, or zero.
+// startedSerialOnDisk returns the serial of the assignment for which the running server was started, according to
+// postmaster.opts, or zero.
 func startedSerialOnDisk(inst *instance.Instance) uint64 {
 	text, _, err := inst.SystemUser().ReadFile(filepath.Join(inst.DataDir(), "postmaster.opts"))
 	match := startedOption.FindSubmatch(text)
@@ -179,11 +179,11 @@ func serialIn(s pg.Server, setting string) uint64 {
 
 const syncNamesSetting = "synchronous_standby_names"
 
-// syncNames is what was last observed of synchronous_standby_names.
+// syncNames is the last observed value of synchronous_standby_names.
 type syncNames struct {
 	observed bool
 	value    string
-	// effectiveLSN is zero while the value was not seen to be in force.
+	// effectiveLSN is zero until the value has been observed to be in effect.
 	effectiveLSN pg.LSN
 }
 
@@ -215,7 +215,7 @@ func (w *syncWatcher) syncEffectiveLSN(ctx context.Context, inst *instance.Insta
 		}
 	}
 	if server.State != pg.ServerRunning {
-		names = "" // a server that starts begins to wait for standbys anew
+		names = "" // a restarted server begins to wait for standbys again
 	}
 	w.syncNames.observed = true
 	if effective != 0 || !isPrimary {
@@ -224,8 +224,8 @@ func (w *syncWatcher) syncEffectiveLSN(ctx context.Context, inst *instance.Insta
 	return effective
 }
 
-// AddToReport adds to a report the state of the archive, backups that cannot be restored, the disk space, what is kept on disk, the
-// superuser role for people, and what a removed node leaves.
+// AddToReport adds to r the state of the archive, unusable backups, disk space, retained files, the superuser role for
+// operators, and the remains of a removed node.
 func (m *Manager) AddToReport(r *state.Report) {
 	m.mu.Lock()
 	r.SlotProblem = m.logicalSlots.problem
@@ -241,7 +241,7 @@ func (m *Manager) AddToReport(r *state.Report) {
 	}
 }
 
-// Probe implements agent.Host. A server that refuses the write has answered.
+// Probe implements agent.Host. A server that rejects the write counts as responsive.
 func (m *Manager) Probe(ctx context.Context) error {
 	inst := m.Server.opened()
 	if inst == nil {

@@ -17,16 +17,16 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// PostgreSQL accepts one password of a role at a time. While the passwords are replaced, the primary changes
-// its roles as soon as it hears of it. Connections that are open go on. A standby gives the new password to its
-// next connection when the changed role has been replicated to it. If it is not connected, or replays WAL with a
-// delay, that may take for ever: then its ramd tries whether the upstream accepts the new password.
+// PostgreSQL accepts only one password per role. During a rotation, the primary changes its roles as soon as it
+// receives the new secrets. Open connections are unaffected. A standby uses the new password for its next connection
+// once the changed role has been replicated to it. That may never happen if it is disconnected or replays WAL with a
+// delay, so its ramd then tests whether the upstream accepts the new password.
 
-// passwords are those that the local server has for its upstream.
+// passwords tracks which passwords the local server uses for its upstream.
 type passwords struct {
-	// version is that of the secrets that the server has taken over.
+	// version is the version of the secrets that the server has applied.
 	version uint64
-	// old is set while the upstream still has the passwords before those of version looked.
+	// old is set while the upstream still has the passwords that precede the version in looked.
 	old    bool
 	looked uint64
 }
@@ -39,8 +39,8 @@ type passwordKeeper struct {
 	passwords passwords
 }
 
-// secrets returns the secrets with which the upstream lets this node in; false while this node has no
-// record.
+// secrets returns the secrets with which this node authenticates to its upstream. It returns false until this node has
+// the cluster state.
 func (k *passwordKeeper) secrets() (state.Secrets, bool) {
 	rec := k.repositories.Record()
 	k.mu.Lock()
@@ -55,8 +55,7 @@ func (p passwords) secretsIn(rec *state.Record) state.Secrets {
 	return rec.Secrets
 }
 
-// SecretsVersion returns the version of the cluster's secrets that the local server has taken over: their passwords, and a
-// certificate of their authority.
+// SecretsVersion returns the version of the cluster's secrets whose passwords and CA the local server uses.
 func (m *Manager) SecretsVersion() uint64 {
 	return min(m.passwords.version(), m.certificates.version())
 }
@@ -67,7 +66,7 @@ func (k *passwordKeeper) version() uint64 {
 	return k.passwords.version
 }
 
-// update has the local server take over the latest passwords of the cluster.
+// update switches the local server to the cluster's latest passwords.
 func (k *passwordKeeper) update(ctx context.Context, inst *instance.Instance, rec *state.Record, a state.Assignment, observed nodeplan.HostState) {
 	previous, running := rec.Rotation.Previous, observed.Server.State == pg.ServerRunning
 	if running {
@@ -84,7 +83,7 @@ func (k *passwordKeeper) update(ctx context.Context, inst *instance.Instance, re
 	next := passwords{version: rec.Rotation.Version}
 	var err error
 	switch {
-	case isPrimary: // also when this version was taken over: it may have been promoted since
+	case isPrimary: // even if this version was applied: it may have been promoted since
 		err = replacePasswords(ctx, inst, *previous, rec.Secrets)
 	case replacing:
 		next, err = k.replicatedPasswords(ctx, inst, rec, a, observed)
@@ -106,21 +105,21 @@ func (k *passwordKeeper) update(ctx context.Context, inst *instance.Instance, re
 	}
 }
 
-// restorePasswordFile writes the password file again if somebody has deleted it. PostgreSQL needs it for its next connection
-// to the upstream.
+// restorePasswordFile rewrites the password file if it was deleted. PostgreSQL needs it for its next connection to the
+// upstream.
 func (k *passwordKeeper) restorePasswordFile(inst *instance.Instance) {
 	if _, err := os.Lstat(inst.PasswordFile()); !errors.Is(err, fs.ErrNotExist) {
 		return
 	}
 	if secrets, ok := k.secrets(); ok {
-		_ = writePasswordFile(inst, secrets) // tried again with the next observation
+		_ = writePasswordFile(inst, secrets) // retried at the next observation
 	}
 }
 
-// upstreamTimeout is how long an upstream may take to accept or refuse a password.
+// upstreamTimeout is how long an upstream may take to accept or reject a password.
 const upstreamTimeout = time.Second
 
-// replicatedPasswords finds out which passwords a running standby needs.
+// replicatedPasswords determines which passwords a running standby needs.
 func (k *passwordKeeper) replicatedPasswords(ctx context.Context, inst *instance.Instance, rec *state.Record, a state.Assignment, observed nodeplan.HostState) (passwords, error) {
 	have, err := inst.Roles.RoleState(ctx, session.Role{Name: state.ReplicationRole, Password: rec.Secrets.Replication})
 	if err != nil || have == session.RoleValid {
@@ -133,7 +132,7 @@ func (k *passwordKeeper) replicatedPasswords(ctx context.Context, inst *instance
 	first, streaming := before.looked != next.looked, observed.Server.Receiver.Streaming()
 	switch {
 	case a.Upstream == nil, first && streaming:
-		return next, nil // the changed role is probably on its way
+		return next, nil // the change will probably be replicated soon
 	case streaming && !before.old:
 		return before, nil
 	}
@@ -146,9 +145,9 @@ func (k *passwordKeeper) replicatedPasswords(ctx context.Context, inst *instance
 	return next, err
 }
 
-// replacePasswords gives the roles of a primary their new passwords. It leaves a role alone that has another
-// password than the previous one: it has the new one already, or somebody has changed it. The replication role
-// comes last, because standbys conclude from it that all have changed.
+// replacePasswords sets the new passwords on a primary. It skips a role that does not have the previous password,
+// because it already has the new one or was changed manually. The replication role comes last, because standbys infer
+// from it that all roles have changed.
 func replacePasswords(ctx context.Context, inst *instance.Instance, previous, latest state.Secrets) error {
 	next := rolesOf(latest)
 	for i, role := range rolesOf(previous) {
@@ -163,8 +162,8 @@ func replacePasswords(ctx context.Context, inst *instance.Instance, previous, la
 	return nil
 }
 
-// replaceFormerPassword gives pg.Superuser its present password if it has one that the cluster has replaced: the data come
-// from an older backup. A password that people have chosen stays.
+// replaceFormerPassword sets the current password of pg.Superuser if it has a retired one, as after a restore of an
+// older backup. A manually set password is kept.
 func replaceFormerPassword(ctx context.Context, inst *instance.Instance, rec *state.Record) error {
 	latest := rolesOf(rec.Secrets)[0]
 	have, err := inst.Roles.RoleState(ctx, latest)

@@ -59,7 +59,7 @@ func (pr *provisioner) rewind(ctx context.Context, inst *instance.Instance, a st
 	return err
 }
 
-// useCopy makes a data directory this node's standby that somebody has copied to this host.
+// useCopy turns a pre-seeded data directory into this node's standby.
 func (pr *provisioner) useCopy(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
 	secrets, ok := pr.passwords.secrets()
 	if !ok {
@@ -79,7 +79,7 @@ func (pr *provisioner) rewindOptions(a state.Assignment, secrets state.Secrets) 
 	return standby.RewindOptions{Source: pr.primaryConninfo(a), Password: secrets.Superuser, Generation: a.Generation, Term: a.Term}
 }
 
-// hasFormerData reports whether the data directory is left from which this node's data has moved.
+// hasFormerData reports whether the previous data directory still exists after this node's data has moved.
 func (pr *provisioner) hasFormerData(a state.Assignment) bool {
 	if a.MovedFrom == nil {
 		return false

@@ -28,21 +28,21 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// released is kept on disk from before the server is stopped until ramd is removed. All that comes after that is in it, so that
-// another ramd can go on.
+// released is saved before the server is stopped, and kept until ramd is removed. It holds all inputs of the remaining
+// steps, so that the next ramd can resume the release.
 type released struct {
 	// Cluster is the ID of the cluster to which the server belonged.
 	Cluster string `json:"cluster"`
 	// Files are the configuration files of the server.
 	Files []outside.ConfigFile `json:"files"`
-	// Debian is how the host starts the server. If it is zero, Server is started.
+	// Debian is the Debian cluster as which the host starts the server. If it is zero, Server is started directly.
 	Debian outside.DebianCluster `json:"debian,omitzero"`
 	Server outside.Server        `json:"server"`
-	// Patroni is the file with which Patroni takes the server over. It is empty if the server is not for Patroni.
+	// Patroni is the path of the Patroni configuration file. It is empty unless the server is released to Patroni.
 	Patroni string `json:"patroni,omitempty"`
-	// Done is set once the server runs and has nothing of ram any more. Then ramd leaves it alone.
+	// Done is set once the server is running and all of ram's objects are removed. ramd then no longer touches it.
 	Done bool `json:"done,omitempty"`
-	// Failed is why the server did not start without ram, in an attempt of Run (state.Release).
+	// Failed is the reason why the server did not start without ram in Run (see state.Release).
 	Failed string `json:"failed,omitempty"`
 	Run    uint64 `json:"run,omitempty"`
 }
@@ -77,7 +77,7 @@ func (rl *releaser) readReleased(inst *instance.Instance) (r released, known boo
 	return r, known, err
 }
 
-// observeReleased adds to the state of a server what is known of one that ram releases.
+// observeReleased completes the observation of a server that is being released.
 func (m *Manager) observeReleased(ctx context.Context, inst *instance.Instance, a state.Assignment, observed *nodeplan.HostState) (err error) {
 	r, known, err := m.releaser.readReleased(inst)
 	if err != nil {
@@ -89,7 +89,7 @@ func (m *Manager) observeReleased(ctx context.Context, inst *instance.Instance, 
 	} else {
 		_, err = m.observeFiles(ctx, inst, a, observed)
 		m.Archive.update(a, *observed) // it archives until it is restarted without ram
-		// That may take days if its release has failed.
+		// The server may stay under the guard for days if its release has failed.
 		if observed.Server.Guarded {
 			m.PrimaryWAL.advanceSlots(ctx, inst, a, *observed)
 			m.certificates.update(inst, m.repositories.Record(), a, *observed)
@@ -102,8 +102,8 @@ func (m *Manager) observeReleased(ctx context.Context, inst *instance.Instance, 
 	return err
 }
 
-// release restarts the server without a guard, with a configuration that needs no ramd, and removes what is ram's from it. It can
-// be interrupted anywhere, and goes on from there.
+// release restarts the server without a guard, with a configuration that needs no ramd, and removes ram's roles, slots
+// and files. It can be resumed after an interruption at any point.
 func (rl *releaser) release(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
 	r, known, err := rl.readReleased(inst)
 	if err != nil {
@@ -137,10 +137,11 @@ func (rl *releaser) release(ctx context.Context, inst *instance.Instance, a stat
 	return inst.Data.WriteState(releasedName, r)
 }
 
-// releasedStartTimeout is how long ramd waits at a time until a server is ready.
+// releasedStartTimeout limits one wait for the server to become ready.
 const releasedStartTimeout = time.Minute
 
-// startReleased restarts the server without ram, unless that is done, and opens a session. If it does not start, it is ram's again.
+// startReleased restarts the server without ram, if not done yet, and opens a session. If the server does not start,
+// the release is rolled back.
 func (rl *releaser) startReleased(ctx context.Context, inst *instance.Instance, a state.Assignment, r *released) (conn *pgx.Conn, err error) {
 	if _, is := inst.Sessions.Outside(); !is {
 		if a.Role == state.RolePrimary {
@@ -171,13 +172,13 @@ func (rl *releaser) startReleased(ctx context.Context, inst *instance.Instance, 
 	refused := new(pgconn.PgError)
 	if _, runs := inst.Sessions.Outside(); !runs {
 		return nil, errors.Join(err, rl.keepUnreleased(ctx, inst, a, *r, err))
-	} else if errors.As(err, &refused) && strings.HasPrefix(refused.Code, "28") { // of pg_hba.conf, or of the role
+	} else if errors.As(err, &refused) && strings.HasPrefix(refused.Code, "28") { // invalid authorization
 		return nil, fmt.Errorf("PostgreSQL runs without ram, and rejects logins of role %s on its Unix socket: %w", a.Release.Superuser, err)
 	}
 	return nil, fmt.Errorf("PostgreSQL runs without ram, which has yet to remove its roles, slots and files there: %w", err)
 }
 
-// start starts the server as the host does. What ramd needs to start it stays until it runs.
+// start starts the server as the host would. The files that ramd needs for a rollback are kept until it runs.
 func (r *released) start(ctx context.Context, inst *instance.Instance) error {
 	as := inst.SystemUser()
 	for _, file := range r.Files {
@@ -191,10 +192,10 @@ func (r *released) start(ctx context.Context, inst *instance.Instance) error {
 	return r.Server.Start(ctx, as, inst.DataDir())
 }
 
-// keepUnreleased starts the server with ramd's configuration again, because it did not start without ram.
+// keepUnreleased restarts the server with ramd's configuration after it failed to start without ram.
 func (rl *releaser) keepUnreleased(ctx context.Context, inst *instance.Instance, a state.Assignment, r released, failure error) error {
 	if ctx.Err() != nil {
-		return nil // ramd ends, or somebody has paused the cluster: the release goes on afterwards
+		return nil // ramd is exiting or the cluster was paused; the release resumes later
 	}
 	rl.log.Error().Err(failure).Msg("PostgreSQL does not start without ram: starting it again as before")
 	if r.Debian != (outside.DebianCluster{}) {
@@ -217,7 +218,7 @@ func (rl *releaser) keepUnreleased(ctx context.Context, inst *instance.Instance,
 	return rl.control.start(ctx, inst, a, false)
 }
 
-// removeOthers removes the configuration files from the data directory that the server does not use. What the user has written stays.
+// removeOthers removes unused configuration files from the data directory. The user's own files are kept.
 func (r released) removeOthers(inst *instance.Instance) error {
 	as := inst.SystemUser()
 	for _, file := range r.Files {
@@ -243,7 +244,7 @@ func (r released) removeOthers(inst *instance.Instance) error {
 		}
 	}
 	if r.Patroni != "" {
-		former := filepath.Join(inst.DataDir(), "patroni.dynamic.json") // it would count, and not r.Patroni
+		former := filepath.Join(inst.DataDir(), "patroni.dynamic.json") // it would override r.Patroni
 		err = errors.Join(err, keepBeside(as, former))
 	}
 	for _, path := range paths {
@@ -254,7 +255,7 @@ func (r released) removeOthers(inst *instance.Instance) error {
 	return err
 }
 
-// prepareRelease finds out how the server goes on without ram, while it runs.
+// prepareRelease determines, while the server is running, how to start and configure it without ram.
 func (rl *releaser) prepareRelease(ctx context.Context, inst *instance.Instance, a state.Assignment) (r released, err error) {
 	r.Cluster = rl.repositories.Record().ClusterID
 	c := rl.repositories.Record().Spec
@@ -276,9 +277,9 @@ func (rl *releaser) prepareRelease(ctx context.Context, inst *instance.Instance,
 	if err := r.Server.ReadCommand(inst.DataDir(), filepath.Join(inst.DataDir(), "postgresql.conf")); err != nil {
 		return r, err
 	}
-	r.Server.Args, r.Server.Log = []string{r.Server.Args[0], "-D", inst.DataDir()}, inst.LogFile() // for what it says before logging_collector begins
+	r.Server.Args, r.Server.Log = []string{r.Server.Args[0], "-D", inst.DataDir()}, inst.LogFile() // for output before logging_collector starts
 	var former *adopt.Former
-	if c.ReleaseTo == spec.ReleaseToPatroni { // which has all settings in its own configuration
+	if c.ReleaseTo == spec.ReleaseToPatroni { // Patroni has all settings in its own configuration
 		host.Patroni, err = rl.patroniHost(ctx, inst, a, secrets.Replication)
 	} else {
 		former, err = r.useFormer(inst)
@@ -312,7 +313,8 @@ func (rl *releaser) prepareRelease(ctx context.Context, inst *instance.Instance,
 	return r, inst.Replication.PrepareShutdown(ctx)
 }
 
-// copyCertificate copies ramd's certificate into the data directory. A file that is there may be the user's, so it gets another name.
+// copyCertificate copies ramd's certificate into the data directory. An existing file may be the user's, so it is
+// renamed.
 func copyCertificate(as sysuser.User, from, to string) error {
 	own, _, err := as.ReadFile(from)
 	if err != nil {
@@ -345,8 +347,8 @@ func keepBeside(as sysuser.User, path string) error {
 	return err
 }
 
-// patroniHost returns what Patroni needs to know of the server. It has the primary create the role with which Patroni replicates: one
-// without standbys lacks it.
+// patroniHost returns the host-specific values of Patroni's configuration. On the primary it also creates Patroni's
+// replication role, which a primary without standbys lacks.
 func (rl *releaser) patroniHost(ctx context.Context, inst *instance.Instance, a state.Assignment, password string) (pgconf.PatroniHost, error) {
 	host := pgconf.PatroniHost{DataDir: inst.DataDir(), BinDir: inst.Runner().Binaries.Dir, Password: password}
 	for _, slot := range a.UndeclaredSlots(rl.latest.observation().Server) {
@@ -358,13 +360,14 @@ func (rl *releaser) patroniHost(ctx context.Context, inst *instance.Instance, a 
 	return host, ensureNeeds(ctx, inst, rl.repositories.Record())
 }
 
-// allowRewind is what PostgreSQL's documentation of pg_rewind has a role be granted that is no superuser.
+// allowRewind grants the privileges that pg_rewind requires of a role that is not a superuser. See
+// https://www.postgresql.org/docs/current/app-pgrewind.html.
 const allowRewind = "GRANT EXECUTE ON FUNCTION pg_ls_dir(text, boolean, boolean), pg_stat_file(text, boolean), " +
 	"pg_read_binary_file(text), pg_read_binary_file(text, bigint, bigint, boolean) TO " + state.StandbyRole
 
 // removeOwn removes the roles and replication slots of ram from a server that runs without it.
 func removeOwn(ctx context.Context, conn *pgx.Conn, a state.Assignment, c *spec.Cluster) error {
-	var released []string // with Patroni's names, that of node ram-1 begins like ram's own
+	var released []string // Patroni's slot name for a node such as ram-1 has ram's own prefix
 	for _, n := range c.Nodes {
 		_, slot := pgconf.ReleasedNames(c, n.Name)
 		released = append(released, slot)
@@ -378,7 +381,7 @@ func removeOwn(ctx context.Context, conn *pgx.Conn, a state.Assignment, c *spec.
 		if err := outside.DropRoles(ctx, conn, pg.OwnSuperuser, state.ReplicationRole, pooling.LoginRole); err != nil {
 			return err
 		}
-	} else if err := outside.DropIdleSlots(ctx, conn, a.Slots); err != nil { // nobody advances them any more, so they would keep all WAL
+	} else if err := outside.DropIdleSlots(ctx, conn, a.Slots); err != nil { // they are no longer advanced, so they would retain all WAL
 		return err
 	}
 	return outside.DropSlots(ctx, conn, pg.SlotPrefix, released...)

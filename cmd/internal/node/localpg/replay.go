@@ -19,7 +19,7 @@ const (
 	minReplayPoll, maxReplayPoll = 2 * time.Millisecond, 20 * time.Millisecond
 )
 
-// finishReplay removes obstacles to WAL replay until the standby has replayed its local WAL, or for replaySlice.
+// finishReplay unblocks WAL replay until the standby has replayed its local WAL, for at most replaySlice.
 func finishReplay(ctx context.Context, inst *instance.Instance) error {
 	ctx, cancel := context.WithTimeout(ctx, replaySlice+probeTimeout)
 	defer cancel()

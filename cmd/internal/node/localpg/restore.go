@@ -21,7 +21,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// restore makes the data directory from a backup and recovers it to the target of the assignment.
+// restore creates the data directory from a backup and recovers it to the assignment's target.
 func (pr *provisioner) restore(ctx context.Context, inst *instance.Instance, a state.Assignment, progress func(done, total pg.Bytes)) error {
 	secrets, ok := pr.passwords.secrets()
 	if !ok {
@@ -137,9 +137,8 @@ func chooseBackup(ctx context.Context, repository *backup.Repository, a state.As
 	return entry, nil
 }
 
-// restoreAttempt identifies a restore. If its target was not in the WAL of the repository, the
-// same attempt would fail again after fetching the whole backup again. When an operator asks
-// for a restore again, the serial is another one.
+// restoreAttempt identifies a restore. If its target was not in the repository's WAL, repeating it would fetch the
+// whole backup and fail again. A new restore request by an operator has a different serial.
 type restoreAttempt struct {
 	serial uint64
 	backup string
@@ -152,16 +151,16 @@ type failedRestore struct {
 	err error
 }
 
-// retryRestoreAfter is when a failed restore is tried again although the repository has no more
-// WAL: a damaged file may have been replaced.
+// retryRestoreAfter is the delay before a failed restore is retried even without new WAL in the repository, because a
+// damaged file may have been replaced.
 const retryRestoreAfter = 30 * time.Minute
 
-// archiveTimeout is how long a restore waits for a former primary to archive its last WAL.
+// archiveTimeout is how long a restore waits for the old primary to archive its last WAL.
 const archiveTimeout = time.Minute
 
-// awaitArchivedWAL waits until the repository has the WAL that the primary had written when the
-// restore was requested. Meanwhile that primary is being stopped, perhaps on another node.
-// After archiveTimeout the restore goes on with the WAL that there is.
+// awaitArchivedWAL waits until the repository has the WAL that the primary had written when the restore was requested.
+// Meanwhile that primary is being stopped, perhaps on another node. After archiveTimeout the restore continues with the
+// available WAL.
 func awaitArchivedWAL(ctx context.Context, repository *backup.Repository, entry backup.Entry, source state.RestoreSource) error {
 	if source.Target.Immediate || source.ArchivedUpTo == 0 {
 		return nil
@@ -223,12 +222,11 @@ func targetOf(t state.RecoveryTarget) recovery.Target {
 	return recovery.Target{Kind: recovery.TargetLatest}
 }
 
-// placeTablespaces returns, for a new data directory, the function that gives each tablespace
-// its directory.
+// placeTablespaces returns, for a new data directory, a function that maps each tablespace to its directory.
 type placeTablespaces func(dataDir string) func(backup.Tablespace) string
 
-// tablespacesFor puts tablespaces where they were, or beside that place if the old data
-// directory is kept and still uses it.
+// tablespacesFor puts tablespaces in their original locations, or next to them if a retained data directory still uses
+// them.
 func tablespacesFor(inst *instance.Instance, generation uint64) placeTablespaces {
 	return func(string) func(backup.Tablespace) string {
 		place := inst.Data.PlaceTablespaces(generation)
@@ -253,12 +251,12 @@ func (env *environment) fetchBackup(inst *instance.Instance, r *backup.Repositor
 	}
 }
 
-// CheckRestore returns the reason why this node could not restore its data from the backup that an assignment
-// names, or an empty string. It changes nothing, so that a server is stopped only for a backup that can be used.
+// CheckRestore returns the reason why this node could not restore the backup that an assignment names, or an empty
+// string. It changes nothing, and serves to avoid stopping a server for an unusable backup.
 func (ck *Checker) CheckRestore(ctx context.Context, a state.Assignment) (whyNot string) {
 	err := ck.checkRestore(ctx, a)
 	if err == nil || ctx.Err() != nil {
-		return "" // it is not known that the restore would fail
+		return "" // a canceled check does not show that the restore would fail
 	}
 	return err.Error()
 }

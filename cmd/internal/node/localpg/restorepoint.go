@@ -21,8 +21,8 @@ const (
 	pointReadLimit    = 5 * time.Second
 )
 
-// createRestorePoint writes a named restore point into the WAL of the primary. The result has a warning if the cluster
-// cannot be restored to it: operators rely on it for what they do next.
+// createRestorePoint writes a named restore point to the primary's WAL. The result has a warning if the cluster cannot
+// be restored to it, because operators rely on the point for their next steps.
 func (r JobRunner) createRestorePoint(ctx context.Context, job state.Job) (state.JobResult, error) {
 	inst, err := r.server.instance(ctx, state.Server{})
 	if err != nil {

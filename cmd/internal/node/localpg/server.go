@@ -89,9 +89,8 @@ func (s *Server) postgresUser() (sysuser.User, error) {
 	return sysuser.LookUp(s.configuredServer().User)
 }
 
-// instance returns the instance for the server that an assignment describes, or for the server
-// of the spec if want is zero. While a server runs, the instance with which it was started is
-// kept, because only that one can stop it.
+// instance returns the instance for want, or for the configured server if want is zero. While a server runs, the
+// instance that started it is kept, because only that instance can stop it.
 func (s *Server) instance(ctx context.Context, want state.Server) (*instance.Instance, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -139,12 +138,14 @@ func (s *Server) instance(ctx context.Context, want state.Server) (*instance.Ins
 	return inst, nil
 }
 
-// Instance returns the local server. The agent alone starts, stops and configures it.
+// Instance returns the local server, or an error if the host does not allow it or it cannot be opened. Only the agent
+// may start, stop or configure it.
 func (s *Server) Instance(ctx context.Context) (*instance.Instance, error) {
 	return s.instance(ctx, state.Server{})
 }
 
-// User returns the system user that PostgreSQL runs as, if this host allows it.
+// User returns the system user that PostgreSQL runs as. It returns an error if the user does not exist or this host
+// does not allow it.
 func (s *Server) User() (sysuser.User, error) {
 	server := s.address()
 	if err := s.policy.refusedOf(server).user; err != nil {
@@ -162,7 +163,7 @@ func (s *Server) dataDir() string {
 	return s.dataDirOf(s.configuredServer())
 }
 
-// address returns the address and the programs of the local server.
+// address returns the address and binaries of the local server.
 func (s *Server) address() state.Server {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -172,8 +173,8 @@ func (s *Server) address() state.Server {
 	return s.instServer
 }
 
-// watchExit signals Exited when the running postmaster has ended, and again when the last
-// process of the server has. The caller holds mu.
+// watchExit signals Exited when the postmaster exits, and again when the server's last process does. The caller must
+// hold mu.
 func (s *Server) watchExit() {
 	postmasterExited, allExited := s.inst.Process.PostmasterExited(), s.inst.Process.Exited()
 	if allExited == nil || allExited == s.watchedExit {
@@ -192,8 +193,8 @@ func (s *Server) watchExit() {
 	}()
 }
 
-// watchCrash signals Exited when the backend of the probe's session ends, which is the first effect of a crash of any
-// process of the server. Without it the agent would notice the crash only at its next interval. The caller holds mu.
+// watchCrash signals Exited when the backend of the probe's session exits, which is the first effect of a crash of any
+// server process. Otherwise the agent would detect the crash only at its next interval. The caller must hold mu.
 func (s *Server) watchCrash() {
 	pid := s.inst.Monitor.SessionPID()
 	if pid == 0 || pid == s.watchedSession {
@@ -216,11 +217,11 @@ func (s *Server) signalExited() {
 	}
 }
 
-// installTimeout is how long the files of the extension may take.
+// installTimeout limits the installation of the extension's files.
 const installTimeout = 2 * time.Second
 
-// installExtension makes CREATE EXTENSION pgraft possible. Functions that are in the database already do not need it. It runs a
-// program, and nothing waits for it: the lease of a primary would end meanwhile.
+// installExtension installs the files for CREATE EXTENSION pgraft. Functions that already exist in the database do not
+// need them. It runs a subprocess, so callers must not wait for it: a primary's lease could expire meanwhile.
 func (s *Server) installExtension(inst *instance.Instance) {
 	ctx, cancel := s.untilClosed(installTimeout)
 	defer cancel()
@@ -229,8 +230,8 @@ func (s *Server) installExtension(inst *instance.Instance) {
 	}
 }
 
-// outsideRole returns the role with which ramd logs in to a server that it is to take over. It is empty if the spec has no such
-// server: ramd then leaves strangers alone.
+// outsideRole returns the role with which ramd logs in to a server that it adopts or releases. If there is no such
+// server it is empty, and ramd does not connect to servers that it did not start.
 func (s *Server) outsideRole() string {
 	if given := s.repositories.Record().Assignments[s.node].Release; given != nil {
 		return given.Superuser

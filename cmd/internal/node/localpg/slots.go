@@ -28,7 +28,7 @@ func changeSlots(ctx context.Context, inst *instance.Instance, action nodeplan.A
 		create := inst.Slots.CreateSlot
 		ofReleased := func(n spec.Node) bool { _, slot := pgconf.ReleasedNames(rec.Spec, n.Name); return slot == name }
 		if rec.Releasing() && slices.ContainsFunc(rec.Spec.Nodes, ofReleased) {
-			create = inst.Slots.CreateUnusedSlot // the standby may take long to use it, and has its WAL kept by another slot until then
+			create = inst.Slots.CreateUnusedSlot // the standby may not use it for a long time; until then another slot retains its WAL
 		}
 		if err := create(ctx, name); err != nil {
 			return err
@@ -37,8 +37,8 @@ func changeSlots(ctx context.Context, inst *instance.Instance, action nodeplan.A
 	return nil
 }
 
-// logicalSlots is the creation of the logical slots that the primary lacks. It waits for running transactions, so
-// it goes on beside the agent's work.
+// logicalSlots tracks the creation of missing logical slots on the primary. Creation waits for running transactions, so
+// it runs in the background.
 type logicalSlots struct {
 	creating bool
 	tryAfter time.Time
@@ -50,8 +50,7 @@ const (
 	logicalSlotRetry   = 5 * time.Second
 )
 
-// createLogicalSlots begins to create the declared logical slots that the primary lacks, unless that is in
-// progress.
+// createLogicalSlots starts creating the declared logical slots that the primary lacks, unless that is in progress.
 func (m *Manager) createLogicalSlots(inst *instance.Instance, a state.Assignment, observed nodeplan.HostState) {
 	missing := a.MissingLogicalSlots(observed.Server)
 	m.mu.Lock()
@@ -99,7 +98,7 @@ func dropSlot(ctx context.Context, inst *instance.Instance, name string) error {
 		if err := inst.Slots.FreeSlot(ctx, name); err != nil {
 			return err
 		}
-		clock.Sleep(ctx, 10*time.Millisecond) // the walsender takes a moment to end
+		clock.Sleep(ctx, 10*time.Millisecond) // the walsender takes a moment to exit
 	}
 	return inst.Slots.DropSlot(ctx, name)
 }
@@ -110,16 +109,16 @@ type PrimaryWAL struct {
 	log zerolog.Logger
 
 	mu sync.Mutex // guards what follows
-	// primarySlots are the positions from which the primary keeps WAL, by slot. primaryLSN is
-	// the last known end of the primary's WAL, and primaryLSNAt when this node received it.
+	// primarySlots holds the position from which each slot on the primary retains WAL. primaryLSN is the last known end
+	// of the primary's WAL, and primaryLSNAt is when this node received it.
 	primarySlots    map[string]pg.LSN
 	primaryLSN      pg.LSN
 	primaryLSNAt    time.Time
 	slotsAdvancedAt time.Time
 }
 
-// Set stores from where on the primary keeps WAL for each slot, and the end of its WAL, or
-// zero if that is not known.
+// Set stores the position from which each slot on the primary retains WAL, and the end of the primary's WAL. An end of
+// zero means unknown.
 func (p *PrimaryWAL) Set(slots map[string]pg.LSN, end pg.LSN) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -129,26 +128,24 @@ func (p *PrimaryWAL) Set(slots map[string]pg.LSN, end pg.LSN) {
 	}
 }
 
-// primaryLSNLimit is how long the end of the primary's WAL counts as known. The leader tells it every
-// second, except during a failover or an election.
+// primaryLSNLimit is how long primaryLSN remains valid. The leader sends it every second, except during a failover or
+// an election.
 const primaryLSNLimit = 10 * time.Second
 
-// ReplayLag returns how much of the primary's WAL a server has yet to replay. It is not known while
-// this node has not heard of the primary's WAL for a while: a standby that is cut off would always
-// seem to be up to date.
+// ReplayLag returns how much of the primary's WAL a server has yet to replay. known is false if this node has not
+// received the primary's position recently; otherwise a disconnected standby would always appear up to date.
 func (p *PrimaryWAL) ReplayLag(replayed pg.LSN) (lag pg.Bytes, known bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return replayed.Behind(p.primaryLSN), p.primaryLSN != 0 && time.Since(p.primaryLSNAt) < primaryLSNLimit
 }
 
-// slotAdvanceInterval is how often a standby moves its slots forward.
+// slotAdvanceInterval is how often a standby advances its slots.
 const slotAdvanceInterval = 10 * time.Second
 
-// advanceSlots moves the slots of a standby to the positions of the same slots on the primary.
-// Whichever standby is promoted then has the WAL that the others need, and not much more. The
-// former primary has no slot of its own there: it gets missing WAL by a rewind. Slots that are not assigned
-// stay as they are, because a program may come back for their WAL.
+// advanceSlots advances the slots of a standby to the positions of the same slots on the primary. Whichever standby is
+// promoted then has the WAL that the others need, and little more. The old primary has no slot there; it gets missing
+// WAL by a rewind. Unassigned slots are not advanced, because a client may still need their WAL.
 func (p *PrimaryWAL) advanceSlots(ctx context.Context, inst *instance.Instance, a state.Assignment, observed nodeplan.HostState) {
 	p.mu.Lock()
 	due := observed.Server.State == pg.ServerRunning && observed.Server.Recovery && time.Since(p.slotsAdvancedAt) > slotAdvanceInterval

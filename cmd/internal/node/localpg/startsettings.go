@@ -23,13 +23,12 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// startSettings are kept on disk: a server whose settings keep it from starting must come up
-// after a reboot as well.
+// startSettings are saved on disk, so that the fallback from settings that prevent a start also works after a reboot.
 type startSettings struct {
 	// LastStarted are the settings with which the server last started (pgconf.StartSettings).
 	// It is nil if that is not known.
 	LastStarted map[string]string `json:"last_started,omitempty"`
-	// Rejected has the settings with which it did not start, or would not.
+	// Rejected holds the settings with which it failed, or would fail, to start.
 	Rejected *pgconf.RejectedSettings `json:"rejected,omitempty"`
 	// UnusableSocketDirs are the directories of the spec without a socket, because PostgreSQL could not use them at its last start.
 	UnusableSocketDirs []string `json:"unusable_socket_dirs,omitempty"`
@@ -49,7 +48,7 @@ func (st *startSettingsStore) startSettingsFile() string {
 	return filepath.Join(st.stateDir, "start-settings.json")
 }
 
-// startSettings returns what is known of the settings at the server's starts.
+// startSettings returns the saved settings, reading the file on first use.
 func (st *startSettingsStore) startSettings() startSettings {
 	st.mu.Lock()
 	defer st.mu.Unlock()
@@ -80,7 +79,7 @@ func (st *startSettingsStore) setStartSettings(s startSettings) error {
 // server runs with them. The file may be lost or damaged, or ramd was killed during the server's first start (S9).
 func (st *startSettingsStore) learnStartSettings(a state.Assignment, observed nodeplan.HostState) {
 	s := observed.Server
-	// A standby that does not stream may be about to be promoted, and is not asked for them.
+	// A standby that is not streaming may be about to be promoted, so its pending settings are not queried.
 	pendingKnown := !s.Recovery || s.Receiver.Streaming()
 	if a.Serial == 0 || observed.LoadedSerial != a.Serial || observed.Rejected != nil || !pendingKnown || len(s.PendingRestart) > 0 {
 		return
@@ -108,8 +107,8 @@ func (st *startSettingsStore) recordStarted(a state.Assignment) {
 	}
 }
 
-// socketDirs returns where a server that is about to start gets a socket for clients. PostgreSQL does not start if it cannot use
-// one of these directories, and one in /run is gone after a reboot. So it starts without, and the files say the same.
+// socketDirs returns the socket directories for the next start. PostgreSQL does not start if one of them is unusable,
+// and a directory in /run disappears at a reboot. Unusable ones are therefore omitted, in the configuration files too.
 func (c *controller) socketDirs(inst *instance.Instance, a state.Assignment) ([]string, error) {
 	observed := c.latest.observation()
 	observed.Server = pg.Server{State: pg.ServerStopped}
@@ -131,12 +130,11 @@ func (c *controller) socketDirs(inst *instance.Instance, a state.Assignment) ([]
 	return pgconf.SocketDirs(a, host), inst.Data.WriteConfig(pgconf.FilesFor(a, host))
 }
 
-// trialTimeout is how long a trial of new settings may take. If it takes longer, the server is
-// restarted without one.
+// trialTimeout limits the dry run of new settings. After a timeout the server is restarted with the settings unchecked.
 const trialTimeout = 10 * time.Second
 
-// stopToRestart stops the server for a restart that an assignment requests, unless PostgreSQL
-// would not start again. Then the server keeps running with the settings that it has.
+// stopToRestart stops the server for a restart that an assignment requests, unless PostgreSQL would not start again. In
+// that case the server keeps running with its current settings.
 func (c *controller) stopToRestart(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
 	reason := c.whyNotRestart(ctx, inst, a)
 	if reason == "" {
@@ -238,12 +236,11 @@ func (c *controller) startOrDiscardDrift(ctx context.Context, inst *instance.Ins
 	return errors.Join(failure, writeWithDriftOf(found))
 }
 
-// startAgain handles the result of a start. If the server has ended, and the assigned settings
-// differ from those with which it last started, it is started with these. It returns the first
-// error if that does not help either.
+// startAgain handles the result of a start. If the server exited and the assigned settings differ from those of its
+// last successful start, it is started with the latter. If that fails too, the first error is returned.
 //
-// If PostgreSQL gave no reason that is known, the assigned settings are tried once more before:
-// the postmaster may have been killed, for example by the kernel when memory was short.
+// If the cause of the exit is unknown, the assigned settings are first retried once: the postmaster may have been
+// killed, for example by the OOM killer.
 func (c *controller) startAgain(ctx context.Context, inst *instance.Instance, a state.Assignment, failure error, start func() error) error {
 	before := c.settings.startSettings()
 	rejected := pgconf.RejectSettings(a, before.LastStarted, "")
@@ -275,7 +272,7 @@ func (c *controller) startAgain(ctx context.Context, inst *instance.Instance, a 
 	return failure
 }
 
-// failedStart returns the failure of a start if the server's settings may be its reason, or nil.
+// failedStart returns the StartError in err if the server's settings may have caused it, or nil.
 func failedStart(err error) *instance.StartError {
 	var ended *instance.StartError
 	if !errors.As(err, &ended) || errors.Is(err, serverlog.ErrHistory) || errors.Is(err, serverlog.ErrPortInUse) {

@@ -107,19 +107,18 @@ func describeChecks(c recovery.Checked) string {
 }
 
 const (
-	// tryBackupInterval is how often a backup is tried again although nothing has changed, and tryBackupTimeout how
-	// long that may take.
+	// tryBackupInterval is how often an unchanged backup is checked again. tryBackupTimeout limits one check.
 	tryBackupInterval = time.Hour
 	tryBackupTimeout  = time.Minute
-	// retryBackupAfter is when a backup is tried again whose repository did not answer.
+	// retryBackupAfter is the delay before a check is retried if the repository was unavailable.
 	retryBackupAfter = time.Minute
 )
 
-// triedBackup is what this node found when it tried to read the newest backup in a repository.
+// triedBackup is the result of this node's attempt to read the newest backup in a repository.
 type triedBackup struct {
 	what    string // the backup, the repository and its key
 	problem state.UnusableBackup
-	next    time.Time // when it is tried again
+	next    time.Time // time of the next check
 }
 
 // Backups checks that this node can read the newest backups. It is safe for concurrent use.
@@ -130,9 +129,9 @@ type Backups struct {
 	unusableBackups map[string]state.UnusableBackup
 }
 
-// Watch tries until ctx ends whether this node can still read the newest backup in each repository. Somebody may
-// have changed the key, and nobody would notice before a restore. It reads some kilobytes when something has changed, and
-// every hour.
+// Watch checks, until ctx is done, that this node can still read the newest backup in each repository. A changed key
+// would otherwise go unnoticed until a restore. It reads a few kilobytes after each change and every hour. It always
+// returns nil.
 func (b *Backups) Watch(ctx context.Context) error {
 	tried := map[string]triedBackup{}
 	for clock.Sleep(ctx, specCheckInterval) {
@@ -166,7 +165,7 @@ func (b *Backups) unusable() map[string]state.UnusableBackup {
 	return b.unusableBackups
 }
 
-// tryBackup tries a backup, unless that was done before and is not due again.
+// tryBackup checks a backup, unless the previous result is still valid.
 func (b *Backups) tryBackup(ctx context.Context, r spec.Repository, id string, before triedBackup) triedBackup {
 	now := triedBackup{what: fmt.Sprint(id, r.URL, r.Encryption != nil, keyFileVersion(r)), next: time.Now().Add(tryBackupInterval)}
 	if now.what == before.what && time.Now().Before(before.next) {

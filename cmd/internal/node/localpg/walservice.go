@@ -26,9 +26,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// walService moves WAL between the local PostgreSQL and the repository of the spec's archive
-// block. PostgreSQL starts "ramd wal" as its archive_command and restore_command, which asks
-// the walService through a socket.
+// walService moves WAL between the local PostgreSQL and the repository of the spec's archive block. PostgreSQL runs
+// "ramd wal" as its archive_command and restore_command, which sends its request to the walService through a socket.
 type walService struct {
 	archive      *Archive
 	user         sysuser.User
@@ -38,10 +37,10 @@ type walService struct {
 	restore      wal.RestoreSwitch
 	// observed is signalled after each observation of the host; it holds one signal at most.
 	observed chan struct{}
-	// lastFetch is when PostgreSQL last got a WAL segment from the repository, in nanoseconds since
-	// 1970, or zero. A standby that gets only timeline history files makes no progress.
+	// lastFetch is when PostgreSQL last fetched a WAL segment from the repository, in Unix nanoseconds, or zero.
+	// Timeline history files do not count as progress.
 	lastFetch atomic.Int64
-	// rewinding is set while pg_rewind asks for WAL.
+	// rewinding is set while pg_rewind may request WAL.
 	rewinding atomic.Bool
 	// histories caches a wal.ClusterHistory for each pg.Timeline.
 	histories sync.Map
@@ -85,7 +84,7 @@ func (s *walService) repository() string {
 	return c.Archive.Repository
 }
 
-// run serves PostgreSQL's commands until ctx ends or the repository changes.
+// run serves PostgreSQL's commands until ctx is done or the repository changes.
 func (s *walService) run(ctx context.Context) error {
 	service, err := wal.Listen(wal.ServiceConfig{
 		Socket: filepath.Join(s.archive.runDir(), walSocket), User: s.user,
@@ -102,8 +101,8 @@ func (s *walService) run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// errRepositoryChanged ends a walService that has to begin anew. Most often its repository in the spec has changed: what
-// was archived to the old one may be missing in the new one. Or somebody has deleted its socket.
+// errRepositoryChanged stops a walService that must be restarted. Either its repository has changed, so that files
+// archived to the old one may be missing from the new one, or its socket was deleted.
 var errRepositoryChanged = errors.New("the repository of the archive has changed")
 
 // specCheckInterval is how often the repository is compared with the spec while the host is not
@@ -165,10 +164,9 @@ func (s *walService) fetch(ctx context.Context, name string) (*os.File, error) {
 	return file, nil
 }
 
-// isAbandoned reports whether a segment is not part of the history of the current timeline. A
-// standby that replayed it would diverge from the primary, and it may ask the repository before
-// it has connected to the primary and learned of the new timeline. pg_rewind needs such
-// segments, so they are not withheld from it.
+// isAbandoned reports whether a segment is outside the history of the current timeline. A standby that replayed it
+// would diverge from the primary, and it may request the segment before it has received the new timeline from the
+// primary. pg_rewind needs such segments, so they are not withheld from it.
 func (s *walService) isAbandoned(ctx context.Context, name string, file *os.File) bool {
 	info, err := file.Stat()
 	if err != nil || s.rewinding.Load() {
@@ -232,7 +230,7 @@ func (s *walService) report(r *state.Report) *state.ArchiveReport {
 	return report
 }
 
-// reportOfOther returns how far another program has archived the WAL. It is nil if the spec has none do that.
+// reportOfOther returns the backlog of an external archiving tool, or nil if the spec configures none.
 func (s *walService) reportOfOther() *state.ArchiveReport {
 	if !pgconf.ArchivedByOther(s.repositories.Record().Assignments[s.archive.node]) {
 		return nil
@@ -251,7 +249,7 @@ func (s *walService) update(a state.Assignment, observed nodeplan.HostState, not
 	s.rewinding.Store(observed.Data.Rewinding)
 	enable := s.repository() != "" && nodeplan.MayFetchWAL(a, observed, notStreamingFor)
 	if enable != s.restore.Disabled() {
-		return // it is as it should be
+		return // already in the desired state
 	}
 	change, what := s.restore.Disable, "disable"
 	if enable {

@@ -1,3 +1,3 @@
-// Package pooler keeps a node's poolers in line with the cluster state. Node derives their settings from the record,
+// Package pooler reconciles a node's poolers with the cluster state. Node derives their settings from that state,
 // maintains their login role, and starts and stops the supervisor processes of package pgbouncer.
 package pooler

@@ -12,10 +12,10 @@ import (
 )
 
 const (
-	// loginInterval is the time between two looks for databases in which poolers cannot look up roles yet.
+	// loginInterval is the time between checks for databases in which poolers cannot look up roles yet.
 	loginInterval = 2 * time.Second
-	// removalInterval is the time between two attempts to drop the role of poolers that the spec no longer has. Mostly somebody has
-	// to do something before it can be dropped, and PostgreSQL logs each attempt.
+	// removalInterval is the time between attempts to drop the poolers' role after they were removed from the spec. A
+	// failure usually needs an operator's action, and PostgreSQL logs each attempt.
 	removalInterval = 10 * time.Minute
 )
 
@@ -26,7 +26,7 @@ func loginWith(secrets state.Secrets) instance.PoolerLogin {
 	}
 }
 
-// ensureLogin creates the role with which poolers look up others, if this node is the primary.
+// ensureLogin creates the role with which poolers look up other roles, if this node is the primary.
 func (n *Node) ensureLogin(ctx context.Context, rec *state.Record, inst *instance.Instance) {
 	n.removed, n.removalFailed = nil, time.Time{}
 	if rec.Primary != n.cfg.Node || rec.Failover != nil || time.Since(n.loginEnsured) <= loginInterval {
@@ -39,8 +39,7 @@ func (n *Node) ensureLogin(ctx context.Context, rec *state.Record, inst *instanc
 	}
 }
 
-// removeLogin removes the role with which poolers looked up others, if the spec has no pooler any more. It reports whether to look
-// again soon.
+// removeLogin drops the poolers' role if the spec no longer has a pooler. It reports whether to call it again soon.
 func (n *Node) removeLogin(ctx context.Context, rec *state.Record) (again bool) {
 	if rec.Spec.Pooler != nil {
 		return false
@@ -70,7 +69,7 @@ func (n *Node) removeLogin(ctx context.Context, rec *state.Record) (again bool) 
 	case err == nil || errors.Is(ctx.Err(), context.Canceled):
 		return false
 	case ctx.Err() != nil && len(n.removed) > before:
-		return true // there are many databases, and the next attempt goes on from here
+		return true // there are many databases; the next attempt resumes here
 	}
 	n.removalFailed = time.Now()
 	if reason := err.Error(); reason != n.removalProblem {

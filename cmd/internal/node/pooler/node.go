@@ -16,35 +16,36 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Config is what NewNode needs.
+// Config configures a Node.
 type Config struct {
 	Node string
 	// DataDir is ramd's own directory.
 	DataDir string
-	// Command starts a program that runs Main. It is followed by one more argument, for people who list processes.
+	// Command starts the supervisor process. One argument is appended to identify it in process listings.
 	Command []string
-	// Record returns the record of the cluster, and Changed a channel that is closed when it changes.
+	// Record returns the cluster state. Changed returns a channel that is closed when it changes.
 	Record  func() *state.Record
 	Changed func() <-chan struct{}
 	// Instance returns the local PostgreSQL server.
 	Instance func(context.Context) (*instance.Instance, error)
-	// CheckCommand returns an error if the host does not allow a program that the spec names.
+	// CheckCommand returns an error if the host does not allow a command that the spec names.
 	CheckCommand func(program string) error
 	Logger       zerolog.Logger
 }
 
-// Node keeps PgBouncer running on this node as the record says. What goes wrong with it is reported, and harms nothing else.
+// Node keeps PgBouncer running on this node according to the cluster state. Failures are reported, and do not affect
+// the rest of the node.
 type Node struct {
 	cfg Config
-	// writes leads to the primary, and reads to standbys if the spec has a read_port.
+	// writes routes to the primary. reads routes to the standbys if the spec has a read_port.
 	writes, reads *service
 
-	// databases are those in which this node has seen that poolers can look up roles, and loginEnsured is when the primary's
-	// databases were last looked at. Only the loop of writes uses these and what follows.
+	// databases are those in which poolers are known to be able to look up roles. loginEnsured is when the primary's
+	// databases were last checked. Only the loop of writes uses these and the following fields.
 	databases    []string
 	loginEnsured time.Time
-	// removed are the databases in which poolers can no longer look up roles, after their block was taken out of the spec, and
-	// removalFailed is when the rest could not be removed, for which removalProblem is the latest reason in the log.
+	// removed are the databases from which the role lookup was removed after the pooler block was deleted from the
+	// spec. removalFailed is when the removal last failed, and removalProblem is the most recently logged reason.
 	removed        []string
 	removalFailed  time.Time
 	removalProblem string
@@ -52,7 +53,7 @@ type Node struct {
 
 // NewNode returns a Node that does nothing until Run is called.
 func NewNode(cfg Config) *Node {
-	// instance.CheckStateDir knows only the first of these directories. The name of a socket in the other one is no longer.
+	// instance.CheckStateDir checks only the first of these directories. Socket paths in the second are not longer.
 	return &Node{
 		cfg:    cfg,
 		writes: &service{cfg: cfg, dir: filepath.Join(cfg.DataDir, "run"), logFile: filepath.Join(cfg.DataDir, "pgbouncer.log")},
@@ -61,13 +62,13 @@ func NewNode(cfg Config) *Node {
 }
 
 const (
-	// interval is the time between two looks at PgBouncer if the record does not change.
+	// interval is the time between checks of PgBouncer while the cluster state is unchanged.
 	interval = time.Second
 	// requestTimeout is how long the process may take for a request that does not wait for clients.
 	requestTimeout = 10 * time.Second
 )
 
-// Run keeps PgBouncer as the record says until ctx ends. PgBouncer goes on then.
+// Run reconciles PgBouncer with the cluster state until ctx is done, and then returns nil. PgBouncer keeps running.
 func (n *Node) Run(ctx context.Context) error {
 	var loops sync.WaitGroup
 	for _, s := range []*service{n.writes, n.reads} {
@@ -93,7 +94,7 @@ func (n *Node) keep(ctx context.Context, s *service) {
 	}
 }
 
-// AddToReport adds the state of PgBouncer, or of the hook in its place, to a report, if the spec asks for it.
+// AddToReport adds the state of PgBouncer, or of the hook that replaces it, to r if the spec has a pooler.
 func (n *Node) AddToReport(r *state.Report) {
 	r.Pooler, r.ReadPooler = n.writes.currentReport(), n.reads.currentReport()
 	if rec := n.cfg.Record(); r.Pooler != nil && rec.Spec != nil && rec.Spec.Pooler != nil && rec.Spec.Pooler.Hook != nil {
@@ -101,7 +102,7 @@ func (n *Node) AddToReport(r *state.Report) {
 	}
 }
 
-// update makes a PgBouncer as the record says. It reports whether to do so again soon.
+// update reconciles one PgBouncer with the cluster state. It reports whether to call it again soon.
 func (n *Node) update(ctx context.Context, s *service) (again bool) {
 	rec := n.cfg.Record()
 	if !rec.Formed() || rec.Spec == nil {
@@ -127,7 +128,7 @@ func (n *Node) update(ctx context.Context, s *service) (again bool) {
 	return true
 }
 
-// keepRunning starts the process if it does not run, and tells it what the record says.
+// keepRunning starts the process if necessary, and sends it the settings derived from rec.
 func (n *Node) keepRunning(ctx context.Context, rec *state.Record, s *service) (pgbouncer.Status, error) {
 	inst, err := n.cfg.Instance(ctx)
 	if err != nil {
@@ -138,7 +139,7 @@ func (n *Node) keepRunning(ctx context.Context, rec *state.Record, s *service) (
 	}
 	settings, err := n.settings(ctx, rec, inst)
 	if err != nil && rec.Spec.Pooler.Hook != nil {
-		return pgbouncer.Status{}, errors.Join(err, s.stop(ctx)) // the host may not allow its commands any more
+		return pgbouncer.Status{}, errors.Join(err, s.stop(ctx)) // the host may no longer allow its commands
 	}
 	if err != nil {
 		return pgbouncer.Status{}, err
@@ -149,13 +150,14 @@ func (n *Node) keepRunning(ctx context.Context, rec *state.Record, s *service) (
 	return s.keepRunning(ctx, settings, inst.SystemUser())
 }
 
-// Stop ends PgBouncer and the processes that run it.
+// Stop stops PgBouncer and its supervisor processes. It is not an error if they are not running.
 func (n *Node) Stop(ctx context.Context) error {
 	return errors.Join(n.writes.stop(ctx), n.reads.stop(ctx))
 }
 
-// Hold has the clients of this node wait for a planned change of the primary. It returns when none of them is in a transaction any
-// more, or after the time that the spec gives them, with transactions that still run. Clients that read at a standby go on.
+// Hold pauses this node's clients for a planned change of the primary. It returns when no client is in a transaction,
+// or after the spec's hold timeout with the transactions that are still open. Clients that read from a standby are not
+// paused.
 func (n *Node) Hold(ctx context.Context) (open []pooling.OpenTransaction, err error) {
 	rec := n.cfg.Record()
 	if rec.Spec == nil || rec.Spec.Pooler == nil {
@@ -172,7 +174,7 @@ func (n *Node) Hold(ctx context.Context) (open []pooling.OpenTransaction, err er
 	return open, err
 }
 
-// Resume lets the clients of this node go on, because the change does not take place.
+// Resume resumes this node's clients after a planned change was canceled.
 func (n *Node) Resume(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -186,7 +188,7 @@ func (n *Node) Resume(ctx context.Context) error {
 	})
 }
 
-// both does something with each PgBouncer that the spec asks for, at the same time.
+// both calls do concurrently for each PgBouncer that the spec enables.
 func (n *Node) both(wanted *spec.Pooler, do func(*service) error) error {
 	var reads error
 	var calls sync.WaitGroup

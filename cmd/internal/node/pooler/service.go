@@ -24,10 +24,10 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// service is one PgBouncer of this node, with the process that runs it, as ramd sees them.
+// service is ramd's handle for one PgBouncer and its supervisor process.
 type service struct {
 	cfg   Config
-	reads bool // whether it is the one of read_port
+	reads bool // whether it serves read_port
 	// dir is for the sockets and files of the process.
 	dir, logFile string
 	logged       string // the latest problem in the log; only Node.keep uses it
@@ -36,12 +36,12 @@ type service struct {
 	report *state.PoolerReport
 }
 
-// wanted reports whether the spec asks for it.
+// wanted reports whether the spec enables this service.
 func (s *service) wanted(p *spec.Pooler) bool {
 	return p != nil && (!s.reads || p.ReadPort != 0 && p.Hook == nil)
 }
 
-// currentReport returns the state of PgBouncer; nil if the spec asks for none.
+// currentReport returns the state of PgBouncer, or nil if the spec does not enable it.
 func (s *service) currentReport() *state.PoolerReport {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -54,7 +54,7 @@ func (s *service) setReport(r *state.PoolerReport) {
 	s.report = r
 }
 
-// note reports a state, and logs a problem that is new.
+// note stores the status for the next report, and logs a new problem.
 func (s *service) note(p *spec.Pooler, status pgbouncer.Status, err error) {
 	report := state.PoolerReport{
 		Problem: status.Problem, Port: p.Port, Version: status.Version, Server: status.Server, Held: status.Held,
@@ -73,7 +73,7 @@ func (s *service) note(p *spec.Pooler, status pgbouncer.Status, err error) {
 	s.setReport(&report)
 }
 
-// keepRunning starts the process if it does not run, and tells it the settings.
+// keepRunning starts the process if necessary, and sends it the settings.
 func (s *service) keepRunning(ctx context.Context, settings pgbouncer.Settings, as sysuser.User) (pgbouncer.Status, error) {
 	a, err := (pgbouncer.Client{Dir: s.dir}).Apply(ctx, settings)
 	switch hook := settings.Hook != nil; {
@@ -99,12 +99,12 @@ func (s *service) keepRunning(ctx context.Context, settings pgbouncer.Settings, 
 	return pgbouncer.Status{Problem: state.PoolerStarting}, nil
 }
 
-// isOwn reports whether the process that has the port is the one that this node has just started.
+// isOwn reports whether the port is held by the process that this node has just started.
 func isOwn(holder string, s pgbouncer.Status) bool {
 	return s.PID != 0 && strings.HasPrefix(holder, fmt.Sprintf("process %d,", s.PID))
 }
 
-// spawn starts the process in a session of its own, so that it goes on without ramd.
+// spawn starts the process in its own session, so that it outlives ramd.
 func (s *service) spawn(ctx context.Context, settings pgbouncer.Settings, as sysuser.User) error {
 	input, err := json.Marshal(settings)
 	if err != nil {
@@ -139,11 +139,11 @@ func (s *service) spawn(ctx context.Context, settings pgbouncer.Settings, as sys
 	if err != nil {
 		return err
 	}
-	go func() { _ = cmd.Wait() }() // this reaps the process if it ends before ramd
+	go func() { _ = cmd.Wait() }() // reaps the process if it exits before ramd
 	defer context.AfterFunc(ctx, func() { _ = out.SetReadDeadline(time.Unix(1, 0)) })()
 	var said pgbouncer.Response
 	if err := json.NewDecoder(io.LimitReader(out, pgbouncer.MaxResponse)).Decode(&said); err != nil {
-		_ = cmd.Process.Kill() // ramd may be about to end, and could not tell it to stop yet
+		_ = cmd.Process.Kill() // ramd may be about to exit, and cannot send a stop request yet
 		return fmt.Errorf("the pooler exited without a response; see %s", logs.Name())
 	}
 	if said.Error != "" {
@@ -152,7 +152,7 @@ func (s *service) spawn(ctx context.Context, settings pgbouncer.Settings, as sys
 	return nil
 }
 
-// stop ends PgBouncer and the process that runs it.
+// stop stops PgBouncer and its supervisor.
 func (s *service) stop(ctx context.Context) error {
 	_, err := (pgbouncer.Client{Dir: s.dir}).Stop(ctx)
 	if refused(err) || errors.Is(err, io.EOF) {
@@ -167,7 +167,7 @@ func refused(err error) bool {
 	return errors.As(err, &failed) && failed.Op == "dial"
 }
 
-// hold has the clients wait. See Node.Hold.
+// hold pauses the clients. See Node.Hold.
 func (s *service) hold(ctx context.Context, p *spec.Pooler) ([]pooling.OpenTransaction, error) {
 	limit := p.HoldTimeout.Std()
 	ctx, cancel := context.WithTimeout(ctx, limit+requestTimeout)
@@ -181,7 +181,7 @@ func (s *service) hold(ctx context.Context, p *spec.Pooler) ([]pooling.OpenTrans
 		s.cfg.Logger.Warn().Dur("waited", limit).Msg("starting a planned change of the primary although transactions are open; they will be aborted")
 	}
 	if len(a.Open) == 0 {
-		a.Open = make([]pooling.OpenTransaction, 1) // of which nothing is known
+		a.Open = make([]pooling.OpenTransaction, 1) // a placeholder without details
 	}
 	for i := range a.Open {
 		a.Open[i].Pooler = s.cfg.Node

@@ -18,7 +18,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// settings returns what the process has to know that leads clients to the primary.
+// settings returns the settings of the pooler that routes clients to the primary.
 func (n *Node) settings(ctx context.Context, rec *state.Record, inst *instance.Instance) (pgbouncer.Settings, error) {
 	own, poolerSpec := rec.Assignments[n.cfg.Node], *rec.Spec.Pooler
 	program, err := n.programs(poolerSpec.Hook)
@@ -53,7 +53,7 @@ func (n *Node) settings(ctx context.Context, rec *state.Record, inst *instance.I
 	return s, nil
 }
 
-// forReaders returns the settings of the process that leads clients to standbys.
+// forReaders returns the settings of the pooler that routes clients to standbys.
 func forReaders(s pgbouncer.Settings, c *spec.Cluster, node, dir string) pgbouncer.Settings {
 	s.Config.Reads, s.Config.Dir, s.Config.Pooler.Port = true, dir, c.Pooler.ReadPort
 	s.Readers = pooling.NewReaders(c, node)
@@ -67,7 +67,7 @@ func inDir(dir, path string) string {
 	return filepath.Join(dir, path)
 }
 
-// password returns the password that pooling.LoginRole has now. While the secrets are replaced, that may be the former one.
+// password returns the current password of pooling.LoginRole. During a rotation, that may be the previous one.
 func (n *Node) password(ctx context.Context, rec *state.Record, inst *instance.Instance) string {
 	if rec.Rotation.InProgress() {
 		for _, secrets := range rec.AcceptedSecrets() {
@@ -79,7 +79,8 @@ func (n *Node) password(ctx context.Context, rec *state.Record, inst *instance.I
 	return rec.Secrets.Pooler()
 }
 
-// programs returns the path of pgbouncer, or an error if the host does not allow the commands of a hook, which need none.
+// programs returns the path of pgbouncer. With a hook the path is empty, and it returns an error if the host does not
+// allow the hook's commands.
 func (n *Node) programs(hook *spec.PoolerHook) (pgbouncer string, err error) {
 	if hook == nil {
 		return findProgram()
@@ -87,7 +88,7 @@ func (n *Node) programs(hook *spec.PoolerHook) (pgbouncer string, err error) {
 	return "", errors.Join(n.cfg.CheckCommand(hook.Hold[0]), n.cfg.CheckCommand(hook.Resume[0]))
 }
 
-// CheckHost returns what this host has of the PgBouncer that a spec asks for; nil if it asks for none.
+// CheckHost describes the PgBouncer installed on this host. It returns nil if the spec does not use PgBouncer.
 func CheckHost(ctx context.Context, c *spec.Cluster) *state.InstalledPooler {
 	if c.Pooler == nil || c.Pooler.Hook != nil {
 		return nil

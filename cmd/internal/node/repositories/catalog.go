@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// CatalogOf lists the backups of a repository for the replicated record.
+// CatalogOf lists the backups of a repository for the cluster state. It returns an error if they cannot be listed.
 func CatalogOf(ctx context.Context, r *backup.Repository) (*state.Catalog, error) {
 	entries, err := r.Backups(ctx)
 	if err != nil {
@@ -25,10 +25,10 @@ func CatalogOf(ctx context.Context, r *backup.Repository) (*state.Catalog, error
 	return c, nil
 }
 
-// maxUnauthenticated is how many backups that are not authentic the record holds. Strangers may have made any number.
+// maxUnauthenticated limits the unauthenticated backups in the cluster state. An attacker could create any number.
 const maxUnauthenticated = 100
 
-// withoutMany leaves out all but the newest of the backups that are not authentic.
+// withoutMany drops all but the newest maxUnauthenticated unauthenticated backups.
 func withoutMany(entries []backup.Entry) []backup.Entry {
 	strange := 0
 	for _, e := range entries {
@@ -45,7 +45,7 @@ func withoutMany(entries []backup.Entry) []backup.Entry {
 	})
 }
 
-// CatalogEntry returns what the replicated record holds of a backup.
+// CatalogEntry converts a backup to its entry in the cluster state.
 func CatalogEntry(e backup.Entry, history wal.ClusterHistory) state.CatalogBackup {
 	c := state.CatalogBackup{
 		ID: e.ID, Name: e.Name, Node: e.Node, Started: e.Started, Finished: e.Finished, Timeline: e.Timeline,

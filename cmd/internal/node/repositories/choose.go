@@ -11,9 +11,10 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// FindBackup returns the backup with an ID, or the latest one with a name; false if there is none. The entries are in
-// order of time. A name stands for a backup on an abandoned timeline only if it has no other. A backup that is not
-// authentic is found by its ID only: whoever can write to the repository could make one of any name.
+// FindBackup returns the backup with an ID, or the latest one with a name; ok is false if there is none. The entries
+// must be sorted oldest first. A name resolves to a backup on an abandoned timeline only if no other has that name. An
+// unauthenticated backup is found only by its ID, because anyone with write access to the repository could create one
+// with any name.
 func FindBackup(entries []backup.Entry, idOrName string, history wal.ClusterHistory) (found backup.Entry, ok bool) {
 	for _, e := range slices.Backward(entries) {
 		named := e.Name == idOrName && !e.Unauthenticated
@@ -51,9 +52,9 @@ func isAbandoned(e backup.Entry, history wal.ClusterHistory) bool {
 	return e.Damaged == "" && !history.ReachableFrom(e.Timeline, e.StopLSN)
 }
 
-// ChooseBackup returns the backup that a restore begins with: the one that id names, or otherwise the
-// newest one from which the target can be reached and that belongs to the current history of
-// the cluster.
+// ChooseBackup returns the backup from which a restore starts: the one that id names, or else the newest one in the
+// cluster's current history from which the target can be reached. It returns an error if the named backup is missing or
+// unsuitable, or if no backup qualifies.
 func ChooseBackup(entries []backup.Entry, id string, target state.RecoveryTarget, history wal.ClusterHistory) (backup.Entry, error) {
 	if IsBackupID(id) {
 		named, ok := FindBackup(entries, id, history)

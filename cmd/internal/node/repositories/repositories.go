@@ -1,7 +1,6 @@
-// Package repositories opens the backup repositories of the cluster's spec by name, and makes
-// sure that this cluster does not write into a repository of another one or below an empty
-// mount point. It also chooses the backup for a restore. The daemon and localpg use it; package
-// pg/backup does the work on a repository.
+// Package repositories opens the backup repositories in the cluster's spec by name, and prevents writes to another
+// cluster's repository or below an empty mount point. It also chooses the backup for a restore. The daemon and localpg
+// use it; package pg/backup implements the repositories.
 package repositories
 
 import (
@@ -20,11 +19,11 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Set is the set of repositories in the spec that is in force.
+// Set is the set of repositories in the applied spec.
 type Set struct {
-	// Record returns the replicated record of the cluster.
+	// Record returns the cluster state.
 	Record func() *state.Record
-	// Allow returns an error if this host does not allow to begin a repository. Nil allows all.
+	// Allow returns an error if this host does not allow initializing a repository. If nil, all are allowed.
 	Allow func(spec.Repository) error
 	// Retry is how long the repositories that Set opens wait for an object store that is unavailable.
 	Retry backup.Retry
@@ -33,14 +32,14 @@ type Set struct {
 	stateDir string
 }
 
-// New returns the repositories of the spec in a record. stateDir is a directory of this host in
-// which the Set remembers the repositories that the cluster has written to. It may be empty if
-// the caller only uses Find.
+// New returns the repositories of the spec in the cluster state. stateDir is a local directory in which the Set records
+// the repositories that the cluster has written to. It may be empty if the caller only uses Find.
 func New(record func() *state.Record, stateDir string) Set {
 	return Set{Record: record, stateDir: stateDir}
 }
 
-// Find returns the block of a repository in the spec. The name may be empty if there is only one.
+// Find returns the spec's block for a repository, or an error if there is none. The name may be empty if the spec has
+// only one repository.
 func (s Set) Find(name string) (spec.Repository, error) {
 	c := s.Record().Spec
 	if c == nil || len(c.Repositories) == 0 {
@@ -62,7 +61,8 @@ func (s Set) Find(name string) (spec.Repository, error) {
 	return spec.Repository{}, fmt.Errorf("there is no repository %q in the spec: name one of %q", name, names)
 }
 
-// Open opens a repository for reading. The caller closes it.
+// Open opens a repository for reading. It returns the errors of Find and backup.Open. The caller must close the
+// repository.
 func (s Set) Open(ctx context.Context, name string) (*backup.Repository, error) {
 	r, err := s.Find(name)
 	if err != nil {
@@ -79,9 +79,9 @@ func (s Set) Open(ctx context.Context, name string) (*backup.Repository, error) 
 	return repository, nil
 }
 
-// OpenForWriting opens a repository for writing, and makes this cluster its owner if it has none. The caller
-// closes it. A repository of another cluster is refused. So is an empty repository that this cluster
-// has written to before: its file system is probably not mounted.
+// OpenForWriting opens a repository for writing, and claims it if it has no owner. The caller must close it. It returns
+// backup.ErrForeign for another cluster's repository. It also rejects an empty repository that this cluster has written
+// to before, because its file system is probably not mounted.
 func (s Set) OpenForWriting(ctx context.Context, name string) (*backup.Repository, error) {
 	owner := s.Owner()
 	if owner.SystemID == 0 {
@@ -140,7 +140,7 @@ func (s Set) hasOwner(ctx context.Context, block spec.Repository, repository *ba
 	return false, nil
 }
 
-// usedBefore reports whether this host remembers that the cluster has written to a repository.
+// usedBefore reports whether this host has recorded that the cluster wrote to a repository.
 func (s Set) usedBefore(block spec.Repository) (bool, error) {
 	id, err := os.ReadFile(s.usedFile(block))
 	if errors.Is(err, os.ErrNotExist) {

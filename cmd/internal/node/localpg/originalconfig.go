@@ -18,8 +18,8 @@ import (
 	"github.com/ramhq/ram/reconcile/pgconf"
 )
 
-// useFormer has the server started as it was before it was taken over, and returns what is known of that. It returns nil if ram has
-// set the server up, and if its postgresql.conf of then is gone: such a server gets a complete one.
+// useFormer sets up r to start the server as it ran before its adoption, and returns the saved description. It returns
+// nil if ram created the server or the original postgresql.conf is gone; such a server gets a complete new one.
 func (r *released) useFormer(inst *instance.Instance) (*adopt.Former, error) {
 	former, was, err := adopt.ReadFormer(inst)
 	if err != nil || !was || !former.Adopted || former.ConfigFile == "" {
@@ -49,7 +49,7 @@ func (r *released) addFiles(inst *instance.Instance, files pgconf.ReleasedFiles,
 		info, err := inst.SystemUser().Lstat(had)
 		if err == nil && info.Mode().IsRegular() {
 			file.Mode = info.Mode().Perm()
-			if former == nil { // the new file has nothing of it
+			if former == nil { // the new file retains none of its content
 				file.Replaced, _, err = inst.SystemUser().ReadFile(had)
 			}
 		}
@@ -78,12 +78,11 @@ func (r *released) addFiles(inst *instance.Instance, files pgconf.ReleasedFiles,
 // accessFiles are the paths of pg_hba.conf and pg_ident.conf.
 type accessFiles struct{ hba, ident string }
 
-// readFormer reads the configuration that a server had before it was taken over. Its pg_hba.conf and pg_ident.conf get their paths
-// from there.
+// readFormer reads the configuration that a server had before its adoption, and sets the paths in f from it.
 func (f *accessFiles) readFormer(ctx context.Context, inst *instance.Instance, former adopt.Former, running []pg.RunningSetting) (*pgconf.FormerFiles, error) {
 	as, found := inst.SystemUser(), &pgconf.FormerFiles{Values: map[string]string{}}
 	conf, replaced := inst.Data.FormerConfig(former.ConfigFile)
-	if replaced { // it may include others of the data directory
+	if replaced { // it may include other files in the data directory
 		beside := filepath.Join(inst.DataDir(), "ram.former.conf")
 		if err := as.Copy(conf, beside); err != nil {
 			return nil, err

@@ -15,16 +15,16 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Time limits for reading the WAL of a server that was promoted by hand.
+// Time limits for reading the WAL of a manually promoted server.
 const (
 	byHandTimeout  = 5 * time.Second
 	byHandInterval = 5 * time.Second // while the server runs
 )
 
-// writtenByHand is what was read so far of the WAL of a server that was promoted by hand.
+// writtenByHand summarizes the WAL read so far from a manually promoted server.
 type writtenByHand struct {
 	dump pg.WALDump
-	// at is when it was read last, and from which server: zero for a stopped one.
+	// at is the time of the last read, and pid the postmaster at that time; zero if it was stopped.
 	at  time.Time
 	pid int
 }
@@ -35,8 +35,8 @@ type promotionWatcher struct {
 	writtenByHand writtenByHand
 }
 
-// promotedByHand returns what a server has written since somebody promoted it, which ramd did not do. It
-// is nil if there is no such server, or if it has committed nothing. Only Observe calls it.
+// promotedByHand returns the WAL that the server has written since a manual promotion. It returns nil if there was no
+// such promotion or no commit after it. Only Observe calls it.
 func (pw *promotionWatcher) promotedByHand(ctx context.Context, inst *instance.Instance, a state.Assignment, observed nodeplan.HostState) *pg.DivergedWAL {
 	server := observed.Server
 	isStandby := server.State == pg.ServerRunning && server.Recovery
@@ -59,7 +59,7 @@ func (pw *promotionWatcher) promotedByHand(ctx context.Context, inst *instance.I
 	if w.dump.Timeline != history.Timeline || w.dump.From != history.Begin() {
 		*w = writtenByHand{dump: pg.WALDump{DivergedWAL: pg.DivergedWAL{Timeline: history.Timeline, From: history.Begin()}}}
 	}
-	// The first commit has to be noticed at once: ramctrl resume decides by it.
+	// The first commit must be detected at once, because ramctrl resume depends on it.
 	due := w.dump.Transactions == 0 || time.Since(w.at) > byHandInterval
 	if w.at.IsZero() || w.pid != server.PID || server.PID != 0 && due {
 		ctx, cancel := context.WithTimeout(ctx, byHandTimeout)
@@ -75,13 +75,13 @@ func (pw *promotionWatcher) promotedByHand(ctx context.Context, inst *instance.I
 	return &written
 }
 
-// whyRetain returns why the data directory is kept for good when a new one replaces it, and the WAL in it that
-// the cluster lacks. The reason is empty if it is not.
+// whyRetain returns the reason to retain the data directory permanently when it is replaced, and its WAL that the
+// cluster lacks. The reason is empty if the directory need not be retained.
 func (pr *provisioner) whyRetain(a state.Assignment) (why string, diverged *pg.DivergedWAL) {
 	observed := pr.latest.observation()
 	diverged = observed.PromotedByHand
 	unreadable := observed.Failure != ""   // it may have writes that no other node has
-	halfRewound := observed.Data.Rewinding // with the primary's ram.json, so that it looks like a copy that somebody has made
+	halfRewound := observed.Data.Rewinding // it has the primary's ram.json, so it resembles a pre-seeded standby
 	switch {
 	case diverged != nil:
 		why = "it was promoted manually, and then replaced by a new clone"
@@ -95,8 +95,8 @@ func (pr *provisioner) whyRetain(a state.Assignment) (why string, diverged *pg.D
 	return why, diverged
 }
 
-// walToKeep says which WAL of a replaced data directory is kept. What an operator has left behind with a
-// restore of the cluster is not.
+// walToKeep returns which WAL of a replaced data directory to keep. WAL that an operator abandoned by restoring the
+// cluster is not kept.
 func (pr *provisioner) walToKeep(ctx context.Context, a state.Assignment) datadir.KeepWAL {
 	server := pr.latest.observation().Server
 	keep := datadir.KeepWAL{Why: pr.whyKeepWAL(ctx, a), Timeline: server.Timeline, MinGeneration: pr.repositories.Record().MinGeneration}
@@ -106,11 +106,12 @@ func (pr *provisioner) walToKeep(ctx context.Context, a state.Assignment) datadi
 	return keep
 }
 
-// recordTimeout is how long whyKeepWAL waits for the record. A node that was away gets its assignment before the Raft log.
+// recordTimeout is how long whyKeepWAL waits for the cluster state. A returning node receives its assignment before the
+// Raft log.
 const recordTimeout = 10 * time.Second
 
-// whyKeepWAL returns why transactions are kept that this node has and its new primary lacks. It is empty if
-// nobody was told that they were committed, which the record says once it has the choice of that primary.
+// whyKeepWAL returns the reason to keep transactions that this node has and its new primary lacks. It is empty if none
+// of them was acknowledged to a client, which the cluster state shows once it includes the choice of that primary.
 func (pr *provisioner) whyKeepWAL(ctx context.Context, a state.Assignment) string {
 	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
 	defer cancel()
