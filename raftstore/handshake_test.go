@@ -160,8 +160,8 @@ func TestNodeWithAnotherSecretCannotConnectInEitherDirection(t *testing.T) {
 				t.Errorf("a member reaches a stranger: %v", err)
 			}
 		}
-		c.eventually("each refusal to be logged", func() bool { return c.log.count("raft connection refused") >= 4 })
-		if n := c.log.count("raft connection refused"); n != 4 {
+		c.eventually("each refusal to be logged", func() bool { return c.log.count("raft connection rejected") >= 4 })
+		if n := c.log.count("raft connection rejected"); n != 4 {
 			t.Errorf("%d refusals are logged for two pairs with two ends each", n)
 		}
 		// It cannot participate, even if it is listed as a member.

@@ -173,7 +173,7 @@ func TestWipedNodeDoesNotCountAsTheMemberThatItWas(t *testing.T) {
 			t.Fatal("one of three committed with a wiped one's help")
 		}
 		c.eventually("the leader to lose its majority", func() bool { return !leader.IsLeader() })
-		c.eventually("the refusal to be logged", func() bool { return c.log.count("raft connection refused") > 0 })
+		c.eventually("the refusal to be logged", func() bool { return c.log.count("raft connection rejected") > 0 })
 		if has, err := wiped.HasState(); has || err != nil {
 			t.Errorf("the wiped node has state before anybody added it (%v)", err)
 		}

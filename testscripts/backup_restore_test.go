@@ -345,7 +345,7 @@ func restoreTooLate(t *testing.T, url string) {
 		t.Fatal(r)
 	}
 	c.AwaitEvent(0, "is stuck", "target was not reached")
-	c.Until("it is tried again", cluster.Patience, func() bool { return strings.Contains(c.Log("a"), "no more WAL than at the last try") })
+	c.Until("it is tried again", cluster.Patience, func() bool { return strings.Contains(c.Log("a"), "no more WAL than at the last attempt") })
 	if n := strings.Count(c.Log("a"), "fetched a backup"); n != 1 {
 		t.Errorf("the backup was fetched %d times", n)
 	}

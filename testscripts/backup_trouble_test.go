@@ -107,12 +107,12 @@ func TestRepositoryInTrouble(t *testing.T) {
 		const told = "the newest backup in repository main cannot be restored on a"
 		c.Until("ramctrl health says that nothing can be restored", cluster.Patience, func() bool {
 			health := c.Ctl("health")
-			return health.Code == 1 && lineWith(health.Stdout+health.Stderr, []string{told, good, "no key opens it"})
+			return health.Code == 1 && lineWith(health.Stdout+health.Stderr, []string{told, good, "no matching key"})
 		})
 		if text := c.CtlOK("status"); !lineWith(text, []string{told}) {
 			t.Errorf("ramctrl status:\n%s", text)
 		}
-		c.CtlFails([]string{"failed on a", "no key opens it"}, "backup", "verify", good)
+		c.CtlFails([]string{"failed on a", "no matching key"}, "backup", "verify", good)
 		if err := os.Remove(key); err != nil {
 			t.Fatal(err)
 		}

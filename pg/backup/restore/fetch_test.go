@@ -185,9 +185,9 @@ func TestInvalidArchivesAreRefused(t *testing.T) {
 		item item
 		says string
 	}{
-		"path upwards":              {item{name: "base/../../escape", content: "x"}, "leads out of the directory"},
-		"absolute path":             {item{name: "/tmp/escape", content: "x"}, "leads out of the directory"},
-		"directory upwards":         {item{name: "../escape/"}, "leads out of the directory"},
+		"path upwards":              {item{name: "base/../../escape", content: "x"}, "is outside the directory"},
+		"absolute path":             {item{name: "/tmp/escape", content: "x"}, "is outside the directory"},
+		"directory upwards":         {item{name: "../escape/"}, "is outside the directory"},
 		"link":                      {item{name: "base/link", kind: tar.TypeSymlink, link: "/etc"}, "not to a tablespace of the backup"},
 		"link of no tablespace":     {item{name: "pg_tblspc/16999", kind: tar.TypeSymlink, link: "/etc"}, "not to a tablespace of the backup"},
 		"hard link":                 {item{name: "base/5/9", kind: tar.TypeLink, link: "base/5/1259"}, "which no base backup contains"},
@@ -196,7 +196,7 @@ func TestInvalidArchivesAreRefused(t *testing.T) {
 		"file through a tablespace": {item{name: "pg_tblspc/16400/PG_15_202209061/5/x", content: "x"}, "file exists"},
 		"file that is not listed":   {item{name: "base/5/9", content: "x", unlisted: true}, "is not in the manifest"},
 		"same file twice":           {item{name: "base/5/1259", content: strings.Repeat("page", 1<<16), unlisted: true}, "twice"},
-		"other size":                {item{name: "base/5/9", content: "x", listed: "xy"}, "has 1 bytes, the manifest says 2"},
+		"other size":                {item{name: "base/5/9", content: "x", listed: "xy"}, "has 1 bytes, the manifest lists 2"},
 		"other content":             {item{name: "base/5/9", content: "xx", listed: "xy"}, "has CRC32C"},
 		"half a WAL segment":        {item{name: "pg_wal/000000010000000000000009", content: "x", unlisted: true}, "has 1 bytes instead of"},
 		"something in pg_wal":       {item{name: "pg_wal/xlogtemp.1", content: "x", unlisted: true}, "is not in the manifest"},

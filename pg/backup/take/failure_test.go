@@ -86,7 +86,7 @@ func TestFailureInTheMiddle(t *testing.T) {
 		o.MaxRate = 8 * pg.MB
 		o.Progress = during(s.kill)
 		entry, err := Take(t.Context(), o)
-		wantError(t, err, nil, "lost the connection to PostgreSQL", "make sure that the server runs")
+		wantError(t, err, nil, "lost the connection to PostgreSQL", "make sure that the server is running")
 		wantNothing(t, repository, entry)
 	})
 	t.Run("a server that ends the connection", func(t *testing.T) {

@@ -101,11 +101,11 @@ func TestAnswerIsCheckedInBothProtocols(t *testing.T) {
 		{"another end in the manifest", "", func(s *script) { s.ranges = strings.Replace(s.ranges, "20100", "20200", 1) }, "the manifest lists the WAL ranges"},
 		{"another beginning in backup_label", "", func(s *script) {
 			file(s, 0).content = strings.Replace(file(s, 0).content, "0/10028", "0/10030", 1)
-		}, "backup_label says that the backup started at 0/10030"},
+		}, "backup_label shows that the backup started at 0/10030"},
 		{"a backup_label without a role", "", func(s *script) {
 			file(s, 0).content = strings.Replace(file(s, 0).content, "BACKUP FROM", "BACKUP OF", 1)
 		}, "instead of primary or standby"},
-		{"no backup_label", "", func(s *script) { s.archives[1].files = s.archives[1].files[1:] }, "backup_label says"},
+		{"no backup_label", "", func(s *script) { s.archives[1].files = s.archives[1].files[1:] }, "backup_label shows"},
 		{"no archive of a tablespace", "one COPY", func(s *script) { s.archives = s.archives[1:] }, `sent archive "base.tar" of "" instead of "16385.tar" of "/space"`},
 		{"archives in another order", "one COPY", func(s *script) { s.archives[0], s.archives[1] = s.archives[1], s.archives[0] }, `instead of "16385.tar"`},
 		{"an additional archive", "one COPY", func(s *script) { s.archives = append(s.archives, s.archives[1]) }, "that it had not announced"},

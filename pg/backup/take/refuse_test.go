@@ -45,7 +45,7 @@ func TestRefusedBeforeAnythingIsStored(t *testing.T) {
 		{"another cluster's server", nil, func(o *Options) { o.SystemID++ }, []string{"belongs to another cluster", s.dir}},
 		{"a wrong password", nil, func(o *Options) { o.Conninfo, o.Password = s.conninfo("guarded"), "wrong" }, []string{"check the password of role guarded"}},
 		{"a role that may not replicate", nil, func(o *Options) { o.Conninfo = s.conninfo("plain") }, []string{"give role plain the attribute REPLICATION"}},
-		{"no server", nil, func(o *Options) { o.Conninfo = pg.Conninfo{"host": s.dir, "port": "5433", "user": "postgres"} }, []string{"make sure that the server runs"}},
+		{"no server", nil, func(o *Options) { o.Conninfo = pg.Conninfo{"host": s.dir, "port": "5433", "user": "postgres"} }, []string{"make sure that the server is running"}},
 		{"no slot", holdSlot, nil, []string{"raise max_replication_slots"}},
 		{"no walsender", holdSenders, nil, []string{"raise max_wal_senders"}},
 		{"a rate below PostgreSQL's", nil, func(o *Options) { o.MaxRate = 31 * pg.KB }, []string{"max_rate 31kB", "32kB to 1GB"}},

@@ -118,7 +118,7 @@ func TestFileWithAWrongNameIsRefused(t *testing.T) {
 		content    []byte
 		says       string
 	}{
-		{"a segment of another place", segmentFile(4), good, "has WAL from 0/300000 on, but its name means 0/400000"},
+		{"a segment of another place", segmentFile(4), good, "its WAL starts at 0/300000, but its name implies 0/400000"},
 		{"a segment of a later timeline", segmentFile(3), segment(t, pg.SegmentName(2, 3, 1<<20), systemID, 1), "has WAL of timeline 2"},
 		{"a segment of another system", segmentFile(3), segment(t, segmentFile(3), systemID+1, 1), "has system identifier 7300000000000000002"},
 		{"a truncated segment", segmentFile(3), good[:1<<19], "has 524288 bytes"},

@@ -167,7 +167,7 @@ func TestFetchRefusesFilesWithAWrongName(t *testing.T) {
 		content    []byte
 		says       string
 	}{
-		{"a segment under another name", segmentFile(1), segment(t, segmentFile(0), systemID, 1), "has WAL from 0/0"},
+		{"a segment under another name", segmentFile(1), segment(t, segmentFile(0), systemID, 1), "its WAL starts at 0/0"},
 		{"a segment of another system", segmentFile(1), segment(t, segmentFile(1), systemID+1, 1), "system identifier 7300000000000000002"},
 		{"a short segment", segmentFile(1), segment(t, segmentFile(1), systemID, 1)[:1<<18], "262144 bytes"},
 		{"a long segment", segmentFile(1), append(segment(t, segmentFile(1), systemID, 1), 1), "1048577 bytes"},

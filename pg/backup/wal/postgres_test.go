@@ -220,13 +220,13 @@ func TestRecoveryWaitsForAnUnavailableArchive(t *testing.T) {
 			return strings.Count(copied.log(), failure) > before
 		})
 	}
-	retries("; trying again", func() { copied.launch(t, restore) })
+	retries("; retrying", func() { copied.launch(t, restore) })
 	// The server can be stopped while it waits, and it continues afterwards.
 	copied.signal(t, syscall.SIGINT)
 	if strings.Contains(copied.log(), "recovery stops") {
 		t.Error("the shutdown waited until restore_command gave up")
 	}
-	retries("; trying again", func() { copied.launch(t, restore) })
+	retries("; retrying", func() { copied.launch(t, restore) })
 	retries("cannot connect to ramd", f.stop) // recovery also waits without ramd
 	if err := os.Rename(repo+".away", repo); err != nil {
 		t.Fatal(err)

@@ -14,7 +14,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// What a server says of where it listens, and the file with its certificate, are in the hands of SQL superusers.
+// A SQL superuser controls both the server's reported listen address and its certificate file.
 func TestSuperusersDoNotChooseTheNamesInACertificate(t *testing.T) {
 	authority := func(letter string) *transport.Authority {
 		a, err := transport.NewAuthority([]byte(strings.Repeat(letter, 64)))

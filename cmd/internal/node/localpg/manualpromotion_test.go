@@ -9,8 +9,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// TestAReturningNodeKeepsWALByTheLatestFailover has node a come back, which was the primary of term 2. Its Raft log arrives later
-// than its assignment.
+// Node a, the primary of term 2, returns. It receives its assignment before the Raft log.
 func TestAReturningNodeKeepsWALByTheLatestFailover(t *testing.T) {
 	quorum := []state.SyncSet{{K: 1, Members: []string{"b", "c"}}}
 	chosen := func(old, next string, acceptLoss bool) state.DecisionRecord {

@@ -9,7 +9,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// A postmaster that is killed during its start says nothing about its settings.
+// A postmaster that is killed during startup does not show that its settings are invalid.
 func TestKilledStartIsRepeatedWithTheSameSettings(t *testing.T) {
 	a := state.Assignment{Server: state.Server{Version: 15}, Settings: map[string]string{"max_connections": "200"}}
 	killed := &instance.StartError{Exit: guard.Exit{PID: 7, Signal: "killed"}}

@@ -24,7 +24,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// poolerCommand is the argument with which this program runs PgBouncer.
+// poolerCommand is the argument that makes the test binary run PgBouncer.
 const poolerCommand = "pooler"
 
 func TestMain(m *testing.M) {
@@ -34,10 +34,10 @@ func TestMain(m *testing.M) {
 	pgtest.Main(m)
 }
 
-// patience is how long a test waits for what has to happen, on a machine that has much to do.
+// patience is the timeout for expected events. It allows for a heavily loaded machine.
 const patience = time.Minute
 
-// messages keeps the warnings that a Node has logged.
+// messages collects the warnings that a Node has logged.
 type messages struct {
 	mu       sync.Mutex // guards warnings
 	warnings []string
@@ -93,7 +93,7 @@ func newHost(t *testing.T) *host {
 		Assignments: map[string]state.Assignment{"a": {Role: state.RolePrimary, Server: state.Server{Host: "127.0.0.1", Port: h.server.Config.Port}}},
 	}
 	h.rec.Store(rec)
-	// PostgreSQL's user cannot reach the directory of the test program.
+	// PostgreSQL's user cannot access the directory of the test binary.
 	program := filepath.Join(h.server.Dir, "ramd")
 	text, err := os.ReadFile(os.Args[0])
 	if err == nil {
@@ -173,7 +173,7 @@ func (h *host) holdFor(limit time.Duration) pgbouncer.Response {
 	return a
 }
 
-// query begins a query. The result is nil once it has succeeded.
+// query starts a query. The channel receives nil once it has succeeded.
 func (h *host) query(conn *pgx.Conn) <-chan error {
 	done := make(chan error, 1)
 	go func() {
