@@ -26,7 +26,9 @@ type storedSnapshot struct {
 // hashicorp/raft has no such check. It skips an unreadable snapshot and then panics if the log does not continue an
 // older one. If the log is empty, the outcome is worse: the node continues as a member that has lost entries it
 // acknowledged.
-func checkDirectory(d *directory, snapshots *raft.FileSnapshotStore, logs raft.LogStore, codec snapshotCodec, logger zerolog.Logger) (whole storedSnapshot, committed uint64, err error) {
+func checkDirectory(
+	d *directory, snapshots *raft.FileSnapshotStore, logs raft.LogStore, codec snapshotCodec, logger zerolog.Logger,
+) (whole storedSnapshot, committed uint64, err error) {
 	stored, err := listSnapshots(d.file(snapshotsDir))
 	if err != nil {
 		return whole, 0, fmt.Errorf("raft directory: %w", err)
@@ -55,7 +57,9 @@ func checkDirectory(d *directory, snapshots *raft.FileSnapshotStore, logs raft.L
 		}
 	}
 	if damage != nil {
-		logger.Warn().Err(damage).Uint64("using", whole.index).Msg("a raft snapshot is damaged and was renamed to damaged-...; nothing is lost, an older snapshot and the log replace it")
+		logger.Warn().Err(damage).Uint64("using", whole.index).
+			Msg("a raft snapshot is damaged and was renamed to damaged-...; nothing is lost, " +
+				"an older snapshot and the log replace it")
 	}
 	return whole, committed, nil
 }

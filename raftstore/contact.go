@@ -22,7 +22,9 @@ type followerContacts struct {
 }
 
 // record records a member's response to a request. Responses from a different term are ignored.
-func (f *followerContacts) record(id raft.ServerID, asked *raft.AppendEntriesRequest, answer *raft.AppendEntriesResponse, sent time.Duration) {
+func (f *followerContacts) record(
+	id raft.ServerID, asked *raft.AppendEntriesRequest, answer *raft.AppendEntriesResponse, sent time.Duration,
+) {
 	if answer.Term != asked.Term {
 		return
 	}

@@ -131,7 +131,8 @@ func rejoinAdvice(path string) string {
 func createIdentity(path, cluster, node string) (identity, error) {
 	for _, name := range []string{logFile, snapshotsDir} {
 		if _, err := os.Lstat(filepath.Join(path, name)); err == nil {
-			return identity{}, fmt.Errorf("raft directory %s holds %s but no %s: %w; %s", path, name, identityFile, ErrDamaged, rejoinAdvice(path))
+			return identity{}, fmt.Errorf("raft directory %s holds %s but no %s: %w; %s", path, name, identityFile,
+				ErrDamaged, rejoinAdvice(path))
 		}
 	}
 	random := make([]byte, 4)
@@ -154,7 +155,8 @@ func (d *directory) belongsTo(cluster, node string) error {
 	if d.Cluster == cluster && d.Node == node {
 		return nil
 	}
-	return fmt.Errorf("raft directory %s: %w: it belongs to node %s of cluster %s, and this is node %s of cluster %s; check --node and --data-dir",
+	return fmt.Errorf("raft directory %s: %w: it belongs to node %s of cluster %s, and this is node %s of cluster %s; "+
+		"check --node and --data-dir",
 		d.path, ErrForeign, d.Node, d.Cluster, node, cluster)
 }
 

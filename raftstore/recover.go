@@ -315,7 +315,8 @@ func finishRecovery(dir string) error {
 	case there.from != "" && there.from == here.id, here.id != "" && there.empty:
 		err = os.RemoveAll(next)
 	default:
-		return fmt.Errorf("an earlier recovery was interrupted, but neither of %s and %s was made from the other; rename the one that does not belong to this node", dir, next)
+		return fmt.Errorf("an earlier recovery was interrupted, but neither of %s and %s was made from the other; "+
+			"rename the one that does not belong to this node", dir, next)
 	}
 	if err != nil {
 		return fmt.Errorf("finish an interrupted recovery: %w", err)

@@ -177,7 +177,9 @@ func (s *Store) raftConfig(cfg Config) *raft.Config {
 // noteApplied is called after each applied entry, on goroutines of hashicorp/raft and before Open returns.
 func (s *Store) noteApplied(index uint64) {
 	if err := s.log.saveApplied(index); err != nil {
-		s.logger.Debug().Err(err).Msg("could not save the index of the last applied raft entry; the next start applies fewer entries before it has a leader")
+		s.logger.Debug().Err(err).
+			Msg("could not save the index of the last applied raft entry; the next start applies fewer entries before " +
+				"it has a leader")
 	}
 	s.changes.notify()
 }

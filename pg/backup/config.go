@@ -42,7 +42,8 @@ func parseLocation(text string) (location, error) {
 		return location{}, fmt.Errorf(`repository: this is not a URL; write "file:///srv/backups" or "s3://bucket/prefix?region=eu-north-1"`)
 	}
 	if u.User != nil {
-		return location{}, fmt.Errorf("repository: a URL must not contain credentials; they come from the environment, from files or from the platform")
+		return location{}, fmt.Errorf("repository: a URL must not contain credentials; " +
+			"they come from the environment, from files or from the platform")
 	}
 	l := location{scheme: u.Scheme, bucket: u.Host, path: path.Clean("/" + u.Path), query: u.Query()}
 	switch u.Scheme {

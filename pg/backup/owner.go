@@ -66,7 +66,8 @@ func (r *Repository) foreignError(holder, o Owner) error {
 	text := fmt.Sprintf("repository %s: %%w: cluster %q (system identifier %s, cluster identifier %s) claimed it at %s",
 		r.place, holder.Cluster, holder.SystemID, holder.ClusterID, holder.At.UTC().Format(time.RFC3339))
 	if holder.SystemID == o.SystemID {
-		return fmt.Errorf(text+"; both clusters have the same origin: give this cluster a repository URL of its own, or, if the other cluster no longer exists, run ramctrl backup claim", ErrForeign)
+		return fmt.Errorf(text+"; both clusters have the same origin: give this cluster a repository URL of its own, "+
+			"or, if the other cluster no longer exists, run ramctrl backup claim", ErrForeign)
 	}
 	return fmt.Errorf(text+"; give this cluster a repository URL of its own", ErrForeign)
 }

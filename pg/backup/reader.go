@@ -69,7 +69,8 @@ func (r *reader) decrypt(ctx context.Context, encrypted, orNone bool) (io.Reader
 		return r.source, nil
 	}
 	if len(r.r.key.identities) == 0 {
-		return nil, fmt.Errorf("object %s: %w: it is encrypted, but the repository has no key_file; set encryption { key_file } to the key file that it was written with", r.object, ErrKey)
+		return nil, fmt.Errorf("object %s: %w: it is encrypted, but the repository has no key_file; "+
+			"set encryption { key_file } to the key file that it was written with", r.object, ErrKey)
 	}
 	origin, err := r.r.origin(ctx, r.object)
 	if err != nil {
@@ -80,7 +81,9 @@ func (r *reader) decrypt(ctx context.Context, encrypted, orNone bool) (io.Reader
 		return nil, fmt.Errorf("object %s: %w", r.object, err)
 	}
 	if noMatch := (*age.NoIdentityMatchError)(nil); r.source.err == nil && errors.As(err, &noMatch) {
-		return nil, fmt.Errorf("object %s: %w: it was encrypted with a key that is not in %s, or its first bytes are damaged; add the key that it was written with to that file", r.object, ErrKey, r.r.key.file)
+		return nil, fmt.Errorf("object %s: %w: it was encrypted with a key that is not in %s, "+
+			"or its first bytes are damaged; add the key that it was written with to that file", r.object, ErrKey,
+			r.r.key.file)
 	}
 	if err != nil {
 		return nil, r.explain(err)

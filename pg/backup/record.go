@@ -178,7 +178,8 @@ func (r *Repository) authenticateRecord(ctx context.Context, name string, covere
 		}
 	}
 	return fmt.Errorf("%w: none of the keys in %s matches its authentication code: compare that file with your copy of the key. "+
-		"If it is the right key, the object was written or changed without it: review write access to the repository", ErrUnauthenticated, r.key.file)
+		"If it is the right key, the object was written or changed without it: review write access to the "+
+		"repository", ErrUnauthenticated, r.key.file)
 }
 
 // unreadable reports whether an error means that a record exists but cannot be read.

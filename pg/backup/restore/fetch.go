@@ -134,7 +134,10 @@ func (t *targets) fetchParts(ctx context.Context, o Options, files *manifest.Exp
 			if err := ctx.Err(); err != nil {
 				return err
 			}
-			u := &unpacker{repository: o.Repository, part: part, name: backup.PartName(o.Entry.ID, n+1), target: t.byOID[part.Tablespace], files: files, done: &done}
+			u := &unpacker{
+				repository: o.Repository, part: part, name: backup.PartName(o.Entry.ID, n+1),
+				target: t.byOID[part.Tablespace], files: files, done: &done,
+			}
 			return u.run(ctx)
 		})
 	}

@@ -60,7 +60,8 @@ func freeSpace(path string) (int64, error) {
 }
 
 func noSpaceError(path string, needed, free int64) error {
-	return fmt.Errorf("%w on the file system of %s: %d bytes are needed and %d are available; free some space or choose another directory", ErrNoSpace, path, needed, free)
+	return fmt.Errorf("%w on the file system of %s: %d bytes are needed and %d are available; "+
+		"free some space or choose another directory", ErrNoSpace, path, needed, free)
 }
 
 // explainNoSpace wraps ENOSPC and EDQUOT in ErrNoSpace and adds the free space. It returns other errors unchanged.

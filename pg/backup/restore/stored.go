@@ -63,7 +63,8 @@ func checkObject(ctx context.Context, r *backup.Repository, expected backup.Stor
 	case size != expected.Size:
 		return fmt.Errorf("object %s: %w: it has %d bytes, the catalog lists %d", expected.Object, backup.ErrDamaged, size, expected.Size)
 	case sum != expected.SHA256:
-		return fmt.Errorf("object %s: %w: its SHA-256 is %s, the catalog lists %s", expected.Object, backup.ErrDamaged, sum, expected.SHA256)
+		return fmt.Errorf("object %s: %w: its SHA-256 is %s, the catalog lists %s", expected.Object,
+			backup.ErrDamaged, sum, expected.SHA256)
 	}
 	return nil
 }

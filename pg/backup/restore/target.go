@@ -99,7 +99,8 @@ func (t *targets) checkPaths() error {
 	for oid, a := range t.byOID {
 		for other, b := range t.byOID {
 			if oid != other && (a.path == b.path || strings.HasPrefix(a.path, b.path+string(filepath.Separator))) {
-				return fmt.Errorf("the directory %s of tablespace %d is also used by %d; choose a separate directory for each", a.path, oid, other)
+				return fmt.Errorf("the directory %s of tablespace %d is also used by %d; "+
+					"choose a separate directory for each", a.path, oid, other)
 			}
 		}
 	}

@@ -58,11 +58,13 @@ func serverAction(err *pgconn.PgError, role string) string {
 	case "42501":
 		return fmt.Sprintf("give role %s the attribute REPLICATION", role)
 	case "57P01":
-		return "the server's log shows whether it was stopped or the backup needed more WAL than max_slot_wal_keep_size allows; in the second case raise that setting, then take another backup"
+		return "the server's log shows whether it was stopped or the backup needed more WAL than " +
+			"max_slot_wal_keep_size allows; in the second case raise that setting, then take another backup"
 	case "57P02", "57P03":
 		return "take another backup when the server is running"
 	case "XX001":
-		return "data pages of the server are damaged: see its log and the warnings above, and restore them from an older backup or another node"
+		return "data pages of the server are damaged: see its log and the warnings above, and restore them from an " +
+			"older backup or another node"
 	case "55000":
 		if strings.Contains(err.Message, "promoted") {
 			return "take another backup: this standby was promoted"

@@ -222,14 +222,17 @@ func (r *receiver) receiveManifest() error {
 func (r *receiver) verify() error {
 	start, stop := r.result.start, r.result.stop
 	if start.timeline != stop.timeline || len(r.manifest.WALRanges) > 1 {
-		return fmt.Errorf("%w: it began on timeline %d and ended on %d; take another backup", errTimelineChanged, start.timeline, stop.timeline)
+		return fmt.Errorf("%w: it began on timeline %d and ended on %d; take another backup", errTimelineChanged,
+			start.timeline, stop.timeline)
 	}
 	needed := manifest.WALRange{Timeline: start.timeline, Start: start.lsn, End: stop.lsn}
 	if len(r.manifest.WALRanges) != 1 || r.manifest.WALRanges[0] != needed {
-		return fmt.Errorf("the manifest lists the WAL ranges %+v, but the server reported %+v; take another backup", r.manifest.WALRanges, needed)
+		return fmt.Errorf("the manifest lists the WAL ranges %+v, but the server reported %+v; take another backup",
+			r.manifest.WALRanges, needed)
 	}
 	if r.label.start != start {
-		return fmt.Errorf("backup_label shows that the backup started at %s on timeline %d, but the server reported %s on %d; take another backup",
+		return fmt.Errorf("backup_label shows that the backup started at %s on timeline %d, "+
+			"but the server reported %s on %d; take another backup",
 			r.label.start.lsn, r.label.start.timeline, start.lsn, start.timeline)
 	}
 	if id := r.manifest.SystemID; id != 0 && id != r.source.systemID {

@@ -27,7 +27,8 @@ func (s *stream) readPosition() (position, error) {
 	}
 	timeline, err := strconv.ParseUint(string(rows[0][1]), 10, 32)
 	if err != nil || lsn == 0 || timeline == 0 {
-		return position{}, fmt.Errorf("the server sent an invalid position for the start or end of the backup: %q on timeline %q", rows[0][0], rows[0][1])
+		return position{}, fmt.Errorf("the server sent an invalid position for the start or end of the backup: "+
+			"%q on timeline %q", rows[0][0], rows[0][1])
 	}
 	return position{lsn: lsn, timeline: pg.Timeline(timeline)}, nil
 }
@@ -84,7 +85,8 @@ func (s *stream) receive() (pgproto3.BackendMessage, error) {
 			return nil, fmt.Errorf("PostgreSQL aborted the backup: %w", pgconn.ErrorResponseToPgError(m))
 		case *pgproto3.NoticeResponse:
 			if s.warnings++; s.warnings <= maxWarnings {
-				s.logger.Warn().Str("severity", m.Severity).Str("text", m.Message).Str("detail", m.Detail).Msg("warning from PostgreSQL during the base backup")
+				s.logger.Warn().Str("severity", m.Severity).Str("text", m.Message).Str("detail", m.Detail).
+					Msg("warning from PostgreSQL during the base backup")
 			}
 		case *pgproto3.ParameterStatus:
 		default:

@@ -124,7 +124,8 @@ func (o Options) take(ctx context.Context, started time.Time) (entry backup.Entr
 	}
 	defer src.close()
 	if src.systemID != o.SystemID {
-		return entry, false, fmt.Errorf("the server at %s has system identifier %s, but the cluster has %s: it belongs to another cluster; check the node's address and data directory",
+		return entry, false, fmt.Errorf("the server at %s has system identifier %s, but the cluster has %s: "+
+			"it belongs to another cluster; check the node's address and data directory",
 			o.Conninfo.Redacted(), src.systemID, o.SystemID)
 	}
 	if err := src.createSlot(ctx); err != nil {
@@ -167,7 +168,8 @@ func (o Options) checkStored(ctx context.Context, entry backup.Entry) error {
 	}
 	for _, object := range expected {
 		if size, found := sizes[object.Object]; !found || size != object.Size {
-			return fmt.Errorf("object %s was stored and has disappeared from the repository, or was changed; take another backup", object.Object)
+			return fmt.Errorf("object %s was stored and has disappeared from the repository, or was changed; "+
+				"take another backup", object.Object)
 		}
 	}
 	return nil

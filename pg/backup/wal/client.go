@@ -53,9 +53,10 @@ func PushVia(socket, file string, stderr io.Writer) int {
 func FetchVia(socket, file, to string, mustKnow bool, stderr io.Writer) int {
 	printed := ""
 	for end := time.Now().Add(retryTimeout); ; time.Sleep(retryInterval) {
-		a, err := client{socket, silenceTimeout}.exchange(request{V: protocolVersion, Op: opFetch, File: file}, func(content io.Reader) error {
-			return writeFile(to, content)
-		})
+		a, err := client{socket, silenceTimeout}.exchange(request{V: protocolVersion, Op: opFetch, File: file},
+			func(content io.Reader) error {
+				return writeFile(to, content)
+			})
 		reason := a.Error
 		switch {
 		case err != nil:
@@ -74,7 +75,8 @@ func FetchVia(socket, file, to string, mustKnow bool, stderr io.Writer) int {
 			printed = reason
 		}
 		if time.Now().After(end) {
-			printError(stderr, "fetch", file, reason+"; recovery stops, because the end of the WAL cannot be determined: start the server again when the archive can be reached")
+			printError(stderr, "fetch", file, reason+"; recovery stops, because the end of the WAL cannot be "+
+				"determined: start the server again when the archive can be reached")
 			return exitFatal
 		}
 	}

@@ -28,7 +28,8 @@ type sequence struct {
 func (s *sequence) continuedBy(f pg.WALFile, now time.Time) bool {
 	last := s.last
 	s.last, s.requestedAt = f, now
-	return s.segmentSize > 0 && last.Kind == pg.WALSegment && last.Timeline == f.Timeline && f.Number(s.segmentSize) == last.Number(s.segmentSize)+1
+	return s.segmentSize > 0 && last.Kind == pg.WALSegment && last.Timeline == f.Timeline &&
+		f.Number(s.segmentSize) == last.Number(s.segmentSize)+1
 }
 
 // next returns the names of the segments to prefetch after the last requested one.

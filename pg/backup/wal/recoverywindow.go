@@ -50,7 +50,8 @@ func FindRecoveryWindow(ctx context.Context, r *backup.Repository, e backup.Entr
 // descends from the backup.
 func FindRecoveryWindowOn(ctx context.Context, r *backup.Repository, e backup.Entry, t pg.Timeline) (RecoveryWindow, error) {
 	if !pg.ValidSegmentSize(e.SegmentSize) || e.Timeline == 0 || e.StopLSN == 0 {
-		return RecoveryWindow{}, fmt.Errorf("cannot determine how far backup %s can be recovered, because its catalog entry is damaged", e.ID)
+		return RecoveryWindow{}, fmt.Errorf("cannot determine how far backup %s can be recovered, "+
+			"because its catalog entry is damaged", e.ID)
 	}
 	known, err := readHistories(ctx, r)
 	if err != nil {
@@ -79,7 +80,9 @@ const maxForged = 1000
 
 // windowBeforeForged returns the recovery window up to the last segment that is not forged. An attacker without the key
 // may have appended segments, which would prevent any recovery from completing.
-func windowBeforeForged(ctx context.Context, r *backup.Repository, e backup.Entry, history pg.TimelineHistory, objects []backup.Object) (RecoveryWindow, error) {
+func windowBeforeForged(
+	ctx context.Context, r *backup.Repository, e backup.Entry, history pg.TimelineHistory, objects []backup.Object,
+) (RecoveryWindow, error) {
 	for range maxForged {
 		window := recoveryWindow(e, history, objects)
 		if window.To == window.From {
@@ -94,7 +97,8 @@ func windowBeforeForged(ctx context.Context, r *backup.Repository, e backup.Entr
 		}
 		objects = slices.DeleteFunc(objects, func(o backup.Object) bool { return o.Name == last })
 	}
-	return RecoveryWindow{}, fmt.Errorf("%w: more than %d segments at the end of the archive; set allow_unauthenticated = true if they are from before the repository had a key, "+
+	return RecoveryWindow{}, fmt.Errorf("%w: more than %d segments at the end of the archive; "+
+		"set allow_unauthenticated = true if they are from before the repository had a key, "+
 		"and delete them otherwise", backup.ErrUnauthenticated, maxForged)
 }
 

@@ -56,7 +56,8 @@ func (c *repositoryCache) use(ctx context.Context, f func(*cachedRepository) err
 // needsReopening reports whether reopening the repository might fix err.
 func needsReopening(ctx context.Context, err error) bool {
 	var ofFile fileError
-	return err != nil && ctx.Err() == nil && !errors.As(err, &ofFile) && !errors.Is(err, backup.ErrNotFound) && !errors.Is(err, ErrNotFound) &&
+	return err != nil && ctx.Err() == nil && !errors.As(err, &ofFile) && !errors.Is(err, backup.ErrNotFound) &&
+		!errors.Is(err, ErrNotFound) &&
 		!errors.Is(err, backup.ErrUnauthenticated)
 }
 
@@ -144,7 +145,8 @@ func (r *cachedRepository) checkOwner(ctx context.Context) error {
 		return err
 	}
 	if owner.ClusterID != r.owner.ClusterID || owner.SystemID != r.owner.SystemID {
-		return fmt.Errorf("the repository now belongs to cluster %s (%s); configure another repository for this cluster", owner.Cluster, owner.ClusterID)
+		return fmt.Errorf("the repository now belongs to cluster %s (%s); configure another repository for "+
+			"this cluster", owner.Cluster, owner.ClusterID)
 	}
 	return nil
 }

@@ -45,11 +45,14 @@ func requiredBy(kept []backup.Entry, known histories) (RequiredWAL, error) {
 		}
 		switch {
 		case e.Damaged != "":
-			return RequiredWAL{}, fmt.Errorf("cannot determine which WAL backup %s needs, because its catalog entry is damaged (%s); delete that backup", e.ID, e.Damaged)
+			return RequiredWAL{}, fmt.Errorf("cannot determine which WAL backup %s needs, because its catalog entry "+
+				"is damaged (%s); delete that backup", e.ID, e.Damaged)
 		case !pg.ValidSegmentSize(e.SegmentSize) || e.Timeline == 0 || e.StartLSN == 0:
-			return RequiredWAL{}, fmt.Errorf("cannot determine which WAL backup %s needs, because its catalog entry has no valid start; delete that backup", e.ID)
+			return RequiredWAL{}, fmt.Errorf("cannot determine which WAL backup %s needs, because its catalog entry "+
+				"has no valid start; delete that backup", e.ID)
 		case required.segmentSize != 0 && required.segmentSize != e.SegmentSize:
-			return RequiredWAL{}, fmt.Errorf("backup %s has WAL segments of %s, but other backups have %s; delete the backups of one size", e.ID, pg.Bytes(e.SegmentSize), pg.Bytes(required.segmentSize))
+			return RequiredWAL{}, fmt.Errorf("backup %s has WAL segments of %s, but other backups have %s; "+
+				"delete the backups of one size", e.ID, pg.Bytes(e.SegmentSize), pg.Bytes(required.segmentSize))
 		}
 		required.segmentSize = e.SegmentSize
 		required.starts = append(required.starts, startPoint{e.Timeline, e.StartLSN})
@@ -68,7 +71,8 @@ func (r RequiredWAL) Contains(file string) bool {
 		return true // it has a different segment size
 	}
 	return f.Number(r.segmentSize) >= uint64(r.oldest(f.Timeline))/uint64(r.segmentSize) ||
-		slices.ContainsFunc(r.unauthenticated, func(other RequiredWAL) bool { return other.segmentSize == r.segmentSize && other.Contains(file) })
+		slices.ContainsFunc(r.unauthenticated,
+			func(other RequiredWAL) bool { return other.segmentSize == r.segmentSize && other.Contains(file) })
 }
 
 // oldest returns the first required position on timeline t, which is the start of the oldest backup that t descends

@@ -52,7 +52,8 @@ func Listen(cfg ServiceConfig) (*Service, error) {
 	}
 	listener, err := socket.Listen(cfg.Socket, cfg.User)
 	if errors.Is(err, socket.ErrInUse) {
-		return nil, fmt.Errorf("listen for PostgreSQL's archiver: another ramd uses the socket %s; give each ramd a data directory of its own (--data-dir)", cfg.Socket)
+		return nil, fmt.Errorf("listen for PostgreSQL's archiver: another ramd uses the socket %s; "+
+			"give each ramd a data directory of its own (--data-dir)", cfg.Socket)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("listen for PostgreSQL's archiver: %w", err)
@@ -102,7 +103,8 @@ func (s *Service) serve(ctx context.Context, conn *net.UnixConn) {
 	line, err := lines.ReadBytes('\n')
 	var r request
 	if err != nil || json.Unmarshal(line, &r) != nil || r.V != protocolVersion {
-		_ = send(conn, answer{Code: codeRefused, Error: "invalid request; make sure that archive_command and restore_command start the same version of ramd"})
+		_ = send(conn, answer{Code: codeRefused, Error: "invalid request; make sure that archive_command and " +
+			"restore_command start the same version of ramd"})
 		return
 	}
 	_ = conn.SetReadDeadline(time.Time{})
@@ -178,7 +180,8 @@ func (s *Service) handle(ctx context.Context, r request) (answer, *os.File) {
 	case opFetch:
 		return s.fetch(ctx, r.File)
 	}
-	return answer{Code: codeRefused, Error: fmt.Sprintf("unknown request %q; make sure that archive_command and restore_command start the same version of ramd", r.Op)}, nil
+	return answer{Code: codeRefused, Error: fmt.Sprintf("unknown request %q; make sure that archive_command and "+
+		"restore_command start the same version of ramd", r.Op)}, nil
 }
 
 func pushAnswer(err error) answer {

@@ -30,7 +30,8 @@ func (a *Archiver) store(ctx context.Context, file string, workers int) error {
 	defer f.Close()
 	return a.repository.use(ctx, func(r *cachedRepository) error {
 		if err := checkFile(f, name, r.owner.SystemID); err != nil {
-			return fileError{fmt.Errorf("%s is not archived, because its content does not match its name: %w; find out which program wrote it", file, err)}
+			return fileError{fmt.Errorf("%s is not archived, because its content does not match its name: %w; "+
+				"find out which program wrote it", file, err)}
 		}
 		// The first owner check detects that another cluster has claimed the repository. The second confirms that the
 		// repository was still mounted when the file was written.

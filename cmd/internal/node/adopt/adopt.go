@@ -259,7 +259,10 @@ func (s Server) inspectOutside(ctx context.Context, a state.Assignment) (former 
 	if owners := outside.Owners(ctx, s.Instance.SystemUser(), server, s.Instance.DataDir(), found); len(owners) > 0 {
 		return former, found, errors.New(owners[0])
 	}
-	former = Former{Server: server, ConfigFile: found.Setting("config_file"), PIDFile: found.Setting("external_pid_file"), Slot: found.Setting("primary_slot_name")}
+	former = Former{
+		Server: server, ConfigFile: found.Setting("config_file"),
+		PIDFile: found.Setting("external_pid_file"), Slot: found.Setting("primary_slot_name"),
+	}
 	for _, setting := range found.Settings {
 		if setting.Configured {
 			former.Configured = append(former.Configured, setting.Name)
@@ -312,7 +315,8 @@ func (s Server) giveBack(ctx context.Context) error {
 		if err := s.Instance.Data.GiveBack(former.Files); err != nil {
 			return fmt.Errorf("restore the configuration files of PostgreSQL: %w", err)
 		}
-		s.Log.Warn().Str("reason", former.Failed).Msg("PostgreSQL did not start with the configuration of the spec: rolling back to its previous configuration")
+		s.Log.Warn().Str("reason", former.Failed).
+			Msg("PostgreSQL did not start with the configuration of the spec: rolling back to its previous configuration")
 		if err := former.Server.Start(ctx, s.Instance.SystemUser(), s.Instance.DataDir()); err != nil {
 			return err
 		}
@@ -321,7 +325,8 @@ func (s Server) giveBack(ctx context.Context) error {
 		s.Log.Error().Err(err).Msg("the host will not start PostgreSQL at the next boot: set start.conf to auto")
 	}
 	wakeManager(s.Instance)
-	if _, err := former.Server.AwaitReady(ctx, s.Instance.SystemUser(), s.Instance.DataDir(), s.Instance.Sessions.Outside, giveBackTimeout); err != nil {
+	if _, err := former.Server.AwaitReady(ctx, s.Instance.SystemUser(), s.Instance.DataDir(),
+		s.Instance.Sessions.Outside, giveBackTimeout); err != nil {
 		return fmt.Errorf("with its previous configuration: %w", err)
 	}
 	former.GivenBack = true
@@ -349,7 +354,9 @@ func Confirm(ctx context.Context, inst *instance.Instance, a state.Assignment) e
 
 // ReadSettings reads the settings and the valid pg_hba.conf rules of a running server. It returns an error if it cannot
 // log in as role or a query fails.
-func ReadSettings(ctx context.Context, server outside.Server, as program.User, role string, major int) (found pg.ExistingServer, err error) {
+func ReadSettings(
+	ctx context.Context, server outside.Server, as program.User, role string, major int,
+) (found pg.ExistingServer, err error) {
 	login := server.Login(as, role, major)
 	login.Plain = true
 	conn, err := login.Connect(ctx)
@@ -383,7 +390,8 @@ func awaitArchived(ctx context.Context, inst *instance.Instance) error {
 			return err
 		}
 		if !clock.Sleep(ctx, 100*time.Millisecond) {
-			return fmt.Errorf("archive_command has yet to archive %s, for which clients would wait: correct archive_command, and the adoption continues", state.Count(waiting, "WAL segment"))
+			return fmt.Errorf("archive_command has yet to archive %s, for which clients would wait: "+
+				"correct archive_command, and the adoption continues", state.Count(waiting, "WAL segment"))
 		}
 	}
 }

@@ -68,15 +68,19 @@ func (h *hostCheck) tryAdoption(ctx context.Context, ck *Checker, c *spec.Cluste
 	case !runs && h.Data.BackupLabel && ck.repositories.Record().SystemID != 0:
 		return // a base backup for a new standby
 	case !runs:
-		h.add(fmt.Errorf("PostgreSQL does not run on %s: start it as you did before, because ram adopts only running servers", dir.Path), object, attribute)
+		h.add(fmt.Errorf("PostgreSQL does not run on %s: start it as you did before, "+
+			"because ram adopts only running servers", dir.Path), object, attribute)
 		return
 	case server.SocketDir == "":
-		h.add(errors.New("PostgreSQL has no Unix socket, through which ramd logs in: set unix_socket_directories, and restart it"), object, attribute)
+		h.add(errors.New("PostgreSQL has no Unix socket, through which ramd logs in: set unix_socket_directories, "+
+			"and restart it"), object, attribute)
 		return
 	}
 	found, err := adopt.ReadSettings(ctx, server, as, existing.Superuser, c.Postgres.Version)
 	if err != nil {
-		h.add(fmt.Errorf("ramd cannot log in to the running PostgreSQL as role %s, through the socket in %s and as system user %s: %w; allow the login (with a line such as local all %[1]s peer in pg_hba.conf), or name another role as superuser",
+		h.add(fmt.Errorf("ramd cannot log in to the running PostgreSQL as role %s, through the socket in %s and as "+
+			"system user %s: %w; allow the login (with a line such as local all %[1]s peer in pg_hba.conf), "+
+			"or name another role as superuser",
 			existing.Superuser, server.SocketDir, as.Name, err), object, "existing.superuser")
 		return
 	}
@@ -101,6 +105,7 @@ func (h *hostCheck) tryAdoption(ctx context.Context, ck *Checker, c *spec.Cluste
 		found.StartConf = debian.StartConf()
 	}
 	found.KeptIn = dir.FormerConfigDir()
-	found.Settings = slices.DeleteFunc(found.Settings, func(s pg.RunningSetting) bool { return s.Name == "primary_conninfo" }) // it may contain a password
+	found.Settings = slices.DeleteFunc(found.Settings,
+		func(s pg.RunningSetting) bool { return s.Name == "primary_conninfo" }) // it may contain a password
 	h.Existing = &found
 }

@@ -58,7 +58,9 @@ func (p *hostPolicy) rememberUsed(server state.Server) {
 		err = renameio.WriteFile(p.usedFile(), append(text, '\n'), 0o600)
 	}
 	if err != nil {
-		p.log.Warn().Err(err).Msg("could not save the allowed user and paths of PostgreSQL; if its disk is lost, they may have to be allowed again")
+		p.log.Warn().Err(err).
+			Msg("could not save the allowed user and paths of PostgreSQL; if its disk is lost, " +
+				"they may have to be allowed again")
 	}
 }
 
@@ -79,7 +81,8 @@ func (p *hostPolicy) refusedOf(server state.Server) (r refusals) {
 	before, owned := p.used(), isOwned(path, as.UID)
 	r.user = p.allowed.CheckUser(server.User, server.User == before.User || owned && p.isOwn(as, path))
 	if r.user == nil {
-		r.programs = p.allowed.CheckPrograms(server.BinDir, as.UID, server.BinDir == before.BinDir || owned && ranFrom(as, path, server.BinDir))
+		r.programs = p.allowed.CheckPrograms(server.BinDir, as.UID, server.BinDir == before.BinDir ||
+			owned && ranFrom(as, path, server.BinDir))
 		r.dataDir = p.allowed.CheckDataDir(path, server.DataDir == before.DataDir || owned)
 	}
 	return r

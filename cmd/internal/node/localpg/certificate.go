@@ -149,7 +149,9 @@ func (k *certificateKeeper) addToReport(r *state.Report) {
 }
 
 // checkCertificate connects to the local server as another node would.
-func (k *certificateKeeper) checkCertificate(inst *instance.Instance, a state.Assignment, want transport.ServerCertificate, shown shownCertificate) {
+func (k *certificateKeeper) checkCertificate(
+	inst *instance.Instance, a state.Assignment, want transport.ServerCertificate, shown shownCertificate,
+) {
 	ctx, cancel := k.untilClosed(certificateTimeout)
 	defer cancel()
 	authorities, err := readLinked(inst.SystemUser(), cmp.Or(a.TLSCAFile, k.authoritiesFile()))
@@ -176,7 +178,9 @@ func (k *certificateKeeper) checkCertificate(inst *instance.Instance, a state.As
 
 // ensureCertificate ensures that the server has a certificate for its addresses from the cluster's CA. It returns the
 // certificate and whether it was replaced. If look is set, it reads the file even if the cache is fresh.
-func (k *certificateKeeper) ensureCertificate(inst *instance.Instance, a state.Assignment, look bool) (current transport.ServerCertificate, replaced bool, err error) {
+func (k *certificateKeeper) ensureCertificate(
+	inst *instance.Instance, a state.Assignment, look bool,
+) (current transport.ServerCertificate, replaced bool, err error) {
 	if a.TLSCAFile != "" {
 		return k.ownCertificate(inst, a)
 	}
@@ -222,7 +226,9 @@ func (k *certificateKeeper) ensureCertificate(inst *instance.Instance, a state.A
 }
 
 // ownCertificate returns the operator-provided certificate and whether it has changed.
-func (k *certificateKeeper) ownCertificate(inst *instance.Instance, a state.Assignment) (current transport.ServerCertificate, replaced bool, err error) {
+func (k *certificateKeeper) ownCertificate(
+	inst *instance.Instance, a state.Assignment,
+) (current transport.ServerCertificate, replaced bool, err error) {
 	path := a.Settings["ssl_cert_file"]
 	if !filepath.IsAbs(path) {
 		path = filepath.Join(inst.DataDir(), path)
@@ -290,7 +296,8 @@ func (k *certificateKeeper) certificateNames(a state.Assignment) []string {
 	if k.node != a.Server.Host {
 		names = append(names, k.node)
 	}
-	if listens := pgconf.ReachableAt(k.latest.observation().Server.Settings[pgconf.ListenSetting], a.Server.Host); !slices.Contains(names, listens) && slices.Contains(k.certificateFile.names, listens) {
+	if listens := pgconf.ReachableAt(k.latest.observation().Server.Settings[pgconf.ListenSetting],
+		a.Server.Host); !slices.Contains(names, listens) && slices.Contains(k.certificateFile.names, listens) {
 		names = append(names, listens)
 	}
 	return names

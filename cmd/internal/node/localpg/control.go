@@ -91,7 +91,9 @@ func (c *controller) writeConfig(ctx context.Context, inst *instance.Instance, a
 		return c.detach(ctx, inst, a)
 	case observed.Server.Recovery && !observed.Server.Receiver.Streaming():
 		if err := inst.Replication.ReconnectUpstream(ctx); err != nil {
-			c.log.Debug().Err(err).Msg("could not connect PostgreSQL to its new upstream at once; it connects after it has reloaded its configuration")
+			c.log.Debug().Err(err).
+				Msg("could not connect PostgreSQL to its new upstream at once; it connects after it has reloaded its " +
+					"configuration")
 		}
 	}
 	return reload(ctx, inst, a)

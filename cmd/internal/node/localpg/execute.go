@@ -109,7 +109,9 @@ func (m *Manager) commitBeforeRestore(ctx context.Context, inst *instance.Instan
 	ctx, cancel := context.WithTimeout(ctx, finalCommitTimeout)
 	defer cancel()
 	if err := inst.Monitor.WriteProbe(ctx); err != nil {
-		m.log.Debug().Err(err).Msg("could not commit a last transaction before the restore; recovery to a time shortly before now may not find its target")
+		m.log.Debug().Err(err).
+			Msg("could not commit a last transaction before the restore; recovery to a time shortly before now may " +
+				"not find its target")
 	}
 }
 

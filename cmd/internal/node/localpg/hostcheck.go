@@ -94,7 +94,10 @@ func (h *hostCheck) tryServer(ctx context.Context, ck *Checker, c *spec.Cluster,
 		h.add(err, node, "data_dir")
 		return
 	}
-	dir := datadir.New(datadir.Config{Cluster: c.Name, Node: n.Name, Path: path, StateDir: ck.stateDir, Major: c.Postgres.Version, Runner: programs})
+	dir := datadir.New(datadir.Config{
+		Cluster: c.Name, Node: n.Name, Path: path, StateDir: ck.stateDir,
+		Major: c.Postgres.Version, Runner: programs,
+	})
 	h.add(dir.CheckStatePlace(), "postgres", "user")
 	if h.Data, err = dir.Read(ctx); err != nil {
 		h.add(err, node, "data_dir")

@@ -106,7 +106,8 @@ func (r JobRunner) backUp(ctx context.Context, job state.Job, progress jobProgre
 	}
 	if err := wal.ReencryptHistories(ctx, repository); err != nil {
 		r.log.Warn().Err(err).Str("repository", job.Repository).
-			Msg("could not re-encrypt the timeline history files of the repository with the new key; keep the old key file, because restores need it")
+			Msg("could not re-encrypt the timeline history files of the repository with the new key; " +
+				"keep the old key file, because restores need it")
 	}
 	result = state.JobResult{
 		Backup: entry.ID, LSN: entry.StopLSN, Timeline: entry.Timeline, Size: pg.Bytes(entry.Size), Stored: pg.Bytes(entry.Stored),
@@ -120,7 +121,8 @@ func (r JobRunner) backUp(ctx context.Context, job state.Job, progress jobProgre
 // older backup may have the same job number, because numbering may restart in a recovered cluster.
 func backupOfJob(backups []backup.Entry, job state.Job) (backup.Entry, bool) {
 	i := slices.IndexFunc(backups, func(e backup.Entry) bool {
-		return e.Job == job.ID && e.Name == job.Name && e.Damaged == "" && !e.Unauthenticated && e.Started.After(job.Started.Add(-time.Minute))
+		return e.Job == job.ID && e.Name == job.Name && e.Damaged == "" && !e.Unauthenticated &&
+			e.Started.After(job.Started.Add(-time.Minute))
 	})
 	if i < 0 {
 		return backup.Entry{}, false
@@ -128,7 +130,9 @@ func backupOfJob(backups []backup.Entry, job state.Job) (backup.Entry, bool) {
 	return backups[i], true
 }
 
-func (r JobRunner) takeBackup(ctx context.Context, repository *backup.Repository, secrets state.Secrets, job state.Job, progress jobProgress) (backup.Entry, error) {
+func (r JobRunner) takeBackup(
+	ctx context.Context, repository *backup.Repository, secrets state.Secrets, job state.Job, progress jobProgress,
+) (backup.Entry, error) {
 	id, err := ident.NewID(time.Now(), job.Name)
 	if err != nil {
 		return backup.Entry{}, err
@@ -182,7 +186,8 @@ func (r JobRunner) checkOwner(ctx context.Context, repository *backup.Repository
 	case err != nil:
 		return err
 	case owner.ClusterID != r.repositories.Owner().ClusterID:
-		return errors.Join(fmt.Errorf("%w: that cluster claimed it while the backup was taken", backup.ErrForeign), repository.DeleteBackup(ctx, id))
+		return errors.Join(fmt.Errorf("%w: that cluster claimed it while the backup was taken", backup.ErrForeign),
+			repository.DeleteBackup(ctx, id))
 	}
 	return nil
 }
@@ -234,7 +239,8 @@ func (r JobRunner) prune(ctx context.Context, job state.Job, progress jobProgres
 	result.Segments = expired.Objects
 	result.Text = fmt.Sprintf("%s, and %d files of WAL that only they needed", strings.Join(result.Deleted, ", "), expired.Objects)
 	if expired.Unreadable != "" {
-		result.Text += fmt.Sprintf("; WAL of a timeline is kept until all older backups have expired, because its history cannot be read (%s)", expired.Unreadable)
+		result.Text += fmt.Sprintf("; WAL of a timeline is kept until all older backups have expired, "+
+			"because its history cannot be read (%s)", expired.Unreadable)
 	}
 	result.Catalog, err = repositories.CatalogOf(ctx, repository)
 	return result, err

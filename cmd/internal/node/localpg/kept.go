@@ -139,7 +139,8 @@ func (m *Manager) Retire(ctx context.Context, id pg.SystemID) {
 		if err == nil {
 			if observed.Data.State == pg.DirCluster && (id == 0 || observed.Data.SystemID != id) {
 				m.log.Warn().Stringer("system_id", observed.Data.SystemID).
-					Msg("left the data directory of PostgreSQL as it is, because it may belong to another cluster; move it away before this node joins again")
+					Msg("left the data directory of PostgreSQL as it is, because it may belong to another cluster; " +
+						"move it away before this node joins again")
 				return
 			}
 			if observed.Data.NotAdopted(observed.Server) {

@@ -122,7 +122,8 @@ func (l *Lease) suspend(ctx context.Context, inst *instance.Instance) {
 	defer cancel()
 	err := inst.Process.Renew(ctx, term, suspendedLease)
 	if err != nil && !errors.Is(err, guard.ErrNotRunning) {
-		l.log.Warn().Err(err).Msg("could not suspend the lease of PostgreSQL: it stops when its lease expires; start ramd again before that")
+		l.log.Warn().Err(err).
+			Msg("could not suspend the lease of PostgreSQL: it stops when its lease expires; start ramd again before that")
 	}
 }
 

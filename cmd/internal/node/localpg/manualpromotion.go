@@ -37,7 +37,9 @@ type promotionWatcher struct {
 
 // promotedByHand returns the WAL that the server has written since a manual promotion. It returns nil if there was no
 // such promotion or no commit after it. Only Observe calls it.
-func (pw *promotionWatcher) promotedByHand(ctx context.Context, inst *instance.Instance, a state.Assignment, observed nodeplan.HostState) *pg.DivergedWAL {
+func (pw *promotionWatcher) promotedByHand(
+	ctx context.Context, inst *instance.Instance, a state.Assignment, observed nodeplan.HostState,
+) *pg.DivergedWAL {
 	server := observed.Server
 	isStandby := server.State == pg.ServerRunning && server.Recovery
 	switch {
@@ -45,7 +47,9 @@ func (pw *promotionWatcher) promotedByHand(ctx context.Context, inst *instance.I
 		return nil
 	case isStandby && !observed.Promoting && server.Timeline != 0:
 		if err := inst.History.RecordStandby(server.Timeline); err != nil {
-			pw.log.Warn().Err(err).Msg("could not record that PostgreSQL runs as a standby; if it is promoted manually, its data may be rewound")
+			pw.log.Warn().Err(err).
+				Msg("could not record that PostgreSQL runs as a standby; if it is promoted manually, " +
+					"its data may be rewound")
 		}
 		return nil
 	case isStandby, !observed.Data.WasPrimary():
@@ -64,7 +68,10 @@ func (pw *promotionWatcher) promotedByHand(ctx context.Context, inst *instance.I
 	if w.at.IsZero() || w.pid != server.PID || server.PID != 0 && due {
 		ctx, cancel := context.WithTimeout(ctx, byHandTimeout)
 		defer cancel()
-		if err = inst.History.DumpWAL(ctx, pg.Switchpoint{Timeline: history.Timeline, LSN: max(w.dump.From, w.dump.To)}, &w.dump); err == nil {
+		if err = inst.History.DumpWAL(ctx, pg.Switchpoint{
+			Timeline: history.Timeline,
+			LSN:      max(w.dump.From, w.dump.To),
+		}, &w.dump); err == nil {
 			w.at, w.pid = time.Now(), server.PID
 		}
 	}

@@ -64,7 +64,9 @@ type needsChecker struct {
 }
 
 // drift returns the required objects that were dropped or changed on the primary after the assignment was applied.
-func (nc *needsChecker) drift(ctx context.Context, inst *instance.Instance, secrets state.Secrets, a state.Assignment, observed nodeplan.HostState) []state.Drift {
+func (nc *needsChecker) drift(
+	ctx context.Context, inst *instance.Instance, secrets state.Secrets, a state.Assignment, observed nodeplan.HostState,
+) []state.Drift {
 	if a.Role != state.RolePrimary || observed.Server.State != pg.ServerRunning || observed.Server.Recovery {
 		nc.setNeeds(needs{})
 		return nil
@@ -95,7 +97,10 @@ func checkNeeds(ctx context.Context, inst *instance.Instance, secrets state.Secr
 			return needs{}, err
 		}
 		if have != session.RoleValid {
-			seen.drift = append(seen.drift, state.Drift{Where: "role", Name: role.Name, Have: string(have), Want: string(session.RoleValid)})
+			seen.drift = append(seen.drift, state.Drift{
+				Where: "role", Name: role.Name, Have: string(have),
+				Want: string(session.RoleValid),
+			})
 		}
 	}
 	database, err := inst.Roles.DatabaseState(ctx)
@@ -103,7 +108,10 @@ func checkNeeds(ctx context.Context, inst *instance.Instance, secrets state.Secr
 		return needs{}, err
 	}
 	if database != instance.DatabaseValid {
-		seen.drift = append(seen.drift, state.Drift{Where: "database", Name: pg.Database, Have: string(database), Want: string(instance.DatabaseValid)})
+		seen.drift = append(seen.drift, state.Drift{
+			Where: "database", Name: pg.Database, Have: string(database),
+			Want: string(instance.DatabaseValid),
+		})
 	}
 	superuser, err := inst.Roles.RoleState(ctx, session.Role{Name: pg.Superuser, Password: secrets.Superuser, Superuser: true})
 	if err == nil && superuser != session.RoleValid {

@@ -63,7 +63,8 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	}
 	observed.SyncEffectiveLSN = m.sync.syncEffectiveLSN(ctx, inst, observed.Server)
 	// The PID alone proves nothing: after a reboot another server may have the same one.
-	observed.Promoting = observed.Server.Recovery && observed.Server.PID == promotedPID && observed.StartedSerial <= observed.UsedStartPermit
+	observed.Promoting = observed.Server.Recovery && observed.Server.PID == promotedPID &&
+		observed.StartedSerial <= observed.UsedStartPermit
 	observed.PromotedByHand = m.promotions.promotedByHand(ctx, inst, a, observed)
 	m.applied.restoreAppliedSerial(observed)
 	observed.HasReplacedCopy = inst.Data.HasReplaced() || m.data.hasFormerData(a)
@@ -121,7 +122,9 @@ func (m *Manager) Statistics(ctx context.Context) []instance.Statistic {
 
 // observeFiles adds the state of the data directory and the configuration to observed. promotedPID is the postmaster
 // that was last started or promoted as a primary.
-func (m *Manager) observeFiles(ctx context.Context, inst *instance.Instance, a state.Assignment, observed *nodeplan.HostState) (promotedPID int, err error) {
+func (m *Manager) observeFiles(
+	ctx context.Context, inst *instance.Instance, a state.Assignment, observed *nodeplan.HostState,
+) (promotedPID int, err error) {
 	observed.LoadedSerial = serialIn(observed.Server, pgconf.SerialSetting)
 	observed.StartedSerial = serialIn(observed.Server, pgconf.StartedSetting)
 	if observed.UsedStartPermit, promotedPID, err = inst.History.LastStart(); err != nil {

@@ -79,7 +79,9 @@ func (r *released) addFiles(inst *instance.Instance, files pgconf.ReleasedFiles,
 type accessFiles struct{ hba, ident string }
 
 // readFormer reads the configuration that a server had before its adoption, and sets the paths in f from it.
-func (f *accessFiles) readFormer(ctx context.Context, inst *instance.Instance, former adopt.Former, running []pg.RunningSetting) (*pgconf.FormerFiles, error) {
+func (f *accessFiles) readFormer(
+	ctx context.Context, inst *instance.Instance, former adopt.Former, running []pg.RunningSetting,
+) (*pgconf.FormerFiles, error) {
 	as, found := inst.SystemUser(), &pgconf.FormerFiles{Values: map[string]string{}}
 	conf, replaced := inst.Data.FormerConfig(former.ConfigFile)
 	if replaced { // it may include other files in the data directory
@@ -92,7 +94,10 @@ func (f *accessFiles) readFormer(ctx context.Context, inst *instance.Instance, f
 	}
 	value := func(name string) (string, error) {
 		var output bytes.Buffer
-		err := inst.Runner().Run(ctx, program.Command{Program: "postgres", Args: []string{"-D", inst.DataDir(), "-c", "config_file=" + conf, "-C", name}, Stdout: &output})
+		err := inst.Runner().Run(ctx, program.Command{Program: "postgres", Args: []string{
+			"-D", inst.DataDir(), "-c",
+			"config_file=" + conf, "-C", name,
+		}, Stdout: &output})
 		return strings.TrimSuffix(output.String(), "\n"), err
 	}
 	for _, s := range running {

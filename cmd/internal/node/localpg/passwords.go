@@ -67,7 +67,9 @@ func (k *passwordKeeper) version() uint64 {
 }
 
 // update switches the local server to the cluster's latest passwords.
-func (k *passwordKeeper) update(ctx context.Context, inst *instance.Instance, rec *state.Record, a state.Assignment, observed nodeplan.HostState) {
+func (k *passwordKeeper) update(
+	ctx context.Context, inst *instance.Instance, rec *state.Record, a state.Assignment, observed nodeplan.HostState,
+) {
 	previous, running := rec.Rotation.Previous, observed.Server.State == pg.ServerRunning
 	if running {
 		k.restorePasswordFile(inst)
@@ -120,7 +122,9 @@ func (k *passwordKeeper) restorePasswordFile(inst *instance.Instance) {
 const upstreamTimeout = time.Second
 
 // replicatedPasswords determines which passwords a running standby needs.
-func (k *passwordKeeper) replicatedPasswords(ctx context.Context, inst *instance.Instance, rec *state.Record, a state.Assignment, observed nodeplan.HostState) (passwords, error) {
+func (k *passwordKeeper) replicatedPasswords(
+	ctx context.Context, inst *instance.Instance, rec *state.Record, a state.Assignment, observed nodeplan.HostState,
+) (passwords, error) {
 	have, err := inst.Roles.RoleState(ctx, session.Role{Name: state.ReplicationRole, Password: rec.Secrets.Replication})
 	if err != nil || have == session.RoleValid {
 		return passwords{version: rec.Rotation.Version}, err

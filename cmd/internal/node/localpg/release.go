@@ -78,7 +78,9 @@ func (rl *releaser) readReleased(inst *instance.Instance) (r released, known boo
 }
 
 // observeReleased completes the observation of a server that is being released.
-func (m *Manager) observeReleased(ctx context.Context, inst *instance.Instance, a state.Assignment, observed *nodeplan.HostState) (err error) {
+func (m *Manager) observeReleased(
+	ctx context.Context, inst *instance.Instance, a state.Assignment, observed *nodeplan.HostState,
+) (err error) {
 	r, known, err := m.releaser.readReleased(inst)
 	if err != nil {
 		return err
@@ -142,7 +144,9 @@ const releasedStartTimeout = time.Minute
 
 // startReleased restarts the server without ram, if not done yet, and opens a session. If the server does not start,
 // the release is rolled back.
-func (rl *releaser) startReleased(ctx context.Context, inst *instance.Instance, a state.Assignment, r *released) (conn *pgx.Conn, err error) {
+func (rl *releaser) startReleased(
+	ctx context.Context, inst *instance.Instance, a state.Assignment, r *released,
+) (conn *pgx.Conn, err error) {
 	if _, is := inst.Sessions.Outside(); !is {
 		if a.Role == state.RolePrimary {
 			if _, err := rl.lease.remaining(a.Term); err != nil {
@@ -173,7 +177,8 @@ func (rl *releaser) startReleased(ctx context.Context, inst *instance.Instance, 
 	if _, runs := inst.Sessions.Outside(); !runs {
 		return nil, errors.Join(err, rl.keepUnreleased(ctx, inst, a, *r, err))
 	} else if errors.As(err, &refused) && strings.HasPrefix(refused.Code, "28") { // invalid authorization
-		return nil, fmt.Errorf("PostgreSQL runs without ram, and rejects logins of role %s on its Unix socket: %w", a.Release.Superuser, err)
+		return nil, fmt.Errorf("PostgreSQL runs without ram, and rejects logins of role %s on its Unix socket: %w",
+			a.Release.Superuser, err)
 	}
 	return nil, fmt.Errorf("PostgreSQL runs without ram, which has yet to remove its roles, slots and files there: %w", err)
 }
@@ -299,7 +304,8 @@ func (rl *releaser) prepareRelease(ctx context.Context, inst *instance.Instance,
 			return r, err
 		}
 	}
-	if err := inst.Process.TryStart(ctx, pg.ConfigFiles{Managed: files.InForce}); errors.Is(err, instance.ErrWouldNotStart) || errors.Is(err, instance.ErrTrialFailed) {
+	if err := inst.Process.TryStart(ctx, pg.ConfigFiles{Managed: files.InForce}); errors.Is(err,
+		instance.ErrWouldNotStart) || errors.Is(err, instance.ErrTrialFailed) {
 		return r, err
 	}
 	if err := r.addFiles(inst, files, access, host.Former); err != nil {
@@ -349,7 +355,9 @@ func keepBeside(as sysuser.User, path string) error {
 
 // patroniHost returns the host-specific values of Patroni's configuration. On the primary it also creates Patroni's
 // replication role, which a primary without standbys lacks.
-func (rl *releaser) patroniHost(ctx context.Context, inst *instance.Instance, a state.Assignment, password string) (pgconf.PatroniHost, error) {
+func (rl *releaser) patroniHost(
+	ctx context.Context, inst *instance.Instance, a state.Assignment, password string,
+) (pgconf.PatroniHost, error) {
 	host := pgconf.PatroniHost{DataDir: inst.DataDir(), BinDir: inst.Runner().Binaries.Dir, Password: password}
 	for _, slot := range a.UndeclaredSlots(rl.latest.observation().Server) {
 		host.Slots = append(host.Slots, slot.Name)

@@ -22,7 +22,9 @@ import (
 )
 
 // restore creates the data directory from a backup and recovers it to the assignment's target.
-func (pr *provisioner) restore(ctx context.Context, inst *instance.Instance, a state.Assignment, progress func(done, total pg.Bytes)) error {
+func (pr *provisioner) restore(
+	ctx context.Context, inst *instance.Instance, a state.Assignment, progress func(done, total pg.Bytes),
+) error {
 	secrets, ok := pr.passwords.secrets()
 	if !ok {
 		return errNoSecrets
@@ -52,7 +54,9 @@ func (pr *provisioner) restore(ctx context.Context, inst *instance.Instance, a s
 	}
 	attempt := restoreAttempt{serial: a.Serial, backup: entry.ID, walEnd: window.To}
 	if pr.lastFailedRestore.restoreAttempt == attempt && time.Since(pr.lastFailedRestore.at) < retryRestoreAfter {
-		pr.log.Info().Msg("did not repeat the restore: it cannot reach its target, because the repository has no more WAL than at the last attempt")
+		pr.log.Info().
+			Msg("did not repeat the restore: it cannot reach its target, because the repository has no more WAL than " +
+				"at the last attempt")
 		return pr.lastFailedRestore.err
 	}
 	source, err := pr.newRecoverySource(ctx, a.Restore.Repository, neededSegments(ctx, repository, entry, window, target))
@@ -131,7 +135,8 @@ func chooseBackup(ctx context.Context, repository *backup.Repository, a state.As
 		return backup.Entry{}, err
 	}
 	if entry.Version != a.Server.Version {
-		return backup.Entry{}, fmt.Errorf("backup %s is of PostgreSQL %d, but the spec has version %d: set version = %d in the spec, or choose another backup",
+		return backup.Entry{}, fmt.Errorf("backup %s is of PostgreSQL %d, but the spec has version %d: "+
+			"set version = %d in the spec, or choose another backup",
 			entry.ID, entry.Version, a.Server.Version, entry.Version)
 	}
 	return entry, nil
@@ -181,7 +186,9 @@ func awaitArchivedWAL(ctx context.Context, repository *backup.Repository, entry 
 // it. The timeline is the one of the restore source, or the latest that descends from the
 // backup. PostgreSQL cannot find the latest one itself: it stops at the first missing number,
 // and numbers that were reserved but not used are missing.
-func (pr *provisioner) recoveryTarget(ctx context.Context, repository *backup.Repository, entry backup.Entry, source state.RestoreSource) (recovery.Target, wal.RecoveryWindow, error) {
+func (pr *provisioner) recoveryTarget(
+	ctx context.Context, repository *backup.Repository, entry backup.Entry, source state.RestoreSource,
+) (recovery.Target, wal.RecoveryWindow, error) {
 	target := targetOf(source.Target)
 	if source.Target.Immediate {
 		return target, wal.RecoveryWindow{}, nil
@@ -242,7 +249,10 @@ func scratchTablespaces(dataDir string) func(backup.Tablespace) string {
 }
 
 // fetchBackup returns a function that writes the files of a backup into a directory.
-func (env *environment) fetchBackup(inst *instance.Instance, r *backup.Repository, e backup.Entry, tablespaces placeTablespaces, progress func(done, total pg.Bytes)) func(context.Context, string, int, int) error {
+func (env *environment) fetchBackup(
+	inst *instance.Instance, r *backup.Repository, e backup.Entry, tablespaces placeTablespaces,
+	progress func(done, total pg.Bytes),
+) func(context.Context, string, int, int) error {
 	return func(ctx context.Context, dir string, _, _ int) error {
 		return restore.Fetch(ctx, restore.Options{
 			Repository: r, Entry: e, Dir: dir, User: inst.SystemUser(), Tablespace: tablespaces(dir), MakeTablespace: inst.Data.MakeTablespace,
@@ -272,14 +282,16 @@ func (ck *Checker) checkRestore(ctx context.Context, a state.Assignment) error {
 		return err
 	}
 	if a.SystemID != 0 && entry.SystemID != a.SystemID {
-		return fmt.Errorf("backup %s is of another PostgreSQL cluster (system identifier %s, this cluster has %s)", entry.ID, entry.SystemID, a.SystemID)
+		return fmt.Errorf("backup %s is of another PostgreSQL cluster (system identifier %s, this cluster has %s)",
+			entry.ID, entry.SystemID, a.SystemID)
 	}
 	if err := restore.Check(ctx, repository, entry); err != nil {
 		return err
 	}
 	needed, dir := restore.DataDirSize(entry), ck.dataDirOf(a.Server)
 	if free := freeSpace(dir); needed > free {
-		return fmt.Errorf("backup %s needs %s beside the present data in %s, and %s are free: free some space", entry.ID, needed.Human(), dir, free.Human())
+		return fmt.Errorf("backup %s needs %s beside the present data in %s, and %s are free: free some space",
+			entry.ID, needed.Human(), dir, free.Human())
 	}
 	return nil
 }

@@ -131,7 +131,8 @@ func (s *Server) instance(ctx context.Context, want state.Server) (*instance.Ins
 		s.log.Warn().Err(err).Msg("could not attach to the guard of the running PostgreSQL server")
 	}
 	if err := s.lease.restoreLease(ctx, inst); err != nil && !errors.Is(err, guard.ErrNotRunning) {
-		s.log.Warn().Err(err).Msg("could not give the running PostgreSQL server a lease; it gets one when a majority of the voters responds")
+		s.log.Warn().Err(err).
+			Msg("could not give the running PostgreSQL server a lease; it gets one when a majority of the voters responds")
 	}
 	s.watchExit()
 	go s.installExtension(inst)
@@ -226,7 +227,9 @@ func (s *Server) installExtension(inst *instance.Instance) {
 	ctx, cancel := s.untilClosed(installTimeout)
 	defer cancel()
 	if err := pgraft.Install(ctx, inst.Runner()); err != nil {
-		s.log.Info().Err(err).Msg("the files of the extension pgraft could not be installed: if you need it, install the package of ram, or copy the files from its sources")
+		s.log.Info().Err(err).
+			Msg("the files of the extension pgraft could not be installed: if you need it, " +
+				"install the package of ram, or copy the files from its sources")
 	}
 }
 

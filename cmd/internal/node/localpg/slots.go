@@ -60,7 +60,8 @@ func (m *Manager) createLogicalSlots(inst *instance.Instance, a state.Assignment
 		slots.problem, slots.tryAfter = "", time.Time{}
 		return
 	}
-	if slots.creating || time.Now().Before(slots.tryAfter) || observed.AppliedSerial < a.Serial || !pgconf.AllowsLogicalSlots(observed.Server) {
+	if slots.creating || time.Now().Before(slots.tryAfter) || observed.AppliedSerial < a.Serial ||
+		!pgconf.AllowsLogicalSlots(observed.Server) {
 		return
 	}
 	slots.creating = true
@@ -163,11 +164,13 @@ func (p *PrimaryWAL) advanceSlots(ctx context.Context, inst *instance.Instance, 
 		if onPrimary, ok := primarySlots[slot.Name]; ok {
 			target = min(target, onPrimary)
 		}
-		if _, assigned := slices.BinarySearch(a.Slots, slot.Name); !assigned || slot.Active || slot.RestartLSN == 0 || slot.RestartLSN >= target {
+		if _, assigned := slices.BinarySearch(a.Slots, slot.Name); !assigned || slot.Active || slot.RestartLSN == 0 ||
+			slot.RestartLSN >= target {
 			continue
 		}
 		if err := inst.Slots.AdvanceSlot(ctx, slot.Name, target); err != nil {
-			p.log.Debug().Err(err).Str("slot", slot.Name).Msg("could not advance the replication slot; it keeps more WAL than necessary until the next attempt")
+			p.log.Debug().Err(err).Str("slot", slot.Name).
+				Msg("could not advance the replication slot; it keeps more WAL than necessary until the next attempt")
 		}
 	}
 }

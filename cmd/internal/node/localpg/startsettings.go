@@ -103,7 +103,9 @@ func (st *startSettingsStore) recordStarted(a state.Assignment) {
 	}
 	s.LastStarted = started
 	if err := st.setStartSettings(s); err != nil {
-		st.log.Warn().Err(err).Msg("could not record the settings with which PostgreSQL has started; if later ones keep it from starting, it cannot go back to these after a restart of ramd")
+		st.log.Warn().Err(err).
+			Msg("could not record the settings with which PostgreSQL has started; if later ones keep it from " +
+				"starting, it cannot go back to these after a restart of ramd")
 	}
 }
 
@@ -120,7 +122,8 @@ func (c *controller) socketDirs(inst *instance.Instance, a state.Assignment) ([]
 		return pgconf.SocketDirs(a, host), nil
 	}
 	if len(host.UnusableSocketDirs) > 0 {
-		c.log.Warn().Strs("directories", host.UnusableSocketDirs).Msg("PostgreSQL starts without a socket in directories of unix_socket_directories that it cannot use")
+		c.log.Warn().Strs("directories", host.UnusableSocketDirs).
+			Msg("PostgreSQL starts without a socket in directories of unix_socket_directories that it cannot use")
 	}
 	known := c.settings.startSettings()
 	known.UnusableSocketDirs = host.UnusableSocketDirs
@@ -144,7 +147,8 @@ func (c *controller) stopToRestart(ctx context.Context, inst *instance.Instance,
 		c.clients.holdClients(ctx, inst)
 		return inst.Process.Stop(agent.Committed(ctx), guard.Fast, stopTimeout)
 	}
-	c.log.Error().Str("reason", reason).Msg("did not restart PostgreSQL, because it would not start again; it keeps the settings that it has")
+	c.log.Error().Str("reason", reason).
+		Msg("did not restart PostgreSQL, because it would not start again; it keeps the settings that it has")
 	if err := c.settings.rejectSettings(a, reason); err != nil {
 		return err
 	}
@@ -254,7 +258,8 @@ func (c *controller) startAgain(ctx context.Context, inst *instance.Instance, a 
 			return failure
 		}
 	}
-	c.log.Error().Err(failure).Strs("settings", rejected.Names(a.Server.Version)).Msg("PostgreSQL does not start with new settings; starting it with those that last worked")
+	c.log.Error().Err(failure).Strs("settings", rejected.Names(a.Server.Version)).
+		Msg("PostgreSQL does not start with new settings; starting it with those that last worked")
 	err := c.settings.rejectSettings(a, failure.Error())
 	if err == nil {
 		err = c.writeConfig(ctx, inst, a)

@@ -48,7 +48,9 @@ func (r JobRunner) verify(ctx context.Context, job state.Job, progress jobProgre
 
 // checkStored reads the stored files of a backup. Only damage is saved as a result: intact
 // files do not prove that the backup restores.
-func (r JobRunner) checkStored(ctx context.Context, repository *backup.Repository, entry backup.Entry, progress jobProgress) (state.JobResult, error) {
+func (r JobRunner) checkStored(
+	ctx context.Context, repository *backup.Repository, entry backup.Entry, progress jobProgress,
+) (state.JobResult, error) {
 	result := state.JobResult{Backup: entry.ID}
 	started := time.Now()
 	err := restore.CheckStored(ctx, repository, entry, progress.in("reading"))
@@ -61,7 +63,9 @@ func (r JobRunner) checkStored(ctx context.Context, repository *backup.Repositor
 	return r.saveVerification(ctx, repository, result, backup.Verification{Took: time.Since(started)}, err)
 }
 
-func (r JobRunner) testRestore(ctx context.Context, repository *backup.Repository, entry backup.Entry, progress jobProgress) (recovery.Checked, error) {
+func (r JobRunner) testRestore(
+	ctx context.Context, repository *backup.Repository, entry backup.Entry, progress jobProgress,
+) (recovery.Checked, error) {
 	inst, err := r.server.instance(ctx, state.Server{})
 	if err != nil {
 		return recovery.Checked{}, err
@@ -79,7 +83,9 @@ func (r JobRunner) testRestore(ctx context.Context, repository *backup.Repositor
 
 // saveVerification stores the result of a verification with the backup. fault is nil if the
 // backup is good.
-func (r JobRunner) saveVerification(ctx context.Context, repository *backup.Repository, result state.JobResult, v backup.Verification, fault error) (state.JobResult, error) {
+func (r JobRunner) saveVerification(
+	ctx context.Context, repository *backup.Repository, result state.JobResult, v backup.Verification, fault error,
+) (state.JobResult, error) {
 	v.At, v.Node, v.OK = time.Now().UTC(), r.node, fault == nil
 	if fault != nil {
 		v.Error = fault.Error()
@@ -95,7 +101,8 @@ func (r JobRunner) saveVerification(ctx context.Context, repository *backup.Repo
 // isBackupFault reports whether an error is caused by the backup, and not by the host that was
 // to restore it.
 func isBackupFault(err error) bool {
-	return errors.Is(err, backup.ErrDamaged) || errors.Is(err, backup.ErrNotFound) || errors.Is(err, recovery.ErrCorrupt) || errors.Is(err, recovery.ErrTarget)
+	return errors.Is(err, backup.ErrDamaged) || errors.Is(err, backup.ErrNotFound) ||
+		errors.Is(err, recovery.ErrCorrupt) || errors.Is(err, recovery.ErrTarget)
 }
 
 func describeChecks(c recovery.Checked) string {
@@ -176,7 +183,8 @@ func (b *Backups) tryBackup(ctx context.Context, r spec.Repository, id string, b
 	err := b.readBackup(ctx, r.Name, id)
 	switch {
 	case err == nil:
-	case errors.Is(err, backup.ErrKey), errors.Is(err, backup.ErrUnauthenticated), errors.Is(err, backup.ErrDamaged), errors.Is(err, backup.ErrNotFound):
+	case errors.Is(err, backup.ErrKey), errors.Is(err, backup.ErrUnauthenticated), errors.Is(err,
+		backup.ErrDamaged), errors.Is(err, backup.ErrNotFound):
 		now.problem = state.UnusableBackup{Reason: err.Error(), Unauthenticated: errors.Is(err, backup.ErrUnauthenticated)}
 	default:
 		b.log.Debug().Err(err).Str("backup", id).Msg("could not check whether this node can read the newest backup; retrying")

@@ -123,7 +123,8 @@ func (s *walService) awaitRepositoryChange(ctx context.Context) error {
 		case <-ticker.C:
 		}
 		currentName := s.repository()
-		if current, _ := s.repositories.Find(currentName); currentName != name || !reflect.DeepEqual(current, initial) || keyFileVersion(current) != keyVersion {
+		if current, _ := s.repositories.Find(currentName); currentName != name ||
+			!reflect.DeepEqual(current, initial) || keyFileVersion(current) != keyVersion {
 			return errRepositoryChanged
 		}
 		if _, err := os.Lstat(filepath.Join(s.archive.runDir(), walSocket)); errors.Is(err, fs.ErrNotExist) {

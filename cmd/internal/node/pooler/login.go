@@ -74,7 +74,8 @@ func (n *Node) removeLogin(ctx context.Context, rec *state.Record) (again bool) 
 	n.removalFailed = time.Now()
 	if reason := err.Error(); reason != n.removalProblem {
 		n.removalProblem = reason
-		n.cfg.Logger.Warn().Str("reason", reason).Msg("could not drop the role of the poolers, which the spec no longer has; retrying every ten minutes")
+		n.cfg.Logger.Warn().Str("reason", reason).
+			Msg("could not drop the role of the poolers, which the spec no longer has; retrying every ten minutes")
 	}
 	return true
 }

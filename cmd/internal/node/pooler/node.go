@@ -57,7 +57,10 @@ func NewNode(cfg Config) *Node {
 	return &Node{
 		cfg:    cfg,
 		writes: &service{cfg: cfg, dir: filepath.Join(cfg.DataDir, "run"), logFile: filepath.Join(cfg.DataDir, "pgbouncer.log")},
-		reads:  &service{cfg: cfg, reads: true, dir: filepath.Join(cfg.DataDir, "ro"), logFile: filepath.Join(cfg.DataDir, "pgbouncer-read.log")},
+		reads: &service{
+			cfg: cfg, reads: true, dir: filepath.Join(cfg.DataDir, "ro"),
+			logFile: filepath.Join(cfg.DataDir, "pgbouncer-read.log"),
+		},
 	}
 }
 

@@ -88,7 +88,9 @@ func (s *service) keepRunning(ctx context.Context, settings pgbouncer.Settings, 
 	}
 	port := settings.Config.Pooler.Port
 	if holder := instance.PortHolder(settings.Config.Host, port); holder != "" && !isOwn(holder, a.Status) && settings.Hook == nil {
-		return pgbouncer.Status{}, fmt.Errorf("port %d is taken by %s: stop that, or choose another port in the pooler block (Debian's package starts a PgBouncer of its own; to stop it: systemctl disable --now pgbouncer)", port, holder)
+		return pgbouncer.Status{}, fmt.Errorf("port %d is taken by %s: stop that, or choose another port in the "+
+			"pooler block (Debian's package starts a PgBouncer of its own; to stop it: "+
+			"systemctl disable --now pgbouncer)", port, holder)
 	}
 	if !notRunning {
 		return a.Status, nil
@@ -178,7 +180,8 @@ func (s *service) hold(ctx context.Context, p *spec.Pooler) ([]pooling.OpenTrans
 		return nil, err
 	}
 	if p.HoldTimeoutAction != spec.HoldGiveUp {
-		s.cfg.Logger.Warn().Dur("waited", limit).Msg("starting a planned change of the primary although transactions are open; they will be aborted")
+		s.cfg.Logger.Warn().Dur("waited", limit).
+			Msg("starting a planned change of the primary although transactions are open; they will be aborted")
 	}
 	if len(a.Open) == 0 {
 		a.Open = make([]pooling.OpenTransaction, 1) // a placeholder without details

@@ -135,7 +135,8 @@ func (s Set) hasOwner(ctx context.Context, block spec.Repository, repository *ba
 		return false, err
 	}
 	if used || len(s.Record().Catalogs[block.Name].Backups) > 0 {
-		return false, fmt.Errorf("repository %s (%s) was used by this cluster and is now empty: is its file system mounted? If it was emptied on purpose, run ramctrl backup claim", block.Name, block.URL)
+		return false, fmt.Errorf("repository %s (%s) was used by this cluster and is now empty: "+
+			"is its file system mounted? If it was emptied on purpose, run ramctrl backup claim", block.Name, block.URL)
 	}
 	return false, nil
 }

@@ -81,7 +81,8 @@ func (e *Expected) Complete(needed WALRange) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if missing := len(e.files) - e.received; missing > 0 {
-		return fmt.Errorf("%d files of the manifest are missing from its parts, among them %s", missing, strings.Join(e.someMissing(), ", "))
+		return fmt.Errorf("%d files of the manifest are missing from its parts, among them %s", missing,
+			strings.Join(e.someMissing(), ", "))
 	}
 	if e.segmentSize <= 0 || needed.End <= needed.Start {
 		return nil

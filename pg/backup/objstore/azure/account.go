@@ -69,7 +69,8 @@ func findAccount(p *objstore.Parameters) (account, error) {
 	case signature != "":
 		// The signature is valid for one service and must not be sent to a different one given in the URL.
 		if own, err := environment.address(); err != nil || own.Scheme != service.Scheme || !strings.EqualFold(own.Host, service.Host) {
-			return account{}, errors.New("the URL cannot name another service when AZURE_STORAGE_SAS_TOKEN is set; use AZURE_STORAGE_ACCOUNT")
+			return account{}, errors.New("the URL cannot name another service when AZURE_STORAGE_SAS_TOKEN is set; " +
+				"use AZURE_STORAGE_ACCOUNT")
 		}
 		service.RawQuery = strings.TrimPrefix(signature, "?")
 		if _, err := url.ParseQuery(service.RawQuery); err != nil {
