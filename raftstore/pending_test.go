@@ -80,7 +80,7 @@ func TestStrangersDoNotFillTheLog(t *testing.T) {
 		r.failed("from one host", "", stranger(i))
 		r.failed("from one host with errors", "", &net.OpError{Op: "read", Err: errors.New(fmt.Sprint("port ", i))})
 	}
-	if n := sink.count("refused"); n != 2 {
+	if n := sink.count("rejected"); n != 2 {
 		t.Errorf("%d lines for two hosts with one reason each", n)
 	}
 	for i := range 1000 {

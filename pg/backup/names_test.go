@@ -59,7 +59,7 @@ func TestConfigRefusals(t *testing.T) {
 		"file:///":                   "three slashes",
 		"file:///srv/..":             "three slashes",
 		"s3:///prefix":               "no bucket",
-		"ftp://host/x":               `reached by "ftp"`,
+		"ftp://host/x":               `URL scheme "ftp"`,
 		"s3://user:hunter2@bucket/x": "credentials",
 		"gs://bucket":                "no driver for gs",
 	} {

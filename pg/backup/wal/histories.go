@@ -78,8 +78,8 @@ func readHistories(ctx context.Context, r *backup.Repository) (histories, error)
 		case errors.Is(err, backup.ErrUnauthenticated):
 			all.unreadable[f.Timeline] = fmt.Errorf("%w. A new backup (ramctrl backup create) replaces it if it is "+
 				"consistent with the primary; delete it otherwise", err)
-		case errors.Is(err, backup.ErrDamaged), errors.Is(err, backup.ErrKey), errors.Is(err,
-			backup.ErrFormat), errors.Is(err, errHistoryTooLarge):
+		case errors.Is(err, backup.ErrDamaged), errors.Is(err, backup.ErrKey),
+			errors.Is(err, backup.ErrFormat), errors.Is(err, errHistoryTooLarge):
 			all.unreadable[f.Timeline] = err
 		default:
 			return all, err

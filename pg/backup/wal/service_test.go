@@ -281,5 +281,5 @@ func TestClientGivesUpWhenRamdHangs(t *testing.T) {
 	}
 	defer l.Close()
 	_, err = client{socket, 100 * time.Millisecond}.exchange(request{V: 1, Op: opPush, File: segmentFile(1)}, nil)
-	wantError(t, err, os.ErrDeadlineExceeded, "hangs")
+	wantError(t, err, os.ErrDeadlineExceeded, "unresponsive")
 }

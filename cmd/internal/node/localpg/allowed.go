@@ -81,8 +81,8 @@ func (p *hostPolicy) refusedOf(server state.Server) (r refusals) {
 	before, owned := p.used(), isOwned(path, as.UID)
 	r.user = p.allowed.CheckUser(server.User, server.User == before.User || owned && p.isOwn(as, path))
 	if r.user == nil {
-		r.programs = p.allowed.CheckPrograms(server.BinDir, as.UID, server.BinDir == before.BinDir ||
-			owned && ranFrom(as, path, server.BinDir))
+		r.programs = p.allowed.CheckPrograms(server.BinDir, as.UID,
+			server.BinDir == before.BinDir || owned && ranFrom(as, path, server.BinDir))
 		r.dataDir = p.allowed.CheckDataDir(path, server.DataDir == before.DataDir || owned)
 	}
 	return r

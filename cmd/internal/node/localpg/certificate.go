@@ -296,8 +296,8 @@ func (k *certificateKeeper) certificateNames(a state.Assignment) []string {
 	if k.node != a.Server.Host {
 		names = append(names, k.node)
 	}
-	if listens := pgconf.ReachableAt(k.latest.observation().Server.Settings[pgconf.ListenSetting],
-		a.Server.Host); !slices.Contains(names, listens) && slices.Contains(k.certificateFile.names, listens) {
+	listens := pgconf.ReachableAt(k.latest.observation().Server.Settings[pgconf.ListenSetting], a.Server.Host)
+	if !slices.Contains(names, listens) && slices.Contains(k.certificateFile.names, listens) {
 		names = append(names, listens)
 	}
 	return names

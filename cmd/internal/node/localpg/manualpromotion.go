@@ -68,10 +68,8 @@ func (pw *promotionWatcher) promotedByHand(
 	if w.at.IsZero() || w.pid != server.PID || server.PID != 0 && due {
 		ctx, cancel := context.WithTimeout(ctx, byHandTimeout)
 		defer cancel()
-		if err = inst.History.DumpWAL(ctx, pg.Switchpoint{
-			Timeline: history.Timeline,
-			LSN:      max(w.dump.From, w.dump.To),
-		}, &w.dump); err == nil {
+		from := pg.Switchpoint{Timeline: history.Timeline, LSN: max(w.dump.From, w.dump.To)}
+		if err = inst.History.DumpWAL(ctx, from, &w.dump); err == nil {
 			w.at, w.pid = time.Now(), server.PID
 		}
 	}

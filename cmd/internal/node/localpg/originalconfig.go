@@ -94,10 +94,8 @@ func (f *accessFiles) readFormer(
 	}
 	value := func(name string) (string, error) {
 		var output bytes.Buffer
-		err := inst.Runner().Run(ctx, program.Command{Program: "postgres", Args: []string{
-			"-D", inst.DataDir(), "-c",
-			"config_file=" + conf, "-C", name,
-		}, Stdout: &output})
+		args := []string{"-D", inst.DataDir(), "-c", "config_file=" + conf, "-C", name}
+		err := inst.Runner().Run(ctx, program.Command{Program: "postgres", Args: args, Stdout: &output})
 		return strings.TrimSuffix(output.String(), "\n"), err
 	}
 	for _, s := range running {

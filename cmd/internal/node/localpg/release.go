@@ -304,8 +304,8 @@ func (rl *releaser) prepareRelease(ctx context.Context, inst *instance.Instance,
 			return r, err
 		}
 	}
-	if err := inst.Process.TryStart(ctx, pg.ConfigFiles{Managed: files.InForce}); errors.Is(err,
-		instance.ErrWouldNotStart) || errors.Is(err, instance.ErrTrialFailed) {
+	err = inst.Process.TryStart(ctx, pg.ConfigFiles{Managed: files.InForce})
+	if errors.Is(err, instance.ErrWouldNotStart) || errors.Is(err, instance.ErrTrialFailed) {
 		return r, err
 	}
 	if err := r.addFiles(inst, files, access, host.Former); err != nil {

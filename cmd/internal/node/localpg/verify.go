@@ -183,8 +183,8 @@ func (b *Backups) tryBackup(ctx context.Context, r spec.Repository, id string, b
 	err := b.readBackup(ctx, r.Name, id)
 	switch {
 	case err == nil:
-	case errors.Is(err, backup.ErrKey), errors.Is(err, backup.ErrUnauthenticated), errors.Is(err,
-		backup.ErrDamaged), errors.Is(err, backup.ErrNotFound):
+	case errors.Is(err, backup.ErrKey), errors.Is(err, backup.ErrUnauthenticated),
+		errors.Is(err, backup.ErrDamaged), errors.Is(err, backup.ErrNotFound):
 		now.problem = state.UnusableBackup{Reason: err.Error(), Unauthenticated: errors.Is(err, backup.ErrUnauthenticated)}
 	default:
 		b.log.Debug().Err(err).Str("backup", id).Msg("could not check whether this node can read the newest backup; retrying")

@@ -44,8 +44,8 @@ func (n *Node) settings(ctx context.Context, rec *state.Record, inst *instance.I
 		s.Config.RequireTLS = pooling.InsistsOnTLS(rec.Spec.Postgres.HBA)
 		s.Config.Certificate, s.Config.Key = inst.CertificateFile(), inst.CertificateFile()
 		if own.TLSCAFile != "" {
-			s.Config.Certificate, s.Config.Key = inDir(inst.DataDir(),
-				own.Settings["ssl_cert_file"]), inDir(inst.DataDir(), own.Settings["ssl_key_file"])
+			s.Config.Certificate = inDir(inst.DataDir(), own.Settings["ssl_cert_file"])
+			s.Config.Key = inDir(inst.DataDir(), own.Settings["ssl_key_file"])
 		}
 	}
 	if own.TLS >= state.TLSVerified {
