@@ -69,7 +69,7 @@ func auditLog(b Backend, r *http.Request) (AuditAnswer, error) {
 	if text := q.Get("since"); text != "" {
 		since, err := time.Parse(time.RFC3339, text)
 		if err != nil {
-			return AuditAnswer{}, Errorf(http.StatusBadRequest, "since: write a time as in RFC 3339, such as 2026-01-31T03:00:00Z, not %q", text)
+			return AuditAnswer{}, Errorf(http.StatusBadRequest, "since must be an RFC 3339 time, such as 2026-01-31T03:00:00Z, not %q", text)
 		}
 		request.Since = since
 	}
@@ -77,7 +77,7 @@ func auditLog(b Backend, r *http.Request) (AuditAnswer, error) {
 		node, at, _ := strings.Cut(text, "=")
 		after, err := time.Parse(time.RFC3339, at)
 		if err != nil {
-			return AuditAnswer{}, Errorf(http.StatusBadRequest, "latest: write a node and a time, such as a=2026-01-31T03:00:00Z, not %q", text)
+			return AuditAnswer{}, Errorf(http.StatusBadRequest, "latest must be a node and a time, such as a=2026-01-31T03:00:00Z, not %q", text)
 		}
 		if request.After == nil {
 			request.After = map[string]time.Time{}
@@ -87,7 +87,7 @@ func auditLog(b Backend, r *http.Request) (AuditAnswer, error) {
 	if text := q.Get("limit"); text != "" {
 		limit, err := strconv.Atoi(text)
 		if err != nil || limit < 1 || limit > maxAuditEntries {
-			return AuditAnswer{}, Errorf(http.StatusBadRequest, "limit: write a number from 1 to %d, not %q", maxAuditEntries, text)
+			return AuditAnswer{}, Errorf(http.StatusBadRequest, "limit must be a number from 1 to %d, not %q", maxAuditEntries, text)
 		}
 		request.Limit = limit
 	}

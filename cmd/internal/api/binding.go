@@ -44,7 +44,7 @@ func (o binding) repeatable() binding {
 func (o binding) CheckQuery(r *http.Request) error {
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return Errorf(http.StatusBadRequest, "the parameters in the URL cannot be read: %s", err)
+		return Errorf(http.StatusBadRequest, "invalid query string: %s", err)
 	}
 	for _, name := range slices.Sorted(maps.Keys(query)) {
 		switch {
@@ -136,7 +136,7 @@ func decodeBody(r *http.Request, in any) error {
 	_, _ = io.CopyN(io.Discard, r.Body, maxDiscarded)
 	var tooLarge *http.MaxBytesError
 	if errors.As(err, &tooLarge) {
-		return Errorf(http.StatusRequestEntityTooLarge, "request body: it has more than %s", pg.Bytes(tooLarge.Limit).Human())
+		return Errorf(http.StatusRequestEntityTooLarge, "request body: exceeds the limit of %s", pg.Bytes(tooLarge.Limit).Human())
 	}
 	return Errorf(http.StatusBadRequest, "request body: %s", err)
 }
@@ -170,20 +170,20 @@ func preflight(b Backend, r *http.Request) (failover.Preview, error) {
 		}
 		value, err := strconv.ParseBool(text)
 		if err != nil {
-			return none, Errorf(http.StatusBadRequest, "%s: write true or false, not %q", name, text)
+			return none, Errorf(http.StatusBadRequest, "%s must be true or false, not %q", name, text)
 		}
 		*field = value
 	}
 	if text := q.Get("at"); text != "" {
 		at, err := time.Parse(time.RFC3339, text)
 		if err != nil {
-			return none, Errorf(http.StatusBadRequest, "at: write a time as in RFC 3339, such as 2026-01-31T03:00:00Z, not %q", text)
+			return none, Errorf(http.StatusBadRequest, "at must be an RFC 3339 time, such as 2026-01-31T03:00:00Z, not %q", text)
 		}
 		request.At = at
 	}
 	kind := state.FailoverKind(r.PathValue("cause"))
 	if kind != state.KindFailover && kind != state.KindSwitchover {
-		return none, Errorf(http.StatusNotFound, "there is a preflight of failover and of switchover, not of %q", kind)
+		return none, Errorf(http.StatusNotFound, "unknown preflight %q: use failover or switchover", kind)
 	}
 	if err := request.check(kind); err != nil {
 		return none, err
@@ -202,7 +202,7 @@ func decision(b Backend, r *http.Request) (DecisionAnswer, error) {
 	}
 	event, err := strconv.ParseUint(text, 10, 64)
 	if err != nil || event == 0 {
-		return DecisionAnswer{}, Errorf(http.StatusBadRequest, "%q is not the number of an event: write one of ramctrl events -o json, or latest", text)
+		return DecisionAnswer{}, Errorf(http.StatusBadRequest, "%q is not an event number: use one from ramctrl events -o json, or latest", text)
 	}
 	return b.Decision(r.Context(), event)
 }

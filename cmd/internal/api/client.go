@@ -64,7 +64,7 @@ type proof struct {
 // NewClient returns a client for the addresses. It does not connect to them yet.
 func NewClient(config ClientConfig) (*Client, error) {
 	if len(config.Addrs) == 0 {
-		return nil, errors.New("no address of a ramd was given")
+		return nil, errors.New("no ramd address was given")
 	}
 	c := &Client{config: config}
 	for _, addr := range config.Addrs {
@@ -242,7 +242,7 @@ func (c *Client) try(ctx context.Context, addr string, call call, body []byte, o
 func decodeAnswer(addr string, status int, text []byte, out any) error {
 	var envelope Envelope
 	if err := json.Unmarshal(text, &envelope); err != nil || envelope.Timestamp.IsZero() {
-		return fmt.Errorf("%s does not answer as a ramd does (HTTP %d): check --addr", addr, status)
+		return fmt.Errorf("the response from %s is not from ramd (HTTP %d): check --addr", addr, status)
 	}
 	if status >= 300 || !envelope.Success {
 		return &Error{Status: status, Code: envelope.Code, Message: envelope.Message, Addr: addr}
@@ -251,7 +251,7 @@ func decodeAnswer(addr string, status int, text []byte, out any) error {
 		return nil
 	}
 	if err := json.Unmarshal(envelope.Data, out); err != nil {
-		return fmt.Errorf("this ramctrl does not understand the answer of %s: use the ramctrl of the same version as ramd there: %w", addr, err)
+		return fmt.Errorf("could not decode the response from %s (use the same version of ramctrl as of ramd): %w", addr, err)
 	}
 	return nil
 }

@@ -64,7 +64,7 @@ type Error struct {
 // Error returns ramd's message.
 func (e *Error) Error() string {
 	if e.Message == "" {
-		return fmt.Sprintf("%s answers HTTP %d", e.Addr, e.Status)
+		return fmt.Sprintf("%s returned HTTP %d", e.Addr, e.Status)
 	}
 	return e.Message
 }
@@ -103,11 +103,11 @@ func (e *attemptError) reason() string {
 	var op *net.OpError
 	isOp := errors.As(e.err, &op)
 	if isOp && op.Timeout() || errors.As(e.err, &timeout) && timeout.Timeout() {
-		return "no answer in time"
+		return "timed out"
 	}
 	var unproven *transport.UnprovenError
 	if errors.As(e.err, &unproven) {
-		return fmt.Sprintf("this does not prove to be %s: %s", unproven.Wanted, unproven.Err)
+		return fmt.Sprintf("could not verify that the server is %s: %s", unproven.Wanted, unproven.Err)
 	}
 	if isOp {
 		return strings.TrimPrefix(op.Err.Error(), "connect: ")
@@ -143,9 +143,9 @@ func (e *unreachableError) Error() string {
 		reasons[i] = strings.Join(addrs[reason], ", ") + ": " + reason
 	}
 	if e.unproven() {
-		return "no ramd of the cluster answers (" + strings.Join(reasons, "; ") + ")"
+		return "could not reach any ramd of this cluster (" + strings.Join(reasons, "; ") + ")"
 	}
-	return "no ramd answers (" + strings.Join(reasons, "; ") + "): see whether ramd runs there, or name other nodes with --addr"
+	return "could not reach ramd (" + strings.Join(reasons, "; ") + "): check that ramd is running, or specify other nodes with --addr"
 }
 
 // unproven reports whether every address answered, and none has proved to be a ramd of the cluster.

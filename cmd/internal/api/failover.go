@@ -65,9 +65,9 @@ func (r FailoverRequest) check(kind state.FailoverKind) error {
 	case r.At.IsZero():
 		return nil
 	case kind != state.KindSwitchover:
-		return Errorf(http.StatusBadRequest, "only a switchover can be scheduled: leave out at")
+		return Errorf(http.StatusBadRequest, "only a switchover can be scheduled: omit at")
 	case r.AcceptLoss:
-		return Errorf(http.StatusBadRequest, "a switchover loses nothing: leave out accept_data_loss")
+		return Errorf(http.StatusBadRequest, "a switchover loses no data: omit accept_data_loss")
 	}
 	return nil
 }

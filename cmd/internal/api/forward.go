@@ -17,7 +17,7 @@ type Forwarder interface {
 const ClientHeader = "X-Ram-Client"
 
 // ErrLeaderLeft rejects a request that had no effect because the leader changed. Clients retry it.
-var ErrLeaderLeft = Errorf(http.StatusMisdirectedRequest, "the Raft leader has changed during this request, and nothing was done: send it again")
+var ErrLeaderLeft = Errorf(http.StatusMisdirectedRequest, "the Raft leader changed and the request had no effect: retry it")
 
 // ForwardToLeader forwards requests to the leader, and passes them to next if this node is the leader or
 // becomes it in the meantime. Without a leader it answers with status 503. A request that another node has forwarded to
@@ -33,7 +33,7 @@ func ForwardToLeader(f Forwarder, next http.Handler) http.Handler {
 		case r.Header.Get(ClientHeader) != "":
 			WriteError(w, ErrLeaderLeft)
 		default:
-			WriteError(w, Errorf(http.StatusServiceUnavailable, "the cluster has no leader: a majority of the voters must be up; try again in a few seconds"))
+			WriteError(w, Errorf(http.StatusServiceUnavailable, "the cluster has no leader: a majority of the voters must be up; retry in a few seconds"))
 		}
 	})
 }

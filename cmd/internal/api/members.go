@@ -20,7 +20,7 @@ func (n *NodeRef) UnmarshalJSON(text []byte) error {
 	}
 	var name string
 	if json.Unmarshal(text, &name) != nil {
-		return errors.New("a node is named by its number or by its name")
+		return errors.New("a node must be a number or a name")
 	}
 	*n = NodeRef(name)
 	return nil

@@ -88,7 +88,7 @@ func zoneIn(r *http.Request) (*time.Location, error) {
 	}
 	minutes, err := strconv.Atoi(text)
 	if err != nil || minutes < -24*60 || minutes > 24*60 {
-		return nil, Errorf(http.StatusBadRequest, "zone: write the minutes by which your time zone is east of UTC, such as 60, not %q", text)
+		return nil, Errorf(http.StatusBadRequest, "zone must be an offset in minutes east of UTC, such as 60, not %q", text)
 	}
 	return time.FixedZone("", minutes*60), nil
 }
