@@ -12,23 +12,21 @@ import (
 )
 
 const (
-	// Root is the beginning of the path of every request but health checks.
+	// Root is the path prefix of every request except health checks.
 	Root = "/api/"
-	// Prefix is the same for this version of the API.
+	// Prefix is the path prefix of this version of the API.
 	Prefix = Root + "v1"
 )
 
-// PlanRequest asks for the plan that leads to a spec. For a token with the role admin, the nodes also try on their hosts
-// what the spec asks for.
+// PlanRequest requests the plan for a spec. With an admin token, the nodes also check the spec against their hosts.
 type PlanRequest struct {
-	// Spec is the spec in force if it is missing; before the first one, it is the file that the
-	// leader was started with.
+	// Spec defaults to the current spec or, before the first apply, to the file that the leader was started with.
 	Spec *spec.Cluster `json:"spec,omitempty"`
 	// Now plans as if there were no maintenance windows.
 	Now bool `json:"now,omitempty"`
 }
 
-// PlanAnswer is a plan and the spec that it leads to.
+// PlanAnswer is a plan and its target spec.
 type PlanAnswer struct {
 	Plan reconcile.Plan `json:"plan"`
 	Spec *spec.Cluster  `json:"spec"`
@@ -36,10 +34,9 @@ type PlanAnswer struct {
 	Override string `json:"override,omitempty"`
 }
 
-// ApplyRequest asks the cluster to accept a spec and to carry it out.
+// ApplyRequest applies a spec.
 type ApplyRequest struct {
-	// Spec is the spec in force if it is missing; before the first one, it is the file that the
-	// leader was started with.
+	// Spec defaults to the current spec or, before the first apply, to the file that the leader was started with.
 	Spec *spec.Cluster `json:"spec,omitempty"`
 	// Source is the text that the spec was read from. It is kept with the revision.
 	Source  string `json:"source,omitempty"`
@@ -47,8 +44,8 @@ type ApplyRequest struct {
 	By      string `json:"by,omitempty"`
 	// Inputs are the variables and files from which the spec was evaluated. They are kept with the revision.
 	Inputs state.Inputs `json:"inputs,omitzero"`
-	// Base is the base of the plan that the operator has seen. The request is refused if the
-	// cluster has changed since. Without it, whatever the plan is now is carried out.
+	// Base is the base of the plan that the operator reviewed. The request is rejected if the cluster has changed
+	// since. If it is omitted, the current plan is applied.
 	Base *reconcile.Base `json:"base,omitempty"`
 	// Now exempts the steps of the plan from maintenance windows.
 	Now bool `json:"now,omitempty"`
@@ -57,7 +54,7 @@ type ApplyRequest struct {
 	Cause        state.Trigger `json:"cause,omitempty"`
 }
 
-// ApplyAnswer says what was begun.
+// ApplyAnswer identifies the revision and the run that an apply started.
 type ApplyAnswer struct {
 	Revision uint64 `json:"revision"`
 	// Run is zero if there was nothing to do.
@@ -67,29 +64,29 @@ type ApplyAnswer struct {
 	Override string `json:"override,omitempty"`
 }
 
-// RunAnswer is a run with what its nodes are doing now.
+// RunAnswer is a run with the current activity of its nodes.
 type RunAnswer struct {
 	Run state.Run `json:"run"`
-	// Elapsed is how long the run has taken so far, or took, by the leader's clock.
+	// Elapsed is the duration of the run so far, by the leader's clock.
 	Elapsed time.Duration `json:"elapsed_ns"`
 	// StepElapsed is the same for each step, in the order of Run.Steps.
 	StepElapsed []time.Duration `json:"step_elapsed_ns"`
 	// StepNumbers has the number of each step, in the order of Run.Steps. It is set only for an operation, whose steps
 	// are selected from runs. The steps of a run are numbered from 1, as in its plan.
 	StepNumbers []int `json:"step_numbers,omitempty"`
-	// Activities and Problems are by node.
+	// Activities and Problems are keyed by node name.
 	Activities map[string]state.Activity `json:"activities,omitempty"`
 	Problems   map[string]state.Problem  `json:"problems,omitempty"`
-	// Waits says what a step waits for, by step ID.
+	// Waits describes the condition that each step is waiting for, keyed by step ID.
 	Waits   map[string]string    `json:"waits,omitempty"`
 	Blocked []reconcile.Obstacle `json:"blocked,omitempty"`
-	// Remains says what removed nodes have left on their hosts, and which commands delete it.
+	// Remains describes the files that removed nodes left on their hosts, and the commands that delete them.
 	Remains []string `json:"remains,omitempty"`
 	// Failovers describes each failover and switchover that was completed during a run that has ended, oldest first.
 	Failovers []string `json:"failovers,omitempty"`
 }
 
-// ObservedFile is all input of a plan, for planning offline. It contains no secret.
+// ObservedFile holds all inputs of the planner, for offline planning. It contains no secrets.
 type ObservedFile struct {
 	// Format is the version of this file.
 	Format   int            `json:"format"`
@@ -100,14 +97,14 @@ type ObservedFile struct {
 // ObservedFormat is the Format that this version of ram writes.
 const ObservedFormat = 1
 
-// SpecAnswer is the spec in force.
+// SpecAnswer is the current spec.
 type SpecAnswer struct {
 	Revision uint64        `json:"revision"`
 	Source   string        `json:"source,omitempty"`
 	Spec     *spec.Cluster `json:"spec"`
 	// Waiting is a changed spec file that an operator has to apply, if there is one.
 	Waiting *state.ProposedSpec `json:"waiting,omitempty"`
-	// TLS is set if every PostgreSQL server proves who it is, with a certificate of the authorities in ca.crt.
+	// TLS is set if every PostgreSQL server has a certificate signed by a CA in ca.crt.
 	TLS bool `json:"tls,omitempty"`
 }
 
@@ -120,24 +117,24 @@ type EventsAnswer struct {
 
 // NodesRequest names the nodes to restart, reload or reinitialise.
 type NodesRequest struct {
-	// Nodes are all nodes if the list is empty. A reinit has to name its nodes.
+	// Nodes defaults to all nodes. It is required for a reinit.
 	Nodes []string `json:"nodes,omitempty"`
-	// Restore is for a reinit that copies a backup instead of the primary.
+	// Restore makes a reinit restore a backup instead of cloning the primary.
 	Restore *state.RestoreSource `json:"restore,omitempty"`
 	By      string               `json:"by,omitempty"`
 }
 
-// CleanRequest asks to delete files that a node keeps and does not use.
+// CleanRequest deletes unused files that a node has retained.
 type CleanRequest struct {
 	Node string `json:"node"`
-	// Paths are those to delete, as the status lists them.
+	// Paths are the paths to delete, as listed in the status.
 	Paths []string `json:"paths"`
 	By    string   `json:"by,omitempty"`
 }
 
-// CleanAnswer says what has become of a CleanRequest.
+// CleanAnswer is the result of a CleanRequest.
 type CleanAnswer struct {
-	// InProgress is set if the node is still deleting: that can take minutes.
+	// InProgress is set if the node is still deleting, which can take minutes.
 	InProgress bool `json:"in_progress,omitempty"`
 }
 
@@ -146,7 +143,7 @@ type RunStarted struct {
 	Run uint64 `json:"run"`
 }
 
-// RotateSecretsRequest asks for new tokens and passwords.
+// RotateSecretsRequest rotates the cluster's tokens and passwords.
 type RotateSecretsRequest struct {
 	By string `json:"by,omitempty"`
 }
@@ -169,7 +166,7 @@ type ResumeRequest struct {
 	By                string `json:"by,omitempty"`
 }
 
-// PauseRequest pauses the cluster's decisions.
+// PauseRequest pauses automatic cluster management.
 type PauseRequest struct {
 	Reason string `json:"reason,omitempty"`
 	By     string `json:"by,omitempty"`
@@ -181,7 +178,7 @@ type NodeInfo struct {
 	ID       int  `json:"id"`
 	Priority int  `json:"priority"`
 	Voter    bool `json:"voter"`
-	// Ramd is the version of ramd there.
+	// Ramd is the version of ramd on the node.
 	Ramd        string       `json:"ramd,omitempty"`
 	Incarnation string       `json:"incarnation,omitempty"`
 	APIPort     int          `json:"api_port"`
@@ -204,19 +201,19 @@ type Info struct {
 	PID     int       `json:"pid"`
 	Started time.Time `json:"started"`
 	DataDir string    `json:"data_dir"`
-	// Spec is the path of the spec file, and Watch says whether ramd watches it for changes.
+	// Spec is the path of the spec file. Watch is set if ramd watches it for changes.
 	Spec        string `json:"spec"`
 	Watch       bool   `json:"watch"`
 	Incarnation string `json:"incarnation"`
 	// Phase is "forming", "joining", "member" or "removed".
 	Phase string `json:"phase"`
-	// Role is what PostgreSQL on the node is now.
+	// Role is the current role of PostgreSQL on the node.
 	Role state.Role `json:"role,omitempty"`
 	// Uptime is how long ramd has run, in seconds.
 	Uptime float64 `json:"uptime_seconds,omitempty"`
-	// Host is what the node's host has. It is missing if the host does not say.
+	// Host describes the resources of the host. It is omitted if they are not available.
 	Host *HostInfo `json:"host,omitempty"`
-	// Reason says why ramd is not a member yet.
+	// Reason explains why ramd is not a member yet.
 	Reason    string        `json:"reason,omitempty"`
 	RaftState string        `json:"raft_state"`
 	Leader    string        `json:"leader"`
@@ -230,25 +227,25 @@ type Info struct {
 type LogLevelRequest struct {
 	// Node is the name of a node; empty means all nodes.
 	Node string `json:"node,omitempty"`
-	// Component is a part of ramd, as the log names it; empty means all of them.
+	// Component is a component of ramd, as named in the log; empty means all components.
 	Component string `json:"component,omitempty"`
 	// Level is trace, debug, info, warn, error, or default for the level with which ramd was started.
 	Level string `json:"level"`
 }
 
-// LogLevelAnswer says which nodes have set their log level.
+// LogLevelAnswer lists the nodes whose log level was set.
 type LogLevelAnswer struct {
 	Nodes []string `json:"nodes"`
-	// Missing has the nodes that have not, with the reasons.
+	// Missing maps each node whose level was not set to the reason.
 	Missing map[string]string `json:"missing,omitempty"`
 }
 
-// HostInfo says what a host has, and how much of it is in use.
+// HostInfo describes the resources of a host and their usage.
 type HostInfo struct {
 	CPUs int `json:"cpus"`
-	// Load is how many processes were running or waiting for a disk on average in the last 1, 5 and 15 minutes.
+	// Load is the load average over 1, 5 and 15 minutes.
 	Load [3]float64 `json:"load"`
-	// MemoryBytes is the memory of the host, and AvailableBytes what programs can still get of it.
+	// MemoryBytes is the total memory of the host, and AvailableBytes the part that is available to processes.
 	MemoryBytes    int64 `json:"memory_bytes"`
 	AvailableBytes int64 `json:"memory_available_bytes"`
 	// Disks are the file systems that the node uses.
@@ -257,7 +254,7 @@ type HostInfo struct {
 
 // DiskInfo is a file system that a node uses.
 type DiskInfo struct {
-	// Holds says for what, such as "data, WAL".
+	// Holds lists the contents of the file system, such as "data, WAL".
 	Holds     string `json:"holds"`
 	SizeBytes int64  `json:"size_bytes"`
 	FreeBytes int64  `json:"free_bytes"`

@@ -8,14 +8,15 @@ import (
 	"time"
 )
 
-// AuditEntry describes one request that was refused, or that could change something or return a secret, and its result.
+// AuditEntry records a request and its result. Requests are audited if they are rejected, can change something, or can
+// return a secret.
 type AuditEntry struct {
 	At time.Time `json:"at"`
-	// Node is the node that has written the entry. Its audit.log does not have this field.
+	// Node is the node that wrote the entry. The field is not stored in audit.log.
 	Node string `json:"node,omitempty"`
-	// Who is the name of the token that the client has shown.
+	// Who is the name of the token that the client presented.
 	Who string `json:"who"`
-	// By is who the client says that it is, usually the user of ramctrl. Nobody checks that.
+	// By is the identity that the client claims, usually the user running ramctrl. It is not verified.
 	By string `json:"by,omitempty"`
 	// Remote is the address of the client. If another ramd forwarded the request, Remote is the
 	// address of that ramd, and Client is the client's address as that ramd reports it.
@@ -25,7 +26,7 @@ type AuditEntry struct {
 	Path   string `json:"path"`
 	// Action is the route's summary.
 	Action string `json:"action,omitempty"`
-	// Status is the HTTP status of the answer, and Result the message of an error.
+	// Status is the HTTP status of the response, and Result the error message, if any.
 	Status int    `json:"status"`
 	Result string `json:"result,omitempty"`
 }
@@ -33,11 +34,11 @@ type AuditEntry struct {
 // From returns the address of the client.
 func (e AuditEntry) From() string { return cmp.Or(e.Client, e.Remote) }
 
-// AuditRequest says which entries of the audit logs to return.
+// AuditRequest selects audit log entries.
 type AuditRequest struct {
-	// Since is the time of the oldest one; zero for no limit.
+	// Since excludes older entries; zero means no limit.
 	Since time.Time `json:"since,omitzero"`
-	// Limit is how many entries to return, the latest ones.
+	// Limit is the maximum number of entries. The latest ones are returned.
 	Limit int `json:"limit"`
 	// Node is the node whose log to read; empty for all nodes.
 	Node string `json:"node,omitempty"`
@@ -45,19 +46,19 @@ type AuditRequest struct {
 	After map[string]time.Time `json:"after,omitempty"`
 }
 
-// AuditAnswer is what the audit logs of the nodes say together.
+// AuditAnswer holds the merged audit logs of the nodes.
 type AuditAnswer struct {
-	// Entries are in order of time.
+	// Entries are in chronological order.
 	Entries []AuditEntry `json:"entries"`
-	// More is set if there are older entries that the limit has left out.
+	// More is set if older entries were omitted because of the limit.
 	More bool `json:"more,omitempty"`
-	// Missing says why the log of a node could not be read, by node.
+	// Missing maps each node whose log could not be read to the reason.
 	Missing map[string]string `json:"missing,omitempty"`
-	// Latest is the time of the latest entry of each node. Whoever sends it as latest gets the entries that come later.
+	// Latest is the time of each node's latest entry. Send it as the parameter latest to get subsequent entries.
 	Latest map[string]time.Time `json:"latest"`
 }
 
-// How many entries of the audit logs a request returns.
+// The default and maximum number of audit entries per request.
 const (
 	defaultAuditEntries = 100
 	maxAuditEntries     = 5000

@@ -11,16 +11,16 @@ import (
 	"github.com/ramhq/ram/reconcile/access"
 )
 
-// client is who has sent a request.
+// client is the sender of a request.
 type client struct {
 	access.Holder
-	claim string // who the client says that it is; empty until the body was read
+	claim string // unverified identity; empty until the body is decoded
 }
 
 type clientKey struct{}
 
-// HolderIn returns who has sent the request with this context. It is the zero Holder, which may do nothing, for a
-// context that is not of a request with a valid token.
+// HolderIn returns the authenticated sender of the request with this context. Without a valid token it returns the zero
+// Holder, which has no permissions.
 func HolderIn(ctx context.Context) access.Holder { return clientIn(ctx).Holder }
 
 func clientIn(ctx context.Context) *client {
@@ -30,8 +30,8 @@ func clientIn(ctx context.Context) *client {
 	return &client{}
 }
 
-// sign puts the name of the token before what a client says of who it is, which is the field By of a request. Events and
-// the history of the spec show it.
+// sign prefixes the request's By field, which is unverified, with the name of the token. The result appears in events
+// and in the spec history.
 func (c *client) sign(request any) {
 	v := reflect.ValueOf(request).Elem()
 	if v.Kind() != reflect.Struct || c.Token == "" {
@@ -49,15 +49,15 @@ func (c *client) sign(request any) {
 	by.SetString(fmt.Sprintf("%s (%s)", c.Token, c.claim))
 }
 
-// ShowsToken reports whether a request has a token, be it right or wrong.
+// ShowsToken reports whether a request carries a token, valid or not.
 func ShowsToken(r *http.Request) bool {
 	_, err := r.Cookie(TokenCookie)
 	return r.Header.Get("Authorization") != "" || err == nil && WantsStream(r)
 }
 
-// SecretIn returns the secret of the token in a request; empty if there is none. What a token says of an authority is
-// for clients only. A cookie counts only for a stream of events: other sites can make a browser send it, but cannot read
-// the answer.
+// SecretIn returns the secret part of a request's token, or "" if there is none. The part that identifies the CA is
+// used only by clients. A cookie is accepted only for the event stream: other sites can make a browser send it, but
+// cannot read the response.
 func SecretIn(r *http.Request) string {
 	token, ok := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
 	if cookie, err := r.Cookie(TokenCookie); !ok && err == nil && WantsStream(r) {

@@ -10,18 +10,18 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// Backend carries out requests. The table of routes says which method answers which request and
-// on which node.
+// Backend executes requests. Routes maps each request to a method and determines the node on which it runs. Errors are
+// mapped to status codes by HTTPStatus.
 type Backend interface {
 	Status(ctx context.Context) (status.Status, error)
 	Nodes(ctx context.Context) ([]NodeInfo, error)
-	// Overview returns what the live page shows, with times in the zone of its reader.
+	// Overview returns the content of the live page, with times in zone.
 	Overview(ctx context.Context, zone *time.Location) (Overview, error)
-	// Preview returns what an action would do now; node is empty for one that is about no node, or for all nodes.
+	// Preview describes the effect of an action. node is empty if the action applies to no node or to all nodes.
 	Preview(ctx context.Context, action Action, node string) (PreviewAnswer, error)
 	Replication(ctx context.Context) (status.Replication, error)
 	SetReplication(ctx context.Context, stopped bool, r ReplicationRequest) error
-	// AddNode and RemoveNode put a changed spec in force.
+	// AddNode and RemoveNode edit the current spec and apply it.
 	AddNode(ctx context.Context, r AddNodeRequest) (NodesChanged, error)
 	RemoveNode(ctx context.Context, r RemoveNodeRequest) (NodesChanged, error)
 	Plan(ctx context.Context, r PlanRequest) (PlanAnswer, error)
@@ -43,9 +43,9 @@ type Backend interface {
 	Run(ctx context.Context, id uint64) (RunAnswer, error)
 	// Ask restarts, reloads or reinitialises nodes.
 	Ask(ctx context.Context, cause state.Trigger, r NodesRequest) (RunStarted, error)
-	// Clean deletes what a node keeps and does not use.
+	// Clean deletes unused files that a node has retained.
 	Clean(ctx context.Context, r CleanRequest) (CleanAnswer, error)
-	// RotateSecrets begins to replace the cluster's tokens and passwords.
+	// RotateSecrets starts rotating the cluster's tokens and passwords.
 	RotateSecrets(ctx context.Context, r RotateSecretsRequest) (RotationStarted, error)
 	Pause(ctx context.Context, r PauseRequest) error
 	Resume(ctx context.Context, r ResumeRequest) error
@@ -61,12 +61,12 @@ type Backend interface {
 	ResumeSource(ctx context.Context, r ResumeSourceRequest) error
 	ApproveCommit(ctx context.Context, r ApproveCommitRequest) error
 
-	// Preflight returns what Failover would do now.
+	// Preflight is a dry run of Failover.
 	Preflight(ctx context.Context, cause state.FailoverKind, r FailoverRequest) (failover.Preview, error)
 	Failover(ctx context.Context, cause state.FailoverKind, r FailoverRequest) (FailoverAnswer, error)
 	CancelSwitchover(ctx context.Context, r CancelSwitchoverRequest) (CancelSwitchoverAnswer, error)
-	// Decision returns the choice of a primary that an event reports. Event zero stands for the
-	// latest choice, or the one in progress.
+	// Decision returns the choice of a primary that an event reports. Event zero selects the latest choice, or the one
+	// in progress.
 	Decision(ctx context.Context, event uint64) (DecisionAnswer, error)
 
 	Backups(ctx context.Context, repository string) ([]BackupInfo, error)
@@ -85,7 +85,7 @@ type Backend interface {
 	CreateToken(ctx context.Context, r CreateTokenRequest) (TokenMade, error)
 	RotateToken(ctx context.Context, r RotateTokenRequest) (TokenMade, error)
 	RevokeToken(ctx context.Context, r RevokeTokenRequest) error
-	// AuditLog returns what the audit logs say.
+	// AuditLog returns the merged audit logs of the nodes.
 	AuditLog(ctx context.Context, r AuditRequest) (AuditAnswer, error)
 
 	// TestNotify sends a test message to the receivers of notify blocks.
@@ -94,7 +94,7 @@ type Backend interface {
 	// SetLogLevel sets the log level of one ramd or of all.
 	SetLogLevel(ctx context.Context, r LogLevelRequest) (LogLevelAnswer, error)
 
-	// Info, Stop, Health and RamdHealth are about the ramd that receives the request.
+	// Info, Stop, Health and RamdHealth apply to the ramd that receives the request.
 	Info(ctx context.Context) (Info, error)
 	Stop(ctx context.Context, r StopRequest) error
 	Health(ctx context.Context) Health

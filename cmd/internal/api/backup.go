@@ -7,26 +7,26 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// CreateBackupRequest asks for a backup outside of the schedule.
+// CreateBackupRequest starts an on-demand backup.
 type CreateBackupRequest struct {
-	// Schedule is the backup block in the spec that gives the other fields their defaults. It may
-	// be empty if there is only one.
+	// Schedule names the backup block that supplies defaults for the other fields. It may be empty if the spec has only
+	// one.
 	Schedule string `json:"schedule,omitempty"`
-	// Repository, From and Name are as in a backup block. The keep rule of the block deletes only
-	// backups of the block's name.
+	// Repository, From and Name are as in a backup block. The block's keep rule deletes only backups with the block's
+	// name.
 	Repository string `json:"repository,omitempty"`
 	From       string `json:"from,omitempty"`
 	Name       string `json:"name,omitempty"`
-	// BackupName is another word for Name, and Node for From.
+	// BackupName is an alias for Name, and Node for From.
 	BackupName string  `json:"backup_name,omitempty"`
 	Node       NodeRef `json:"node_id,omitempty"`
 	By         string  `json:"by,omitempty"`
 }
 
-// VerifyBackupRequest asks for the verification of a backup.
+// VerifyBackupRequest starts the verification of a backup.
 type VerifyBackupRequest struct {
 	Repository string `json:"repository,omitempty"`
-	// Backup is an ID, "latest", or a name, which stands for the newest backup with that name.
+	// Backup is an ID, "latest", or a name, which selects the newest backup with that name.
 	Backup string `json:"backup"`
 	// Quick compares the stored objects with their checksums and restores nothing.
 	Quick bool `json:"quick,omitempty"`
@@ -35,7 +35,7 @@ type VerifyBackupRequest struct {
 	By   string `json:"by,omitempty"`
 }
 
-// DeleteBackupsRequest asks for backups to be deleted.
+// DeleteBackupsRequest deletes backups.
 type DeleteBackupsRequest struct {
 	Repository string `json:"repository,omitempty"`
 	// Backups are IDs.
@@ -43,7 +43,7 @@ type DeleteBackupsRequest struct {
 	By      string   `json:"by,omitempty"`
 }
 
-// RestorePointRequest asks for a named restore point.
+// RestorePointRequest creates a named restore point.
 type RestorePointRequest struct {
 	Name string `json:"name"`
 	By   string `json:"by,omitempty"`
@@ -51,7 +51,7 @@ type RestorePointRequest struct {
 
 // CancelJobRequest cancels a job.
 type CancelJobRequest struct {
-	// Job is the job in progress if it is zero.
+	// Job is the ID of the job; zero means the job in progress.
 	Job uint64 `json:"job,omitempty"`
 	By  string `json:"by,omitempty"`
 }
@@ -59,7 +59,7 @@ type CancelJobRequest struct {
 // JobAnswer is a job with its progress.
 type JobAnswer struct {
 	Job state.Job `json:"job"`
-	// Progress is what the job's node reports.
+	// Progress is the latest report from the job's node.
 	Progress *state.JobReport `json:"progress,omitempty"`
 	Elapsed  time.Duration    `json:"elapsed_ns"`
 }
@@ -87,10 +87,10 @@ type BackupVerification struct {
 	OK    bool          `json:"ok"`
 	Error string        `json:"error,omitempty"`
 	Took  time.Duration `json:"took_ns"`
-	// LSN and Timeline are the end of the recovery.
+	// LSN and Timeline are the position at which recovery ended.
 	LSN      pg.LSN      `json:"lsn,omitempty"`
 	Timeline pg.Timeline `json:"timeline,omitempty"`
-	// Pages and Indexes count what was checked.
+	// Pages and Indexes are the numbers of pages and indexes checked.
 	Pages   int64 `json:"pages,omitempty"`
 	Indexes int64 `json:"indexes,omitempty"`
 }
@@ -99,7 +99,7 @@ type BackupVerification struct {
 type BackupDetail struct {
 	BackupInfo
 	Objects []BackupObject `json:"objects"`
-	// Range is the range of recovery from this backup. It is missing if it could not be read.
+	// Range is the recovery range of this backup. It is omitted if it could not be read.
 	Range *RecoveryRange `json:"range,omitempty"`
 }
 
@@ -128,42 +128,42 @@ type RecoveryRange struct {
 	UntilNow bool `json:"until_now,omitempty"`
 }
 
-// TakeoverRequest asks for a repository to belong to this cluster.
+// TakeoverRequest claims a repository for this cluster.
 type TakeoverRequest struct {
 	Repository string `json:"repository,omitempty"`
-	// DryRun only returns the cluster that it belongs to.
+	// DryRun only returns the current owner.
 	DryRun bool   `json:"dry_run,omitempty"`
 	By     string `json:"by,omitempty"`
 }
 
-// TakeoverAnswer is the cluster that a repository belongs to, or belonged to before the takeover.
+// TakeoverAnswer identifies the cluster that owns a repository, or owned it before the takeover.
 type TakeoverAnswer struct {
 	Repository string    `json:"repository"`
 	Cluster    string    `json:"cluster"`
 	ClusterID  string    `json:"cluster_id"`
 	Since      time.Time `json:"since"`
-	// Own is set if it is this cluster.
+	// Own is set if the owner is this cluster.
 	Own bool `json:"own"`
 }
 
-// RestoreRequest asks for a restore of the whole cluster to a point in time.
+// RestoreRequest restores the whole cluster to a point in time.
 type RestoreRequest struct {
 	Repository string `json:"repository,omitempty"`
-	// Backup is an ID, or a name, which stands for the newest backup with that name. If it is empty or "latest", it is the
-	// newest backup from which the target can be reached.
+	// Backup is an ID, or a name, which selects the newest backup with that name. If it is empty or "latest", the
+	// newest backup from which the target can be reached is used.
 	Backup string               `json:"backup,omitempty"`
 	Target state.RecoveryTarget `json:"target,omitzero"`
-	// Node is the one that is restored and becomes the primary. The others copy it.
+	// Node is the node that is restored and becomes the primary. The other nodes are cloned from it.
 	Node string `json:"node,omitempty"`
-	// BackupName is another word for Backup, and TargetNode for Node.
+	// BackupName is an alias for Backup, and TargetNode for Node.
 	BackupName string  `json:"backup_name,omitempty"`
 	TargetNode NodeRef `json:"target_node,omitempty"`
-	// DryRun only returns what would happen.
+	// DryRun only returns the plan.
 	DryRun bool   `json:"dry_run,omitempty"`
 	By     string `json:"by,omitempty"`
 }
 
-// RestoreAnswer is what a restore does, or would do.
+// RestoreAnswer is the plan of a restore.
 type RestoreAnswer struct {
 	// Operation is the ID of the restore. It is zero in a dry run.
 	Operation uint64               `json:"operation,omitempty"`
@@ -171,9 +171,9 @@ type RestoreAnswer struct {
 	Target    state.RecoveryTarget `json:"target,omitzero"`
 	Range     *RecoveryRange       `json:"range,omitempty"`
 	Node      string               `json:"node"`
-	// Steps says in order what happens.
+	// Steps describes the steps in order.
 	Steps []string `json:"steps"`
-	// DataLoss says what is lost.
+	// DataLoss describes the data that the restore discards.
 	DataLoss string `json:"data_loss,omitempty"`
 	// Warnings are problems with the archived WAL that are not known to prevent the restore.
 	Warnings []string `json:"warnings,omitempty"`

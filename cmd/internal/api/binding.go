@@ -20,15 +20,15 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// binding reads a request, calls the backend and returns the data of the answer.
+// binding decodes a request, calls the backend and returns the response data.
 type binding struct {
 	// Request is the type of the JSON body, or nil if there is none.
 	Request reflect.Type
-	// Query lists the parameters of the URL.
+	// Query lists the permitted query parameters.
 	Query []string
 	// Answer is the type of the data in the envelope.
 	Answer reflect.Type
-	// Repeatable is set if a POST has the same effect twice as once.
+	// Repeatable is set if a POST is idempotent.
 	Repeatable bool
 
 	// Call decodes the request and calls the backend. It returns an *Error with status 4xx for a malformed request.
@@ -40,7 +40,8 @@ func (o binding) repeatable() binding {
 	return o
 }
 
-// CheckQuery refuses a URL with parameters that the request does not have: what they ask for would not be done.
+// CheckQuery returns an *Error with status 400 if the query string is malformed or has unknown parameters, which would
+// otherwise be silently ignored.
 func (o binding) CheckQuery(r *http.Request) error {
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
@@ -57,19 +58,19 @@ func (o binding) CheckQuery(r *http.Request) error {
 	return nil
 }
 
-// withBody is for functions that read the body by themselves.
+// withBody declares the body type of a binding whose function decodes the body itself.
 func (o binding) withBody(of reflect.Type) binding {
 	o.Request = of
 	return o
 }
 
-// query makes a binding without a body, from a function that reads the URL by itself.
+// query makes a binding without a body from a function that parses the URL itself.
 func query[Out any](f func(Backend, *http.Request) (Out, error), parameters ...string) binding {
 	return binding{
 		Query: parameters, Answer: reflect.TypeFor[Out](),
 		Call: func(b Backend, r *http.Request) (any, error) {
 			out, err := f(b, r)
-			// An empty list is [] and never null, so that clients need no case for it.
+			// Encode an empty list as [], not null, so that clients need no special case.
 			if list := reflect.ValueOf(&out).Elem(); list.Kind() == reflect.Slice && list.IsNil() {
 				list.Set(reflect.MakeSlice(list.Type(), 0, 0))
 			}
@@ -97,12 +98,12 @@ func numbered[Out any](f func(Backend, context.Context, uint64) (Out, error)) bi
 const (
 	// MaxBody limits a request's body, in bytes. A spec of a thousand nodes is much smaller.
 	MaxBody = 16 << 20
-	// maxDiscarded is how much is received of a body that is refused. A client that is still sending when
-	// the connection is closed never sees why.
+	// maxDiscarded limits how much of a rejected body is drained. A client that is still sending when the connection
+	// closes never sees the error.
 	maxDiscarded = 64 << 20
 )
 
-// body makes a binding with a JSON body. An empty body stands for the zero value.
+// body makes a binding with a JSON body. An empty body decodes to the zero value.
 func body[In, Out any](f func(Backend, context.Context, In) (Out, error)) binding {
 	o := query(func(b Backend, r *http.Request) (out Out, err error) {
 		var in In
@@ -116,7 +117,7 @@ func body[In, Out any](f func(Backend, context.Context, In) (Out, error)) bindin
 	return o
 }
 
-// decodeBody decodes the JSON in a request's body. An empty body leaves in as it is.
+// decodeBody decodes a JSON request body. An empty body leaves in unchanged.
 func decodeBody(r *http.Request, in any) error {
 	if sent := r.Header.Get("Content-Type"); sent != "" {
 		if kind, _, err := mime.ParseMediaType(sent); err != nil || kind != "application/json" {
@@ -141,7 +142,7 @@ func decodeBody(r *http.Request, in any) error {
 	return Errorf(http.StatusBadRequest, "request body: %s", err)
 }
 
-// command makes a binding with a JSON body and without data in the answer.
+// command makes a binding with a JSON body and no response data.
 func command[In any](f func(Backend, context.Context, In) error) binding {
 	return body(func(b Backend, ctx context.Context, in In) (struct{}, error) { return struct{}{}, f(b, ctx, in) })
 }
@@ -191,8 +192,8 @@ func preflight(b Backend, r *http.Request) (failover.Preview, error) {
 	return b.Preflight(r.Context(), kind, request)
 }
 
-// latestDecision stands for an event's number in a path: the latest choice of a primary, or the
-// one in progress.
+// latestDecision, in place of an event number in a path, selects the latest choice of a primary, or the one in
+// progress.
 const latestDecision = "latest"
 
 func decision(b Backend, r *http.Request) (DecisionAnswer, error) {

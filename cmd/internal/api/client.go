@@ -14,7 +14,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 )
 
-// DefaultPort is the port of an address that has none.
+// DefaultPort is used for addresses without a port.
 const DefaultPort = "8080"
 
 const (
@@ -23,45 +23,48 @@ const (
 	maxAnswer      = 256 << 20 // bytes
 )
 
-// ClientConfig says how a Client reaches a cluster.
+// ClientConfig configures a Client.
 type ClientConfig struct {
-	// Addrs are the addresses of ramds of the cluster in order of preference, as host:port or http
-	// URLs. At least one is needed.
+	// Addrs are the addresses of the cluster's nodes in order of preference, as host:port or http URLs. At least one is
+	// required.
 	Addrs []string
-	// Token is the bearer token. If it is empty, requests have none. If it names the cluster's authority, it
-	// is shown only to ramds of that cluster.
+	// Token is the bearer token; it may be empty. If it identifies the cluster's CA, it is sent only to servers that
+	// are verified against that CA.
 	Token string
-	// CurrentToken is asked when the cluster refuses the token, which may have been replaced. It can be nil.
+	// CurrentToken is called when the cluster rejects the token, which may have been rotated. It may be nil.
 	CurrentToken func() (string, error)
-	// RetryFor is how long a request that can be repeated is retried while the cluster has no
-	// leader, as during an election. With zero, each address is tried once.
+	// RetryFor is how long an idempotent request is retried while the cluster has no leader, as during an election. If
+	// it is zero, each address is tried once.
 	RetryFor time.Duration
-	// AttemptTimeout is the time limit for one request to one address. The time that the server is asked
-	// to wait is added. Zero means 15 seconds.
+	// AttemptTimeout limits one request to one address. The wait time of a long poll is added to it. Zero means 15
+	// seconds.
 	AttemptTimeout time.Duration
 	// Transport replaces the network in tests.
 	Transport http.RoundTripper
 }
 
-// Client sends requests to a cluster. It tries its addresses in order, beginning with the one that
-// answered last. Several goroutines may use it.
+// Client sends requests to a cluster. It tries its addresses in order, starting with the one that responded last. It is
+// safe for concurrent use.
+//
+// Its methods return an *Error if ramd responded with an error, and an error matching ErrUnreachable if no ramd
+// responded.
 type Client struct {
 	config ClientConfig
 	addrs  []string // host:port of each
 
-	mu    sync.Mutex // guards what follows
-	last  int        // index of the address that answered last
+	mu    sync.Mutex // guards the fields below
+	last  int        // index of the address that responded last
 	proof proof
 }
 
-// proof is a token with the connections on which it is shown.
+// proof is a token and the HTTP client that may send it.
 type proof struct {
 	token  string
-	scheme string // of URLs
+	scheme string // "http" or "https"
 	http   *http.Client
 }
 
-// NewClient returns a client for the addresses. It does not connect to them yet.
+// NewClient returns a client without connecting. It returns an error if config has no address or a malformed one.
 func NewClient(config ClientConfig) (*Client, error) {
 	if len(config.Addrs) == 0 {
 		return nil, errors.New("no ramd address was given")
@@ -93,7 +96,7 @@ func (c *Client) proofWith(token string) proof {
 	return p
 }
 
-// renewToken reports whether the token was replaced, after a request that had no effect because of it.
+// renewToken reloads the token if err is an authentication failure, and reports whether the token changed.
 func (c *Client) renewToken(err error) bool {
 	var Public *unreachableError
 	if c.config.CurrentToken == nil || !errors.Is(err, ErrUnauthorized) && !(errors.As(err, &Public) && Public.unproven()) {
@@ -116,15 +119,13 @@ type call struct {
 	path   string // follows Prefix
 	query  string
 	in     any           // body, encoded as JSON unless nil
-	wait   time.Duration // that the server is asked to wait before it answers
+	wait   time.Duration // how long the server may wait before it responds
 }
 
-// do sends a request and decodes the data of the answer into out. Errors are *Error if a ramd
-// answered, and match ErrUnreachable if none did.
+// do sends a request and decodes the response data into out.
 //
-// A request that may be repeated is tried at every address, and again until Patience is over. Any
-// other request is tried again only if it surely had no effect: it was not sent, or the ramd
-// answered that leadership is changing, or that too many requests have come.
+// An idempotent request is tried at every address and retried for RetryFor. Any other request is retried only if it
+// certainly had no effect: it was not sent, leadership was changing, or it was rate-limited.
 func (c *Client) do(ctx context.Context, call call, out any) error {
 	body, err := encodeBody(call.in)
 	if err != nil {
@@ -160,7 +161,7 @@ func encodeBody(in any) ([]byte, error) {
 	return body, nil
 }
 
-// tryAll tries every address once, beginning with the one that answered last.
+// tryAll tries every address once, starting with the one that responded last.
 func (c *Client) tryAll(ctx context.Context, call call, repeat bool, body []byte, out any) error {
 	var noLeader error
 	var failed []*attemptError

@@ -12,19 +12,19 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Envelope contains every answer, of success and of error. All fields are always there.
+// Envelope wraps every response, successful or not. All fields are always present.
 type Envelope struct {
 	Success bool `json:"success"`
 	// Data is null on error.
 	Data json.RawMessage `json:"data"`
-	// Code identifies the kind of error for programs, and never changes. It is empty on success.
+	// Code is a stable, machine-readable identifier of the kind of error. It is empty on success.
 	Code state.Code `json:"code"`
-	// Message says what went wrong and what to do. It is empty on success.
+	// Message describes the error and the next action. It is empty on success.
 	Message   string    `json:"message"`
 	Timestamp time.Time `json:"timestamp"`
 }
 
-// WriteData writes an answer of success.
+// WriteData writes a successful response, or an error response if data cannot be encoded.
 func WriteData(w http.ResponseWriter, data any) {
 	raw, err := json.Marshal(data)
 	if err != nil {
@@ -34,7 +34,7 @@ func WriteData(w http.ResponseWriter, data any) {
 	write(w, http.StatusOK, Envelope{Success: true, Data: raw, Timestamp: time.Now().UTC()})
 }
 
-// WriteError writes an answer of error, with the status that HTTPStatus returns.
+// WriteError writes an error response with the status that HTTPStatus returns.
 func WriteError(w http.ResponseWriter, err error) {
 	write(w, HTTPStatus(err), Envelope{Code: CodeOf(err), Message: err.Error(), Timestamp: time.Now().UTC()})
 }
@@ -50,8 +50,7 @@ func Errorf(status int, format string, args ...any) error {
 	return &Error{Status: status, Message: fmt.Sprintf(format, args...)}
 }
 
-// HTTPStatus returns the HTTP status that stands for err: that of an *Error, 200 for nil, and 500
-// for an unknown error.
+// HTTPStatus returns the HTTP status for err: that of an *Error, 200 for nil, and 500 for an unknown error.
 func HTTPStatus(err error) int {
 	var e *Error
 	switch {

@@ -16,23 +16,23 @@ import (
 var (
 	// ErrUnauthorized: the token is missing or wrong.
 	ErrUnauthorized = errors.New("unauthorized")
-	// ErrForbidden: the role of the token is not enough.
+	// ErrForbidden: the token's role is insufficient.
 	ErrForbidden = errors.New("forbidden")
 	// ErrNotFound: there is no such run, revision or path.
 	ErrNotFound = errors.New("not found")
-	// ErrConflict: the cluster refuses, because the plan is out of date, because it would destroy
-	// data without permission, or because the spec is not acceptable.
+	// ErrConflict: the cluster rejected the request because the plan is stale, it would destroy data without
+	// permission, or the spec is not acceptable.
 	ErrConflict = errors.New("conflict")
 	// ErrStalePlan: the cluster has changed since the plan was made. It is an ErrConflict too.
 	ErrStalePlan = errors.New("stale plan")
 	// ErrUnavailable: there is no leader, or no quorum, at the moment.
 	ErrUnavailable = errors.New("unavailable")
-	// ErrUnreachable: no ramd answered.
+	// ErrUnreachable: no ramd responded.
 	ErrUnreachable = errors.New("unreachable")
 
 	// errLeaderChanging: leadership is changing, and the request had no effect. It is an ErrUnavailable too.
 	errLeaderChanging = errors.New("leader changing")
-	// errTooManyRequests: a limit of the spec has refused the request, which had no effect.
+	// errTooManyRequests: the request was rate-limited and had no effect.
 	errTooManyRequests = errors.New("too many requests")
 	// errNotSent: no connection was made, so the request had no effect.
 	errNotSent = errors.New("not sent")
@@ -49,15 +49,15 @@ var statusErrors = map[int]error{
 	http.StatusTooManyRequests:    errTooManyRequests,
 }
 
-// Error is an error that a ramd answered with.
+// Error is an error response from ramd.
 type Error struct {
 	// Status is the HTTP status.
 	Status int
-	// Code identifies the kind of error. On a server, empty stands for the code of Status; see CodeOf.
+	// Code identifies the kind of error. On a server, empty means the default code for Status; see CodeOf.
 	Code state.Code
-	// Message is ramd's message for people.
+	// Message is the human-readable message.
 	Message string
-	// Addr is the host:port that answered.
+	// Addr is the host:port that responded.
 	Addr string
 }
 
@@ -69,13 +69,13 @@ func (e *Error) Error() string {
 	return e.Message
 }
 
-// Is reports whether target is the error that stands for the status.
+// Is reports whether target is the sentinel error for the status.
 func (e *Error) Is(target error) bool {
 	known, ok := statusErrors[e.Status]
 	return ok && (known == target || known == ErrStalePlan && target == ErrConflict || known == errLeaderChanging && target == ErrUnavailable)
 }
 
-// attemptError says why one address did not answer. It matches ErrUnreachable.
+// attemptError is the failure to get a response from one address. It matches ErrUnreachable.
 type attemptError struct {
 	addr string
 	err  error
@@ -91,7 +91,7 @@ func newAttemptError(addr string, err error) *attemptError {
 
 func (e *attemptError) Error() string { return e.addr + ": " + e.reason() }
 
-// unproven reports whether somebody answered who did not prove to be a ramd of the cluster.
+// unproven reports whether the server could not be verified as a ramd of this cluster.
 func (e *attemptError) unproven() bool {
 	var unproven *transport.UnprovenError
 	return errors.As(e.err, &unproven)
@@ -123,10 +123,10 @@ func (e *attemptError) Is(target error) bool {
 	return target == ErrUnreachable || target == errNotSent && !e.sent
 }
 
-// Unwrap returns the error of the connection.
+// Unwrap returns the connection error.
 func (e *attemptError) Unwrap() error { return e.err }
 
-// unreachableError says that no address answered. It matches ErrUnreachable.
+// unreachableError reports that no address responded. It matches ErrUnreachable.
 type unreachableError struct{ attempts []*attemptError }
 
 func (e *unreachableError) Error() string {
@@ -148,7 +148,7 @@ func (e *unreachableError) Error() string {
 	return "could not reach ramd (" + strings.Join(reasons, "; ") + "): check that ramd is running, or specify other nodes with --addr"
 }
 
-// unproven reports whether every address answered, and none has proved to be a ramd of the cluster.
+// unproven reports whether every address failed verification.
 func (e *unreachableError) unproven() bool {
 	return !slices.ContainsFunc(e.attempts, func(a *attemptError) bool { return !a.unproven() })
 }

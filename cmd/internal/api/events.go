@@ -14,11 +14,13 @@ const (
 	// EventStream is the media type of server-sent events.
 	EventStream = "text/event-stream"
 
-	// TokenCookie is the cookie with the token of a browser, which can send no header with its request for a stream.
+	// TokenCookie is the cookie that holds a browser's token, because EventSource cannot send headers.
 	TokenCookie = "ramd_token"
 )
 
-// WantsStream reports whether a request is for server-sent events, as browsers and curl -N ask for them.
+// WantsStream reports whether r requests server-sent events.
+//
+// See https://html.spec.whatwg.org/multipage/server-sent-events.html.
 func WantsStream(r *http.Request) bool {
 	return r.Method == http.MethodGet && r.URL.Path == Prefix+EventsPath && strings.Contains(r.Header.Get("Accept"), EventStream)
 }
@@ -26,7 +28,8 @@ func WantsStream(r *http.Request) bool {
 // maxWait limits how long a request may wait for events.
 const maxWait = time.Minute
 
-// EventRange reads after which event, and how many at a time, a client wants events.
+// EventRange parses the query parameters after and limit, which default to zero. It returns an *Error with status 400
+// if either is not a number.
 func EventRange(q url.Values) (after uint64, limit int, err error) {
 	number := func(name string) (uint64, error) {
 		if q.Get(name) == "" {

@@ -8,24 +8,24 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// FailoverRequest asks for a failover or a switchover.
+// FailoverRequest starts a failover or a switchover.
 type FailoverRequest struct {
 	// To is the node that becomes the primary. If it is empty, ram chooses the best one.
 	To string `json:"to,omitempty"`
 	// AcceptLoss permits a failover that loses acknowledged writes.
 	AcceptLoss bool `json:"accept_data_loss,omitempty"`
-	// OldPrimaryStopped confirms that PostgreSQL of the old primary does not run. It is needed with
-	// AcceptLoss when the cluster cannot know that.
+	// OldPrimaryStopped confirms that PostgreSQL is not running on the old primary. It is required with AcceptLoss when
+	// the cluster cannot verify this.
 	OldPrimaryStopped bool `json:"old_primary_stopped,omitempty"`
 	// At is when a switchover begins. Zero means now.
 	At time.Time `json:"at,omitzero"`
 	By string    `json:"by,omitempty"`
-	// Term is the term of the preflight that the operator has seen. The request is refused if that
-	// term has ended. Without it, the request is carried out in any term.
+	// Term is the term of the preflight that the operator reviewed. The request is rejected if the term has changed. If
+	// it is omitted, the request is valid in any term.
 	Term *uint64 `json:"term,omitempty"`
 }
 
-// FailoverAnswer says what was begun.
+// FailoverAnswer describes the failover or switchover that was started or scheduled.
 type FailoverAnswer struct {
 	// Operation is the ID of the operation that was started.
 	Operation uint64 `json:"operation"`
@@ -35,7 +35,7 @@ type FailoverAnswer struct {
 	OldPrimary string `json:"old_primary"`
 	// Target is the node that is expected to become the primary, if that is known yet.
 	Target string `json:"target,omitempty"`
-	// Event is the number of the latest event after the failover had begun.
+	// Event is the number of the latest event once the failover had started.
 	Event   uint64           `json:"event"`
 	Preview failover.Preview `json:"preview"`
 	// Scheduled is the switchover, if it begins later.
@@ -55,11 +55,11 @@ type CancelSwitchoverAnswer struct {
 // DecisionAnswer explains the choice of a primary.
 type DecisionAnswer struct {
 	state.DecisionRecord
-	// Began is the event that reports why the failover began. It is missing if it is too old.
+	// Began is the event that reports why the failover began. It is omitted if it is no longer retained.
 	Began *state.Event `json:"began,omitempty"`
 }
 
-// check returns an error if the request has a time and is not a switchover without losses.
+// check returns an error if the request is scheduled but is not a lossless switchover.
 func (r FailoverRequest) check(kind state.FailoverKind) error {
 	switch {
 	case r.At.IsZero():

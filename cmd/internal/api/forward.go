@@ -4,12 +4,12 @@ import "net/http"
 
 // Forwarder sends requests to the leader.
 type Forwarder interface {
-	// Leads reports whether this node is the leader. It may wait until a new leader has heard from the nodes.
+	// Leads reports whether this node is the leader. It may block until a new leader has received the nodes' reports.
 	Leads() bool
-	// StillLeads reports at once whether this node is the leader and knows what the nodes have reported to it.
+	// StillLeads reports, without blocking, whether this node is the leader and has the nodes' reports.
 	StillLeads() bool
-	// Forward sends the request to the leader and copies the answer to w. It returns false, and
-	// has written nothing, if there is no leader or if this node has become the leader.
+	// Forward sends the request to the leader and copies the response to w. It returns false without writing if there
+	// is no leader or if this node has become the leader.
 	Forward(w http.ResponseWriter, r *http.Request) bool
 }
 
@@ -19,9 +19,9 @@ const ClientHeader = "X-Ram-Client"
 // ErrLeaderLeft rejects a request that had no effect because the leader changed. Clients retry it.
 var ErrLeaderLeft = Errorf(http.StatusMisdirectedRequest, "the Raft leader changed and the request had no effect: retry it")
 
-// ForwardToLeader forwards requests to the leader, and passes them to next if this node is the leader or
-// becomes it in the meantime. Without a leader it answers with status 503. A request that another node has forwarded to
-// a former leader gets 421, after which clients send it again.
+// ForwardToLeader forwards requests to the leader, or passes them to next if this node is or becomes the leader.
+// Without a leader it responds with status 503. A request that another node forwarded to a previous leader gets 421,
+// which clients retry.
 func ForwardToLeader(f Forwarder, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {

@@ -7,41 +7,41 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// RamdHealth says whether the ramd that receives the request can do its work.
+// RamdHealth is the health of the ramd that receives the request.
 type RamdHealth struct {
-	// Healthy is set if it is a member of the cluster, and knows a Raft leader.
+	// Healthy is set if ramd is a member of the cluster and has a Raft leader.
 	Healthy bool   `json:"healthy"`
 	Node    string `json:"node"`
 	Cluster string `json:"cluster"`
 	// Phase is "forming", "joining", "member" or "removed".
 	Phase string `json:"phase"`
-	// Leader is the node whose ramd decides; empty if none does.
+	// Leader is the Raft leader; empty if there is none.
 	Leader string `json:"leader"`
-	// Reason says why it is not healthy.
+	// Reason explains why ramd is unhealthy.
 	Reason string `json:"reason,omitempty"`
 }
 
-// NodeHealth says how PostgreSQL is on the node that receives the request.
+// NodeHealth is the health of PostgreSQL on the node that receives the request.
 type NodeHealth struct {
 	// Healthy is set if PostgreSQL runs, its disk is not full and it has no critical condition, or the node is a witness.
 	Healthy bool `json:"healthy"`
 	Health
 }
 
-// nodeHealth answers with the same facts as the health checks of load balancers.
+// nodeHealth returns the same data as the health checks for load balancers.
 func nodeHealth(b Backend, ctx context.Context) (NodeHealth, error) {
 	h := b.Health(ctx)
 	return NodeHealth{Healthy: h.IsHealthy(), Health: h}, nil
 }
 
-// ClusterHealth is a verdict on the cluster, as ramctrl health gives it.
+// ClusterHealth is the health of the cluster, as reported by ramctrl health.
 type ClusterHealth struct {
 	Healthy bool `json:"healthy"`
-	// Reasons says why the cluster is not healthy.
+	// Reasons explains why the cluster is unhealthy.
 	Reasons []string `json:"reasons"`
 	// Problems are the same reasons, each with its code.
 	Problems state.Reasons `json:"problems"`
-	// Warnings are what operators should know although the cluster is healthy.
+	// Warnings need attention but do not make the cluster unhealthy.
 	Warnings []string `json:"warnings,omitempty"`
 }
 
@@ -63,20 +63,20 @@ type Health struct {
 	Sync bool `json:"sync"`
 	// Lag is how much of the primary's WAL a standby has yet to replay.
 	Lag pg.Bytes `json:"lag"`
-	// LagUnknown is set while this node does not know where the primary's WAL ends. Lag is then out
-	// of date, and a check with the condition lag fails.
+	// LagUnknown is set while the primary's WAL position is unknown to this node. Lag is then stale, and a check with
+	// the lag condition fails.
 	LagUnknown bool `json:"lag_unknown,omitempty"`
-	// Tags are those of the node in the spec.
+	// Tags are the node's tags in the spec.
 	Tags map[string]string `json:"tags,omitempty"`
 	// Reason is why the node is not healthy although PostgreSQL runs: its disk is full, or the type of a critical
 	// condition.
 	Reason string `json:"reason,omitempty"`
 }
 
-// IsReady reports whether the node takes connections. A witness runs no PostgreSQL.
+// IsReady reports whether the node accepts connections. A witness, which runs no PostgreSQL, is always ready.
 func (h Health) IsReady() bool { return h.Running || h.Role == state.RoleWitness }
 
-// IsHealthy reports whether the node does its job. The checks of single roles do not ask for that: no other node
-// would take the writes of a primary whose disk is full, and a load balancer would end the sessions that can still
-// read, and delete what fills the disk.
+// IsHealthy reports whether the node is ready and has no critical problem. The role checks do not require this: no
+// other node would accept the writes of a primary whose disk is full, and a load balancer would close sessions that can
+// still read or free disk space.
 func (h Health) IsHealthy() bool { return h.IsReady() && h.Reason == "" }

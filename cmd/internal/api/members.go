@@ -8,7 +8,7 @@ import (
 	"strconv"
 )
 
-// NodeRef names a node by its number or by its name. In JSON it is a number or text.
+// NodeRef identifies a node by number or by name. In JSON it is a number or a string.
 type NodeRef string
 
 // UnmarshalJSON implements json.Unmarshaler.
@@ -26,31 +26,30 @@ func (n *NodeRef) UnmarshalJSON(text []byte) error {
 	return nil
 }
 
-// AddNodeRequest asks for a revision of the spec with one more node.
+// AddNodeRequest adds a node in a new revision of the spec.
 type AddNodeRequest struct {
-	// Node is the number or the name of the new node. With a number, its name is the first part of the hostname if that can be
-	// a name, and node4 otherwise. With a name, it gets the next number.
+	// Node is the number or the name of the new node. Given a number, such as 4, the node is named after the first
+	// label of the hostname if that is a valid name, and node4 otherwise. Given a name, it gets the next number.
 	Node     NodeRef `json:"node_id"`
 	Hostname string  `json:"hostname,omitempty"`
-	// Address is the one at which the other nodes reach the new one. It is the hostname if it is missing.
+	// Address is the address at which the other nodes reach the new node. It defaults to the hostname.
 	Address string `json:"address,omitempty"`
-	// Port is that of PostgreSQL. If it is missing, the new node has the same as the first one. It has the other ports of the
-	// first node, too.
+	// Port is the PostgreSQL port. It defaults to that of the first node, from which the other ports are also copied.
 	Port int `json:"port,omitempty"`
-	// Message is for the history of the spec.
+	// Message is recorded in the spec history.
 	Message string `json:"message,omitempty"`
 	By      string `json:"by,omitempty"`
 }
 
-// RemoveNodeRequest asks for a revision of the spec without a node. The node's copy of the data stays on its host under another
-// name.
+// RemoveNodeRequest removes a node in a new revision of the spec. The node's data directory is renamed and stays on its
+// host.
 type RemoveNodeRequest struct {
 	Node    NodeRef `json:"node_id"`
 	Message string  `json:"message,omitempty"`
 	By      string  `json:"by,omitempty"`
 }
 
-// ReplicationRequest stops the replication to a standby, or starts it again.
+// ReplicationRequest stops or resumes replication to a standby.
 type ReplicationRequest struct {
 	Node NodeRef `json:"node_id"`
 	By   string  `json:"by,omitempty"`
@@ -62,18 +61,18 @@ func setReplication(stopped bool) func(Backend, context.Context, ReplicationRequ
 	}
 }
 
-// NodesChanged is the revision of the spec that a request has brought into force.
+// NodesChanged identifies the revision that added or removed a node.
 type NodesChanged struct {
 	Revision uint64 `json:"revision"`
-	// Run carries out the change. It is zero if there was nothing to do.
+	// Run is the run that applies the change. It is zero if there was nothing to do.
 	Run uint64 `json:"run"`
 	// Node is the name of the node.
 	Node string `json:"node"`
-	// Note says what is left to do.
+	// Note describes any remaining work.
 	Note string `json:"note"`
 }
 
-// removeNode takes the node from the URL, too: many clients send no body with DELETE.
+// removeNode also accepts the node in the URL, because many clients send no body with DELETE.
 func removeNode(b Backend, r *http.Request) (NodesChanged, error) {
 	var in RemoveNodeRequest
 	if err := decodeBody(r, &in); err != nil {

@@ -8,22 +8,22 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// Overview is what the live page shows. Its texts are those of ramctrl, with the colours of a terminal as escape sequences.
+// Overview is the content of the live page. Its strings are ramctrl output, including ANSI colour escape sequences.
 type Overview struct {
 	Status status.Status `json:"status"`
-	// Token is the name of the token that was shown. CanOperate is set if its role is enough for everything that can be
+	// Token is the name of the request's token. CanOperate is set if its role permits every action that can be
 	// previewed.
 	Token      string `json:"token"`
 	CanOperate bool   `json:"can_operate"`
-	// Verdict says in a few words how the cluster is.
+	// Verdict summarizes the health of the cluster in a few words.
 	Verdict string `json:"verdict"`
 	// Nodes are in the order of those in Status.
 	Nodes []OverviewNode `json:"nodes"`
 	// Backups is empty if the spec has no repository.
 	Backups []OverviewLine `json:"backups"`
-	// Notes are what ramctrl status writes around its table: a failover in progress, warnings, what cannot be done.
+	// Notes is the text that ramctrl status prints around its table: a failover in progress, warnings and blockers.
 	Notes string `json:"notes"`
-	// Plan is what ramctrl plan prints for the spec in force.
+	// Plan is the output of ramctrl plan for the current spec.
 	Plan string `json:"plan"`
 	// Source is the output of ramctrl source status; empty if the cluster follows no Git source.
 	Source string `json:"source"`
@@ -31,12 +31,12 @@ type Overview struct {
 	History string `json:"history"`
 }
 
-// OverviewNode is what the live page shows of a node, in addition to its status.
+// OverviewNode holds the details that the live page shows for a node in addition to its status.
 type OverviewNode struct {
 	Name string `json:"name"`
-	// API is the host:port of its ramd; empty before that is a member.
+	// API is the host:port of the node's ramd; empty until it is a member.
 	API string `json:"api"`
-	// Upstream is the node from which a standby is to receive WAL, and Streams whether it does.
+	// Upstream is the node from which a standby should receive WAL. Streams is set if it does.
 	Upstream string `json:"upstream"`
 	Streams  bool   `json:"streams"`
 	State    string `json:"state"`
@@ -44,13 +44,13 @@ type OverviewNode struct {
 	Note     string `json:"note"`
 }
 
-// OverviewLine is a fact with its name. One without a name continues the fact before.
+// OverviewLine is a labelled line of text. A line without a name continues the previous one.
 type OverviewLine struct {
 	Name string `json:"name"`
 	Text string `json:"text"`
 }
 
-// Action is what an operator can preview and then do.
+// Action is an action that an operator can preview before confirming it.
 type Action string
 
 // The actions.
@@ -62,11 +62,11 @@ const (
 	ActionBackup     Action = "backup"
 )
 
-// PreviewAnswer is what ramctrl shows before it does something. The text can have the colours of a terminal, as escape sequences.
+// PreviewAnswer is the preview that ramctrl shows before an action. The text may contain ANSI colour escape sequences.
 type PreviewAnswer struct {
-	// Text is laid out in lines and columns.
+	// Text is preformatted.
 	Text string `json:"text"`
-	// Question is prose that says what will be done; empty if that is refused.
+	// Question is the confirmation prompt; empty if the action would be rejected.
 	Question string `json:"question"`
 	// Term is the term of the primary that a switchover would replace. Send it with the request.
 	Term uint64 `json:"term,omitempty"`
@@ -80,7 +80,7 @@ func overview(b Backend, r *http.Request) (Overview, error) {
 	return b.Overview(r.Context(), zone)
 }
 
-// zoneIn reads the time zone of the reader, in minutes east of UTC.
+// zoneIn parses the client's time zone, given in minutes east of UTC.
 func zoneIn(r *http.Request) (*time.Location, error) {
 	text := r.URL.Query().Get("zone")
 	if text == "" {

@@ -32,8 +32,9 @@ func (c *Client) Status(ctx context.Context) (status.Status, error) {
 	return get[status.Status](ctx, c, "/status")
 }
 
-// StatusWithQuorum asks all addresses at once, because the node that answered last may be cut off. It returns the first answer of one that
-// knows of a majority, and the client stays with that node. It returns false if there is none before ctx ends.
+// StatusWithQuorum queries all addresses concurrently, because the preferred node may be partitioned. It returns the
+// first status that reports a quorum, and makes that node the preferred one. It returns false if there is none before
+// ctx is done.
 func (c *Client) StatusWithQuorum(ctx context.Context) (s status.Status, ok bool) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -64,54 +65,54 @@ func (c *Client) Nodes(ctx context.Context) ([]NodeInfo, error) {
 	return get[[]NodeInfo](ctx, c, "/nodes")
 }
 
-// Overview returns what the live page shows, for a reader who is some minutes east of UTC.
+// Overview returns the content of the live page. zone is the time zone in minutes east of UTC.
 func (c *Client) Overview(ctx context.Context, zone int) (Overview, error) {
 	return getQuery[Overview](ctx, c, "/overview", url.Values{"zone": {strconv.Itoa(zone)}})
 }
 
-// Preview returns what an action would do now.
+// Preview describes the effect of an action without performing it.
 func (c *Client) Preview(ctx context.Context, action Action, node string) (PreviewAnswer, error) {
 	return getQuery[PreviewAnswer](ctx, c, "/preview/"+url.PathEscape(string(action)), url.Values{"node": {node}})
 }
 
-// ClusterHealth says whether the cluster is healthy.
+// ClusterHealth returns the health of the cluster.
 func (c *Client) ClusterHealth(ctx context.Context) (ClusterHealth, error) {
 	return get[ClusterHealth](ctx, c, "/cluster/health")
 }
 
-// RamdHealth says whether the ramd that answers can do its work.
+// RamdHealth returns the health of the ramd that responds.
 func (c *Client) RamdHealth(ctx context.Context) (RamdHealth, error) {
 	return get[RamdHealth](ctx, c, "/health")
 }
 
-// NodeHealth says how PostgreSQL is on the node that answers.
+// NodeHealth returns the health of PostgreSQL on the node that responds.
 func (c *Client) NodeHealth(ctx context.Context) (NodeHealth, error) {
 	return get[NodeHealth](ctx, c, "/node/health")
 }
 
-// Replication says what the standbys receive.
+// Replication returns the replication status of the standbys and slots.
 func (c *Client) Replication(ctx context.Context) (status.Replication, error) {
 	return get[status.Replication](ctx, c, "/replication/status")
 }
 
-// StopReplication stops the replication to a standby until StartReplication.
+// StopReplication stops replication to a standby until StartReplication is called.
 func (c *Client) StopReplication(ctx context.Context, request ReplicationRequest) error {
 	_, err := post[struct{}](ctx, c, "/replication/stop", request)
 	return err
 }
 
-// StartReplication starts the replication to a standby again.
+// StartReplication resumes replication to a standby.
 func (c *Client) StartReplication(ctx context.Context, request ReplicationRequest) error {
 	_, err := post[struct{}](ctx, c, "/replication/start", request)
 	return err
 }
 
-// AddNode puts a spec with one more node in force.
+// AddNode adds a node to the spec and applies it.
 func (c *Client) AddNode(ctx context.Context, request AddNodeRequest) (NodesChanged, error) {
 	return post[NodesChanged](ctx, c, "/cluster/add-node", request)
 }
 
-// RemoveNode puts a spec without a node in force.
+// RemoveNode removes a node from the spec and applies it.
 func (c *Client) RemoveNode(ctx context.Context, request RemoveNodeRequest) (NodesChanged, error) {
 	return post[NodesChanged](ctx, c, "/cluster/remove-node", request)
 }
@@ -129,7 +130,7 @@ func (c *Client) EventsAfter(ctx context.Context, after uint64, limit int, wait 
 	return out, err
 }
 
-// Info returns the state of the ramd that answers.
+// Info returns the state of the ramd that responds.
 func (c *Client) Info(ctx context.Context) (Info, error) {
 	return get[Info](ctx, c, "/info")
 }
@@ -145,7 +146,7 @@ func (c *Client) Stop(ctx context.Context, request StopRequest) error {
 	return err
 }
 
-// Spec returns the spec in force.
+// Spec returns the current spec.
 func (c *Client) Spec(ctx context.Context) (SpecAnswer, error) {
 	return get[SpecAnswer](ctx, c, "/spec")
 }
@@ -160,17 +161,18 @@ func (c *Client) Revision(ctx context.Context, number uint64) (state.Revision, e
 	return get[state.Revision](ctx, c, fmt.Sprintf("/history/%d", number))
 }
 
-// Plan returns what Apply would do. It changes nothing.
+// Plan returns the plan for a spec without applying it.
 func (c *Client) Plan(ctx context.Context, request PlanRequest) (PlanAnswer, error) {
 	return post[PlanAnswer](ctx, c, "/plan", request)
 }
 
-// Apply has the cluster accept a spec and carry it out.
+// Apply starts applying a spec. The error matches ErrStalePlan if the cluster has changed since request.Base, and
+// ErrConflict if the spec or its plan is rejected.
 func (c *Client) Apply(ctx context.Context, request ApplyRequest) (ApplyAnswer, error) {
 	return post[ApplyAnswer](ctx, c, "/apply", request)
 }
 
-// Observed returns everything that a plan is made from.
+// Observed returns all inputs of the planner.
 func (c *Client) Observed(ctx context.Context) (ObservedFile, error) {
 	return get[ObservedFile](ctx, c, "/observed")
 }
@@ -185,7 +187,7 @@ func (c *Client) Tokens(ctx context.Context) ([]TokenInfo, error) {
 	return get[[]TokenInfo](ctx, c, "/tokens")
 }
 
-// CreateToken makes a token with a role.
+// CreateToken creates a token with a role.
 func (c *Client) CreateToken(ctx context.Context, request CreateTokenRequest) (TokenMade, error) {
 	return post[TokenMade](ctx, c, "/tokens/create", request)
 }
@@ -195,13 +197,13 @@ func (c *Client) RotateToken(ctx context.Context, request RotateTokenRequest) (T
 	return post[TokenMade](ctx, c, "/tokens/rotate", request)
 }
 
-// RevokeToken makes a token invalid.
+// RevokeToken revokes a token.
 func (c *Client) RevokeToken(ctx context.Context, request RevokeTokenRequest) error {
 	_, err := post[struct{}](ctx, c, "/tokens/revoke", request)
 	return err
 }
 
-// AuditLog returns what the audit logs of the nodes say.
+// AuditLog returns the merged audit logs of the nodes.
 func (c *Client) AuditLog(ctx context.Context, request AuditRequest) (AuditAnswer, error) {
 	query := url.Values{"limit": {strconv.Itoa(request.Limit)}}
 	if request.Node != "" {
@@ -221,12 +223,12 @@ func (c *Client) Runs(ctx context.Context) ([]state.Run, error) {
 	return get[[]state.Run](ctx, c, "/runs")
 }
 
-// Run returns one run with what its nodes are doing.
+// Run returns one run with its progress.
 func (c *Client) Run(ctx context.Context, id uint64) (RunAnswer, error) {
 	return get[RunAnswer](ctx, c, fmt.Sprintf("/runs/%d", id))
 }
 
-// Restart restarts PostgreSQL on nodes, one after the other.
+// Restart restarts PostgreSQL on nodes, one at a time.
 func (c *Client) Restart(ctx context.Context, request NodesRequest) (RunStarted, error) {
 	return post[RunStarted](ctx, c, "/restart", request)
 }
@@ -236,22 +238,22 @@ func (c *Client) Reload(ctx context.Context, request NodesRequest) (RunStarted, 
 	return post[RunStarted](ctx, c, "/reload", request)
 }
 
-// Reinit replaces the data of a standby with a new copy.
+// Reinit re-clones a standby.
 func (c *Client) Reinit(ctx context.Context, request NodesRequest) (RunStarted, error) {
 	return post[RunStarted](ctx, c, "/reinit", request)
 }
 
-// RotateSecrets begins to replace the cluster's tokens and passwords.
+// RotateSecrets starts rotating the cluster's tokens and passwords.
 func (c *Client) RotateSecrets(ctx context.Context, request RotateSecretsRequest) (RotationStarted, error) {
 	return post[RotationStarted](ctx, c, "/secrets/rotate", request)
 }
 
-// Clean deletes what a node keeps and does not use.
+// Clean deletes unused files that a node has retained.
 func (c *Client) Clean(ctx context.Context, request CleanRequest) (CleanAnswer, error) {
 	return post[CleanAnswer](ctx, c, "/clean", request)
 }
 
-// Pause stops the cluster's decisions until Resume.
+// Pause suspends automatic cluster management until Resume is called.
 func (c *Client) Pause(ctx context.Context, request PauseRequest) error {
 	_, err := post[struct{}](ctx, c, "/pause", request)
 	return err
@@ -263,7 +265,7 @@ func (c *Client) Resume(ctx context.Context, request ResumeRequest) error {
 	return err
 }
 
-// Preflight returns what a failover or switchover would do now.
+// Preflight is a dry run of Failover.
 func (c *Client) Preflight(ctx context.Context, cause state.FailoverKind, request FailoverRequest) (failover.Preview, error) {
 	query := url.Values{"to": {request.To}, "accept_data_loss": {strconv.FormatBool(request.AcceptLoss)}}
 	if request.OldPrimaryStopped {
@@ -279,8 +281,8 @@ func (c *Client) Preflight(ctx context.Context, cause state.FailoverKind, reques
 func (c *Client) Failover(ctx context.Context, cause state.FailoverKind, request FailoverRequest) (out FailoverAnswer, err error) {
 	begin := call{method: http.MethodPost, path: "/" + string(cause), in: request}
 	if cause == state.KindSwitchover {
-		// If there are poolers, the primary first does a checkpoint, for 45 seconds at most. Then clients finish their
-		// transactions, for a minute at most.
+		// With poolers, the primary first runs a checkpoint, for up to 45 seconds, and clients then get up to a minute
+		// to finish their transactions.
 		begin.wait = 105 * time.Second
 	}
 	err = c.do(ctx, begin, &out)
@@ -292,8 +294,8 @@ func (c *Client) CancelSwitchover(ctx context.Context, request CancelSwitchoverR
 	return post[CancelSwitchoverAnswer](ctx, c, "/switchover/cancel", request)
 }
 
-// Decision returns the choice of a primary that an event reports. Event zero stands for the latest
-// choice, or the one in progress.
+// Decision returns the choice of a primary that an event reports. Event zero selects the latest choice, or the one in
+// progress.
 func (c *Client) Decision(ctx context.Context, event uint64) (DecisionAnswer, error) {
 	which := latestDecision
 	if event > 0 {
@@ -302,7 +304,7 @@ func (c *Client) Decision(ctx context.Context, event uint64) (DecisionAnswer, er
 	return get[DecisionAnswer](ctx, c, "/decisions/"+which)
 }
 
-// Backups lists the backups in a repository. An empty name stands for all repositories of the spec.
+// Backups lists the backups in a repository. An empty name means all repositories in the spec.
 func (c *Client) Backups(ctx context.Context, repository string) ([]BackupInfo, error) {
 	return getQuery[[]BackupInfo](ctx, c, "/backups", url.Values{"repository": {repository}})
 }
@@ -337,14 +339,14 @@ func (c *Client) CancelJob(ctx context.Context, r CancelJobRequest) (JobAnswer, 
 	return post[JobAnswer](ctx, c, "/backup/cancel", r)
 }
 
-// Restore begins a restore of the whole cluster, aborts it, or returns what it would do.
+// Restore starts a restore of the whole cluster or, in a dry run, returns its plan.
 func (c *Client) Restore(ctx context.Context, r RestoreRequest) (out RestoreAnswer, err error) {
 	// The leader reads the archived WAL before it responds.
 	err = c.do(ctx, call{method: http.MethodPost, path: "/backup/restore", in: r, wait: time.Minute}, &out)
 	return out, err
 }
 
-// TakeOver makes a repository belong to this cluster.
+// TakeOver claims a repository for this cluster.
 func (c *Client) TakeOver(ctx context.Context, r TakeoverRequest) (TakeoverAnswer, error) {
 	return post[TakeoverAnswer](ctx, c, "/backup/takeover", r)
 }

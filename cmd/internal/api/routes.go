@@ -15,41 +15,41 @@ const (
 	Operator = access.Operator
 	Admin    = access.Admin
 
-	// Public stands for requests that need no token, as health checks do.
+	// Public marks requests that need no token, such as health checks.
 	Public = access.Role("")
 )
 
-// AnsweredBy says which node answers a request. Any node receives it.
+// AnsweredBy identifies the node that handles a request. Any node accepts it.
 type AnsweredBy string
 
 const (
 	// Leader: other nodes forward the request. Without a leader it fails with status 503.
 	Leader AnsweredBy = "leader"
-	// PreferLeader: without a leader, the node that receives the request answers with what it
-	// knows. PostgreSQL keeps running then, and clients have to find it.
+	// PreferLeader: without a leader, the receiving node responds from its local state. PostgreSQL keeps running in
+	// that case, and clients still have to find it.
 	PreferLeader AnsweredBy = "leader if there is one"
 	// ThisNode: the request is about the node that receives it.
 	ThisNode AnsweredBy = "this node"
 )
 
-// Route is one request that ramd answers.
+// Route is one endpoint of the API.
 type Route struct {
 	// Method is GET if the request changes nothing, except for POST /plan, which needs a body.
 	Method string
 	// Path follows Prefix. It is a pattern of http.ServeMux.
 	Path       string
-	Role       access.Role // the least that a token needs
+	Role       access.Role // minimum role
 	AnsweredBy AnsweredBy
 	binding
-	// Summary is one sentence for people: in the reference (README.md) and in the audit log.
+	// Summary is a one-sentence description for the reference (README.md) and the audit log.
 	Summary string
 }
 
-// Routes lists all requests of operators. The server's handler, the client, the audit log and
-// README.md use it. Requests of load balancers are in healthChecks.
+// Routes lists the endpoints for operators. The server's handler, the client, the audit log and README.md use it. The
+// endpoints for load balancers are in package httpapi.
 //
-// To add a request: add a method to Backend, a line here and a method to Client; then run
-// "go test ./cmd/internal/server/httpapi -update".
+// To add an endpoint, add a method to Backend, a line here and a method to Client; then run "go test
+// ./cmd/internal/server/httpapi -update".
 var Routes = []Route{
 	{"GET", "/status", Viewer, PreferLeader, read(Backend.Status), "Return the state of the cluster and of its nodes."},
 	{"GET", "/nodes", Viewer, Leader, read(Backend.Nodes), "List the nodes with their latest reports."},
@@ -126,8 +126,7 @@ var Routes = []Route{
 	{"GET", "/jobs/{number}", Viewer, Leader, numbered(Backend.Job), "Return one job with its progress."},
 }
 
-// mayRepeat reports whether a request has the same effect twice as once, so that the client can
-// send it again when it does not know what became of the first.
+// mayRepeat reports whether a request is idempotent, so that the client can retry it when the outcome is unknown.
 func mayRepeat(method, path string) bool {
 	return method == http.MethodGet || slices.ContainsFunc(Routes, func(r Route) bool {
 		return r.Method == method && r.Path == path && r.Repeatable

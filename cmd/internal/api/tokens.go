@@ -7,45 +7,46 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// TokenInfo is what may be known of a token.
+// TokenInfo describes a token, without its secret.
 type TokenInfo struct {
-	// Name is admin.token for the token that every ramd writes to the file of this name. The others were made by operators.
+	// Name is admin.token for the built-in token, which every ramd writes to the file of that name. All other tokens
+	// are created by operators.
 	Name string      `json:"name"`
 	Role access.Role `json:"role"`
-	// CreatedAt is missing for admin.token.
+	// CreatedAt is omitted for admin.token.
 	CreatedAt time.Time `json:"created_at,omitzero"`
 	CreatedBy string    `json:"created_by,omitempty"`
-	// Expires is missing if the token does not expire. Expired is set once it has.
+	// Expires is omitted if the token does not expire. Expired is set once it has expired.
 	Expires time.Time `json:"expires,omitzero"`
 	Expired bool      `json:"expired,omitempty"`
-	// OldUntil is how long the token before the latest rotation is valid. It is missing if that is over.
+	// OldUntil is when the token replaced by the latest rotation expires. It is omitted after that time.
 	OldUntil time.Time `json:"old_until,omitzero"`
 }
 
-// CreateTokenRequest asks for a new token.
+// CreateTokenRequest creates a token.
 type CreateTokenRequest struct {
 	Name string      `json:"name"`
 	Role access.Role `json:"role"`
-	// ValidFor is how long the token is valid, such as 2160h; for ever if it is missing.
+	// ValidFor is the lifetime of the token, such as 2160h. If it is omitted, the token does not expire.
 	ValidFor spec.Duration `json:"valid_for,omitempty"`
 	By       string        `json:"by,omitempty"`
 }
 
-// RotateTokenRequest asks for another token with the same name and role.
+// RotateTokenRequest replaces a token with a new one of the same name and role.
 type RotateTokenRequest struct {
 	Name string `json:"name"`
-	// KeepOld is how long the old token stays valid, such as 24h. It ends at once if this is missing.
+	// KeepOld is how long the old token stays valid, such as 24h. If it is omitted, the old token expires immediately.
 	KeepOld spec.Duration `json:"keep_old,omitempty"`
 	By      string        `json:"by,omitempty"`
 }
 
-// TokenMade has a new token. The cluster does not know it afterwards, only its hash.
+// TokenMade holds a new token. The cluster stores only its hash, so it cannot be retrieved again.
 type TokenMade struct {
 	TokenInfo
 	Token string `json:"token"`
 }
 
-// RevokeTokenRequest makes a token invalid.
+// RevokeTokenRequest revokes a token.
 type RevokeTokenRequest struct {
 	Name string `json:"name"`
 	By   string `json:"by,omitempty"`
