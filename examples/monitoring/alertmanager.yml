@@ -1,4 +1,4 @@
-# Critical alerts call somebody at once, the others wait in a mailbox. Change the addresses to yours.
+# Critical alerts page immediately; the others are sent by email. Change the addresses to yours.
 
 global:
   smtp_smarthost: "localhost:25"
@@ -24,7 +24,7 @@ receivers:
     webhook_configs:
       - url: "http://localhost:8000/alert" # or pagerduty_configs, opsgenie_configs, ...
 
-# What follows from a critical alert of the same cluster is not reported as well.
+# Suppress alerts that result from a critical alert in the same cluster.
 inhibit_rules:
   - source_matchers: [alertname = "RamNoQuorum"]
     target_matchers: [alertname = "RamNoPrimary"]

@@ -1,4 +1,4 @@
-# Alerts for clusters of ram. README.md says of each what it means, what to look at and what to do.
+# Alerts for ram clusters. README.md has a runbook for each.
 #
 # promtool test rules alerts_test.yml shows each of them firing; run it after a change.
 
@@ -10,7 +10,7 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "Cluster {{ $labels.cluster }} has no primary: nobody can write"
+          summary: "Cluster {{ $labels.cluster }} has no primary: writes are unavailable"
           runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramnoprimary
 
       - alert: RamNoQuorum
@@ -18,7 +18,7 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "Cluster {{ $labels.cluster }} has no quorum: its primary stops, and no other can take over"
+          summary: "Cluster {{ $labels.cluster }} has no quorum: its primary stops, and failover is impossible"
           runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramnoquorum
 
       - alert: RamWritesWait
@@ -26,7 +26,7 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "Commits in cluster {{ $labels.cluster }} wait, because too few standbys confirm them"
+          summary: "Commits in cluster {{ $labels.cluster }} are blocked because too few standbys confirm them"
           runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramwriteswait
 
       - alert: RamdUnreachable
@@ -34,7 +34,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "Prometheus gets no answer from ramd at {{ $labels.instance }}"
+          summary: "Prometheus cannot scrape ramd at {{ $labels.instance }}"
           runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramdunreachable
 
       - alert: RamNodeUnhealthy
@@ -42,14 +42,14 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "Node {{ $labels.peer }} of cluster {{ $labels.cluster }} does not do its job"
+          summary: "Node {{ $labels.peer }} of cluster {{ $labels.cluster }} is unhealthy"
           runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramnodeunhealthy
 
       - alert: RamFailover
         expr: 'time() - max by (cluster) (ramd_last_failover_timestamp_seconds{kind="failover"}) < 900'
         labels: {severity: info}
         annotations:
-          summary: "Cluster {{ $labels.cluster }} has lost its primary, and another node took over"
+          summary: "Cluster {{ $labels.cluster }} lost its primary and has failed over"
           runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramfailover
 
       - alert: RamReplicationLag
@@ -65,7 +65,7 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "Cluster {{ $labels.cluster }} has been paused for an hour: no failover happens"
+          summary: "Cluster {{ $labels.cluster }} has been paused for an hour: automatic failover is disabled"
           runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#rampaused
 
       - alert: RamDrift
@@ -89,7 +89,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The latest scheduled backup or proof of cluster {{ $labels.cluster }} has failed"
+          summary: "The latest scheduled backup or verification of cluster {{ $labels.cluster }} has failed"
           runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#rambackupfailed
 
       - alert: RamBackupOld
@@ -97,7 +97,7 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "Cluster {{ $labels.cluster }} has no backup of the last 36 hours"
+          summary: "Cluster {{ $labels.cluster }} has no backup from the last 36 hours"
           runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#rambackupold
 
       - alert: RamNoBackup
@@ -105,7 +105,7 @@ groups:
         for: 36h
         labels: {severity: warning}
         annotations:
-          summary: "Cluster {{ $labels.cluster }} has had no backup for 36 hours, and never one before"
+          summary: "Cluster {{ $labels.cluster }} has never been backed up and is at least 36 hours old"
           runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramnobackup
 
       - alert: RamProofOld
@@ -113,7 +113,7 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "No backup of cluster {{ $labels.cluster }} was restored as a test for 35 days"
+          summary: "No backup of cluster {{ $labels.cluster }} has been verified by a test restore for 35 days"
           runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramproofold
 
       - alert: RamNoProof
@@ -121,7 +121,7 @@ groups:
         for: 8d
         labels: {severity: warning}
         annotations:
-          summary: "No backup of cluster {{ $labels.cluster }} was ever restored as a test"
+          summary: "No backup of cluster {{ $labels.cluster }} has ever been verified by a test restore"
           runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramnoproof
 
       - alert: RamSourceFailed
@@ -153,7 +153,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Cluster {{ $labels.cluster }} cannot reach {{ $labels.notify }}, whom it should tell what happens"
+          summary: "Cluster {{ $labels.cluster }} cannot deliver notifications to {{ $labels.notify }}"
           runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramnotifyfailing
 
       - alert: RamCertificateExpires
@@ -169,7 +169,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The disk with {{ $labels.disk }} of node {{ $labels.node }}, cluster {{ $labels.cluster }}, fills up"
+          summary: "The disk with {{ $labels.disk }} of node {{ $labels.node }}, cluster {{ $labels.cluster }}, is filling up"
           runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramdiskfillsup
 
       - alert: RamConnections

@@ -1,9 +1,9 @@
 # promtool test rules alerts_test.yml
 #
-# Time begins with 0 here. An alert that fires is a series called ALERTS.
+# Time starts at 0 here. An alert that fires is a series called ALERTS.
 
 rule_files: [alerts.yml]
-evaluation_interval: 5m # a shorter one takes long for a test of eight days
+evaluation_interval: 5m # a shorter interval makes the eight-day test slow
 
 tests:
   - name: a cluster is well for ten minutes, then everything breaks

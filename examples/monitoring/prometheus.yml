@@ -1,4 +1,4 @@
-# Prometheus for one cluster. Of each further cluster, add the nodes to the same job.
+# Prometheus for one cluster. For more clusters, add their nodes to the same job.
 
 global:
   scrape_interval: 10s

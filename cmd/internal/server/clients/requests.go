@@ -100,7 +100,7 @@ func (l *Limits) Handler(next http.Handler) http.Handler {
 		}
 		if !rules.Permits(from) {
 			l.refuse(w, ByAddress, 0, api.Errorf(http.StatusForbidden,
-				"the spec refuses the address %s (api.allow and api.block): use another one, or ask on the host of a node", from))
+				"the spec does not allow the address %s (api.allow and api.block): use another one, or connect from a node's host", from))
 			return
 		}
 		if isHealthCheck(r) {
@@ -114,7 +114,7 @@ func (l *Limits) Handler(next http.Handler) http.Handler {
 // serveLimited passes on a request if its client has not made too many.
 func (l *Limits) serveLimited(w http.ResponseWriter, r *http.Request, c *client, next http.Handler) {
 	if !c.requests.Allow() {
-		l.refuse(w, ByRate, time.Second, api.Errorf(http.StatusTooManyRequests, "more than %v requests a second come from your address (api.rate_limit)", c.requests.Limit()))
+		l.refuse(w, ByRate, time.Second, api.Errorf(http.StatusTooManyRequests, "your address exceeds %v requests per second (api.rate_limit)", c.requests.Limit()))
 		return
 	}
 	if !api.ShowsToken(r) {
@@ -124,7 +124,7 @@ func (l *Limits) serveLimited(w http.ResponseWriter, r *http.Request, c *client,
 	if left := c.wrongTokens.Tokens(); left < 1 {
 		wait := time.Duration((1 - left) * float64(wrongTokenInterval))
 		l.refuse(w, ByWrongTokens, wait, api.Errorf(http.StatusTooManyRequests,
-			"too many wrong tokens have come from your address: wait %d s, or ask on the host of a node", seconds(wait)))
+			"too many invalid tokens from your address: wait %d s, or connect from a node's host", seconds(wait)))
 		return
 	}
 	next.ServeHTTP(&watched{ResponseWriter: w, unauthorized: func() {
@@ -248,5 +248,5 @@ func Warning(ctx context.Context, next *spec.Cluster) string {
 			return "" // that node still answers
 		}
 	}
-	return fmt.Sprintf("api: this spec refuses your own address, %s: after this change, use ramctrl from an address that it allows, or on the host of a node", addr)
+	return fmt.Sprintf("api: this spec blocks your own address, %s: after this change, run ramctrl from an allowed address or on a node's host", addr)
 }

@@ -28,7 +28,7 @@ func parseChange(words []string) (statement, error) {
 	if n := len(words) - 2; n > 0 && strings.EqualFold(strings.Join(words[n:], " "), "AS JSON") {
 		s.json, words = true, words[:n]
 	}
-	wrong := &sqlError{syntaxError, "write " + addSyntax + ", or " + removeSyntax, helpHint}
+	wrong := &sqlError{syntaxError, "expected " + addSyntax + ", or " + removeSyntax, helpHint}
 	if len(words) < 3 || !strings.EqualFold(words[1], "NODE") {
 		return s, wrong
 	}
@@ -92,7 +92,7 @@ func (f forPostgres) Apply(ctx context.Context, r api.ApplyRequest) (api.ApplyAn
 	isWithoutKey := func(n api.NodeInfo) bool { return n.Incarnation != "" && n.Report.KeyID == "" }
 	if without := slices.IndexFunc(nodes, isWithoutKey); without >= 0 && !all(r.Spec.Nodes, isKnown) {
 		return api.ApplyAnswer{}, &sqlError{
-			"42501", fmt.Sprintf("superusers in SQL can add nodes only when every host has the cluster's key, and node %s has shown none", nodes[without].Name),
+			"42501", fmt.Sprintf("superusers in SQL can add nodes only when every host has the cluster's key, and node %s has reported none", nodes[without].Name),
 			"See ramctrl keygen, or use ramctrl apply.",
 		}
 	}

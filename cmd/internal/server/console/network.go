@@ -73,7 +73,7 @@ func (n Network) check(ctx context.Context, client *pgproto3.Backend, conn net.C
 		return nil, &sqlError{protocolError, "expected a password", ""}
 	}
 	if password.Password == "" {
-		return nil, &sqlError{"28P01", "empty password: it has to be a token", "See ramctrl token create."}
+		return nil, &sqlError{"28P01", "empty password: the password must be a token", "See ramctrl token create."}
 	}
 	_ = conn.SetDeadline(time.Now().Add(statementTimeout + writeTimeout))
 	ctx, cancel := context.WithTimeout(ctx, statementTimeout)

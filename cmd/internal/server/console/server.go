@@ -114,7 +114,7 @@ func (s *Server) Serve(ctx context.Context, l *net.UnixListener) error {
 			return nil
 		}
 		if err != nil {
-			s.Logger.Warn().Err(err).Msg("the SQL console cannot accept a connection; it tries again")
+			s.Logger.Warn().Err(err).Msg("could not accept a SQL console connection; retrying")
 			select {
 			case <-ctx.Done():
 				return nil

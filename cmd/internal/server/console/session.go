@@ -220,7 +220,7 @@ func sqlErrorOf(err error) *sqlError {
 	case errors.Is(err, api.ErrForbidden):
 		code = "42501" // insufficient_privilege
 	case errors.Is(err, context.DeadlineExceeded):
-		code, err = "57014", errors.New("the cluster did not answer in time: see ramctrl status")
+		code, err = "57014", errors.New("timed out waiting for the cluster: see ramctrl status")
 	}
 	return &sqlError{code: code, message: err.Error()}
 }

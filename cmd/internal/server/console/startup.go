@@ -26,7 +26,7 @@ const (
 )
 
 // errNoSession ends a connection that was not made for a session.
-var errNoSession = errors.New("no session is wanted")
+var errNoSession = errors.New("no session was requested")
 
 // startup is how a client begins a session.
 type startup struct {
@@ -67,7 +67,7 @@ func readStartup(conn net.Conn, encrypt encrypt) (startup, net.Conn, error) {
 			return begin, conn, nil
 		}
 	}
-	return startup{}, conn, errors.New("encryption was declined already")
+	return startup{}, conn, errors.New("encryption was already declined")
 }
 
 // readFirst reads one message of those that can begin a connection, and returns its code.

@@ -101,7 +101,7 @@ func parseStatement(words []string) (statement, error) {
 	case "RESET", "DISCARD": // poolers send them between clients
 		return statement{tag: verb}, nil
 	default:
-		return statement{}, &sqlError{syntaxError, fmt.Sprintf("this is ramd's console, which has no %s", shorten(verb)), helpHint}
+		return statement{}, &sqlError{syntaxError, fmt.Sprintf("ramd's console does not support %s", shorten(verb)), helpHint}
 	}
 }
 
@@ -128,7 +128,7 @@ func parseShow(name string, words []string) (statement, error) {
 		case isLimit && s.table.limit > 0:
 			return s, &sqlError{invalidValue, fmt.Sprintf("LIMIT must be a number from 1 to %d", maxLimit), ""}
 		default:
-			return s, &sqlError{syntaxError, fmt.Sprintf("SHOW %s does not know %s", s.table.name, shorten(option)), helpHint}
+			return s, &sqlError{syntaxError, fmt.Sprintf("SHOW %s does not support %s", s.table.name, shorten(option)), helpHint}
 		}
 	}
 	return s, nil

@@ -49,7 +49,7 @@ var jsonColumn = []column{{"json", pgtype.JSONOID}}
 // version of the extension: a column may be added, and none may go.
 var tables = []table{
 	{
-		name: "STATUS", about: "the cluster, as this node's row", rows: clusterRow,
+		name: "STATUS", about: "the status of the cluster and of this node", rows: clusterRow,
 		columns: []column{
 			text("cluster"), text("node"), integer("node_id"), text("role"), text("primary"), integer("primary_id"), integer("term"),
 			integer("timeline"), integer("revision"), integer("nodes"), boolean("healthy"), boolean("converged"), boolean("paused"),
@@ -57,7 +57,7 @@ var tables = []table{
 		},
 	},
 	{
-		name: "HEALTH", about: "whether the cluster is healthy, and each reason why not", rows: healthRows,
+		name: "HEALTH", about: "the health of the cluster, with one row per problem", rows: healthRows,
 		columns: []column{boolean("healthy"), text("reason")},
 	},
 	{
@@ -69,7 +69,7 @@ var tables = []table{
 		},
 	},
 	{
-		name: "REPLICATION", about: "what the standbys receive and have replayed", rows: replicationRows,
+		name: "REPLICATION", about: "the WAL positions and lag of the standbys", rows: replicationRows,
 		columns: []column{
 			text("node"), text("receiver"), text("upstream_host"), integer("upstream_port"), text("lsn"), text("replay_lsn"),
 			integer("lag_bytes"), integer("replay_lag_bytes"), text("sync"), boolean("replay_paused"),
@@ -89,7 +89,7 @@ var tables = []table{
 		},
 	},
 	{
-		name: "METRICS", about: "the metrics of this node, as Prometheus gets them", rows: metricRows,
+		name: "METRICS", about: "the Prometheus metrics of this node", rows: metricRows,
 		columns: []column{text("metric"), text("labels"), {"value", pgtype.Float8OID}},
 	},
 	{
@@ -109,8 +109,8 @@ var help = table{
 			rows = append(rows, []any{command + " [AS JSON]", t.about})
 		}
 		return append(rows,
-			[]any{addSyntax, "a new revision of the spec with one more node, which is carried out"},
-			[]any{removeSyntax, "the same without a node"},
+			[]any{addSyntax, "add a node to the spec and apply it"},
+			[]any{removeSyntax, "remove a node from the spec and apply it"},
 		), nil
 	},
 }

@@ -37,10 +37,10 @@ func (s *Server) authorised(route api.Route, next http.Handler) http.Handler {
 			api.WriteError(w, err)
 			return
 		case errors.Is(err, state.ErrNotFormed):
-			api.WriteError(w, fmt.Errorf("%w: start ramd on every initial node; ramd status on that host says what it waits for", state.ErrNotFormed))
+			api.WriteError(w, fmt.Errorf("%w: start ramd on every initial node; ramd status on that host shows what it is waiting for", state.ErrNotFormed))
 			return
 		case errors.Is(err, access.ErrUnknown):
-			err = api.Errorf(http.StatusUnauthorized, "missing or wrong token: use the one in the file admin.token of ramd's data directory, with ramctrl by --token-file")
+			err = api.Errorf(http.StatusUnauthorized, "missing or invalid token: use admin.token in ramd's data directory (ramctrl --token-file)")
 		case err != nil:
 			err = api.Errorf(http.StatusUnauthorized, "%s", err)
 		case s.InClearText != nil && s.InClearText(r):
@@ -63,8 +63,8 @@ func errInClearText(holder access.Holder) error {
 	if holder.Token == access.AdminToken {
 		replace = "ramctrl secrets rotate"
 	}
-	return api.Errorf(http.StatusForbidden, "token %s has come over the network in clear text: replace it with %s, and use https, with curl --cacert and the ca.crt in ramd's data directory. "+
-		"ramctrl does so by itself if it has the whole token, with the part after the dot", holder.Token, replace)
+	return api.Errorf(http.StatusForbidden, "token %s was sent over the network in clear text: replace it with %s, and use https, with curl --cacert and the ca.crt in ramd's data directory. "+
+		"ramctrl uses https automatically if it has the whole token, including the part after the dot", holder.Token, replace)
 }
 
 // isAudited reports whether a request is written to the audit log: one that is refused, and one for which the role of a

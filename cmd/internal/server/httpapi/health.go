@@ -53,7 +53,7 @@ var healthChecks = []healthCheck{
 	{"/standby-leader /standby_leader", func(LocalState) bool { return false }, false, "Never: ram has no standby clusters."},
 	{"/readiness", LocalState.IsReady, true, "PostgreSQL runs, or the node is a witness."},
 	{"/health", LocalState.IsHealthy, false, "PostgreSQL runs, its disk is not full and it has no critical condition, or the node is a witness."},
-	{"/liveness", func(LocalState) bool { return true }, false, "Always: ramd answers."},
+	{"/liveness", func(LocalState) bool { return true }, false, "Always, while ramd is running."},
 }
 
 // addHealthChecks adds the health checks, which need no token. HAProxy sends OPTIONS unless it is

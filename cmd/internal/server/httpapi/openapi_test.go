@@ -34,16 +34,16 @@ func TestOpenAPIIsUpToDate(t *testing.T) {
 
 // topics are the groups of routes in the document, with the first parts of their paths.
 var topics = []struct{ name, about, paths string }{
-	{"cluster", "The state of the cluster and of its nodes, and what happens there.", "status nodes overview preview events runs observed restart reload reinit clean pause resume cluster replication notify"},
+	{"cluster", "Status, events and maintenance of the cluster and its nodes.", "status nodes overview preview events runs observed restart reload reinit clean pause resume cluster replication notify"},
 	{"node", "The ramd that receives the request.", "info stop health node log-level"},
-	{"spec", "What the cluster is to be like, and the plans that lead there.", "spec history drift plan apply"},
+	{"spec", "The desired state of the cluster, its history and plans.", "spec history drift plan apply"},
 	{"source", "The Git branch that the cluster follows.", "source"},
-	{"failover", "Which node is the primary.", "preflight failover switchover decisions"},
+	{"failover", "Failover and switchover.", "preflight failover switchover decisions"},
 	{"operation", "Multi-step operations, such as restores and upgrades.", "operations upgrade"},
 	{"backup", "Backups and restores.", "backup backups jobs"},
-	{"access", "Tokens, passwords, and who has asked for what.", "tokens audit credentials secrets"},
+	{"access", "Tokens, passwords and the audit log.", "tokens audit credentials secrets"},
 	{"health checks", "For load balancers and monitoring. They need no token.", ""},
-	{"patroni", "For programs that were written for Patroni. They need no token.", ""},
+	{"patroni", "For clients written for Patroni. They need no token.", ""},
 }
 
 // parameters are those of URLs and paths.
@@ -51,22 +51,22 @@ var parameters = map[string]object{
 	"number":              {{"description", "The number of the revision, run, operation or job."}, {"schema", object{{"type", "integer"}, {"minimum", 0}}}, {"example", 7}},
 	"event":               {{"description", "The number of an event, or latest."}, {"schema", object{{"type", "string"}}}, {"example", "latest"}},
 	"id":                  {{"description", "The ID of a backup, or latest; for a commit, its ID or at least the first seven digits."}, {"schema", object{{"type", "string"}}}, {"example", "latest"}},
-	"action":              {{"description", "What to preview."}, {"schema", object{{"type", "string"}, {"enum", []string{"switchover", "restart", "pause", "resume", "backup"}}}}, {"example", "restart"}},
-	"zone":                {{"description", "The time zone for times in texts, in minutes east of UTC."}, {"schema", object{{"type", "integer"}}}, {"example", 60}},
-	"cause":               {{"description", "What to look at."}, {"schema", object{{"type", "string"}, {"enum", []string{"failover", "switchover"}}}}, {"example", "switchover"}},
+	"action":              {{"description", "The action to preview."}, {"schema", object{{"type", "string"}, {"enum", []string{"switchover", "restart", "pause", "resume", "backup"}}}}, {"example", "restart"}},
+	"zone":                {{"description", "The time zone for formatted times, in minutes east of UTC."}, {"schema", object{{"type", "integer"}}}, {"example", 60}},
+	"cause":               {{"description", "The operation to preview."}, {"schema", object{{"type", "string"}, {"enum", []string{"failover", "switchover"}}}}, {"example", "switchover"}},
 	"from":                {{"description", "The number of the revision to compare with."}, {"schema", object{{"type", "integer"}, {"minimum", 1}}}, {"example", 6}},
-	"after":               {{"description", "The number of the last event that is known. Without it, the latest events are returned."}, {"schema", object{{"type", "integer"}, {"minimum", 0}}}, {"example", 7}},
-	"latest":              {{"description", "A node and the time of its latest entry that is known, from an earlier answer; once for each node."}, {"schema", object{{"type", "string"}}}, {"example", "a=2026-01-31T03:00:00Z"}},
-	"limit":               {{"description", "How many entries to return at most."}, {"schema", object{{"type", "integer"}, {"minimum", 1}}}, {"example", 100}},
-	"wait":                {{"description", "How long to wait for something new, up to a minute."}, {"schema", object{{"type", "string"}}}, {"example", "30s"}},
+	"after":               {{"description", "The number of the last event received. Without it, the latest events are returned."}, {"schema", object{{"type", "integer"}, {"minimum", 0}}}, {"example", 7}},
+	"latest":              {{"description", "A node and the time of its latest entry, from an earlier response; repeat for each node."}, {"schema", object{{"type", "string"}}}, {"example", "a=2026-01-31T03:00:00Z"}},
+	"limit":               {{"description", "The maximum number of entries."}, {"schema", object{{"type", "integer"}, {"minimum", 1}}}, {"example", 100}},
+	"wait":                {{"description", "How long to wait for a new event, up to a minute."}, {"schema", object{{"type", "string"}}}, {"example", "30s"}},
 	"since":               {{"description", "The time of the oldest entry."}, {"schema", object{{"type", "string"}, {"format", "date-time"}}}, {"example", "2026-01-31T03:00:00Z"}},
-	"node":                {{"description", "The node that the request is about; all nodes if it is missing."}, {"schema", object{{"type", "string"}}}, {"example", "a"}},
-	"to":                  {{"description", "The node that is to become the primary. If it is missing, ram chooses the best one."}, {"schema", object{{"type", "string"}}}, {"example", "b"}},
+	"node":                {{"description", "The node that the request is about; defaults to all nodes."}, {"schema", object{{"type", "string"}}}, {"example", "a"}},
+	"to":                  {{"description", "The node to promote. If it is omitted, ram chooses the best one."}, {"schema", object{{"type", "string"}}}, {"example", "b"}},
 	"accept_data_loss":    {{"description", "Whether acknowledged writes may be lost."}, {"schema", object{{"type", "boolean"}}}, {"example", false}},
-	"old_primary_stopped": {{"description", "Whether it is certain that PostgreSQL of the old primary does not run."}, {"schema", object{{"type", "boolean"}}}, {"example", false}},
-	"at":                  {{"description", "When the switchover is to begin; now if it is missing."}, {"schema", object{{"type", "string"}, {"format", "date-time"}}}, {"example", "2036-01-31T03:00:00Z"}},
+	"old_primary_stopped": {{"description", "Confirms that PostgreSQL is not running on the old primary."}, {"schema", object{{"type", "boolean"}}}, {"example", false}},
+	"at":                  {{"description", "The start time of the switchover; defaults to now."}, {"schema", object{{"type", "string"}, {"format", "date-time"}}}, {"example", "2036-01-31T03:00:00Z"}},
 	"node_id":             {{"description", "The number or the name of the node."}, {"required", true}, {"schema", object{{"type", "string"}}}, {"example", "4"}},
-	"repository":          {{"description", "The name of a repository in the spec. It can be missing if there is only one."}, {"schema", object{{"type", "string"}}}, {"example", "main"}},
+	"repository":          {{"description", "The name of a repository in the spec. It may be omitted if there is only one."}, {"schema", object{{"type", "string"}}}, {"example", "main"}},
 }
 
 // openAPIDocument returns the description of all that ramd answers at its API port.
@@ -92,7 +92,7 @@ func openAPIDocument(t *testing.T) object {
 		}
 	}
 	add("GET", openAPIPath, withoutToken("getOpenapi", "node", "Return this document.", "application/json", object{{"type", "object"}}))
-	add("GET", metricsPath, withoutToken("getMetrics", "health checks", "Return the metrics of this node, as Prometheus reads them.", "text/plain", object{{"type", "string"}}))
+	add("GET", metricsPath, withoutToken("getMetrics", "health checks", "Return the metrics of this node in Prometheus format.", "text/plain", object{{"type", "string"}}))
 	for _, check := range healthChecks {
 		for pattern := range strings.FieldsSeq(check.paths) {
 			path := strings.TrimSuffix(pattern, "{$}")
@@ -118,8 +118,8 @@ func openAPIDocument(t *testing.T) object {
 		{"info", object{
 			{"title", "ram"},
 			{"version", strings.TrimPrefix(api.Prefix, "/api/")},
-			{"summary", "Runs clusters of PostgreSQL"},
-			{"description", "Every node answers. Answers are in an envelope that says whether the request was carried out, and why not. Unknown fields and parameters in a request are an error; answers may get more fields."},
+			{"summary", "Manages PostgreSQL clusters"},
+			{"description", "Every node serves this API. Responses are wrapped in an envelope that reports success or an error. Unknown fields and parameters in a request are errors; responses may gain fields."},
 			{"license", object{{"name", "Apache 2.0"}, {"identifier", "Apache-2.0"}}},
 		}},
 		{"servers", []object{{{"url", "/"}, {"description", "The ramd that this document comes from."}}}},
@@ -127,7 +127,7 @@ func openAPIDocument(t *testing.T) object {
 		{"tags", values(tags)},
 		{"paths", paths},
 		{"components", object{
-			{"securitySchemes", object{{"token", object{{"type", "http"}, {"scheme", "bearer"}, {"description", "The admin.token in ramd's data directory, or a token of `ramctrl token create`."}}}}},
+			{"securitySchemes", object{{"token", object{{"type", "http"}, {"scheme", "bearer"}, {"description", "The admin.token in ramd's data directory, or a token from `ramctrl token create`."}}}}},
 			{"responses", responses},
 			{"schemas", w.components},
 		}},
@@ -140,14 +140,14 @@ func (w *schemaWriter) envelopes() object {
 	withData := object{{"type", "object"}, {"required", required}, {"properties", properties}}
 	required = slices.DeleteFunc(slices.Clone(required), func(name string) bool { return name == "data" })
 	return object{
-		{"Success", object{{"description", "What is beside the data of each answer."}, {"type", "object"}, {"required", required}, {"properties", properties.without("data")}}},
-		{"Error", append(object{{"description", "The answer to a request that was not carried out."}}, withData...)},
+		{"Success", object{{"description", "The envelope fields that accompany the data of a response."}, {"type", "object"}, {"required", required}, {"properties", properties.without("data")}}},
+		{"Error", append(object{{"description", "The response to a failed request."}}, withData...)},
 	}
 }
 
 // withoutToken describes a request that everybody may make, and whose answer has no envelope.
 func withoutToken(id, topic, summary, mediaType string, schema object, errors ...int) object {
-	answer := object{{"description", "It is as asked for."}, {"content", object{{mediaType, object{{"schema", schema}}}}}}
+	answer := object{{"description", "The request succeeded."}, {"content", object{{mediaType, object{{"schema", schema}}}}}}
 	return object{
 		{"operationId", id},
 		{"tags", []string{topic}},
@@ -207,7 +207,7 @@ func (w *schemaWriter) operation(r api.Route, method, path string) object {
 		{"operationId", operationID(method, strings.Replace(path, api.Prefix, "", 1))},
 		{"tags", []string{topicOf(w.t, r.Path)}},
 		{"summary", r.Summary},
-		{"description", needs + fmt.Sprintf(" Answered by: %s.", r.AnsweredBy)},
+		{"description", needs + fmt.Sprintf(" Served by: %s.", r.AnsweredBy)},
 	}
 	if r.Role == api.Public {
 		o = append(o, member{"security", []object{}})
@@ -232,7 +232,7 @@ func (w *schemaWriter) operation(r api.Route, method, path string) object {
 		{{"$ref", "#/components/schemas/Success"}},
 		{{"type", "object"}, {"required", []string{"data"}}, {"properties", object{{"data", w.of(r.Answer)}}}},
 	}}}
-	responses := object{{"200", content("The request was carried out.", answer)}}
+	responses := object{{"200", content("The request succeeded.", answer)}}
 	return append(o, member{"responses", append(responses, errorResponses(errorStatuses(r, hasBody, len(list) > 0))...)})
 }
 
@@ -285,7 +285,7 @@ func (w *schemaWriter) healthCheck(path string, check healthCheck) object {
 			},
 		}})
 	}
-	responses := object{{"200", content("It is so.", schema)}, {"503", content("It is not so.", schema)}}
+	responses := object{{"200", content("The check passed.", schema)}, {"503", content("The check failed.", schema)}}
 	statuses := []int{http.StatusForbidden, http.StatusTooManyRequests}
 	if check.conditions {
 		statuses = append(statuses, http.StatusBadRequest)

@@ -25,9 +25,9 @@ type patroniPath struct {
 // patroniPaths are those that are not health checks.
 var patroniPaths = []patroniPath{
 	{"/patroni", api.ThisNode, describeNode, patroni.Node{}, "The node that receives the request, as health checks return it."},
-	{"/cluster", api.Leader, describeCluster, patroni.Cluster{}, "The nodes that have data and whose ramd answers."},
+	{"/cluster", api.Leader, describeCluster, patroni.Cluster{}, "The data nodes whose ramd is reachable."},
 	{"/history", api.ThisNode, describeHistory, []patroni.Switch{}, "The latest changes of the primary."},
-	{"/config", api.ThisNode, describeConfig, patroni.Config{}, "The number of the spec in force, and what anybody may know of it."},
+	{"/config", api.ThisNode, describeConfig, patroni.Config{}, "The revision of the current spec, and its public settings."},
 }
 
 // IsPatroniPath reports whether a path is one of Patroni's that are not health checks.

@@ -24,31 +24,31 @@ const referenceFile = "../../api/README.md"
 
 const introduction = `# The HTTP API of ramd
 
-Written by a test from the routes and types of this package. After a change there: ` + "`go test ./cmd/internal/server/httpapi -update`" + `.
+Generated from the routes and types of this package. To regenerate it, run ` + "`go test ./cmd/internal/server/httpapi -update`" + `.
 
-Every node answers at its API port (` + "`ports.api`, " + api.DefaultPort + ` by default). Send ` + "`Authorization: Bearer TOKEN`" + ` with the ` + "`admin.token`" + `
-in ramd's data directory, or with a token of ` + "`ramctrl token create`" + `. Use https, and verify the node with the ` + "`ca.crt`" + ` in that directory: from other hosts, a token is
-refused with http, because others on the network can read it. ramctrl is a client of this API.
+Every node serves the API on its API port (` + "`ports.api`, " + api.DefaultPort + ` by default). Send ` + "`Authorization: Bearer TOKEN`" + ` with the ` + "`admin.token`" + `
+in ramd's data directory, or with a token from ` + "`ramctrl token create`" + `. Use https, and verify the node with the ` + "`ca.crt`" + ` in that directory: a token sent from another host
+over http is rejected, because it could have been intercepted. ramctrl is a client of this API.
 
-Every answer is a JSON object: ` + "`success`, `data`, `code`, `message`" + ` (says what went wrong and what to do) and ` + "`timestamp`" + `.
-The types below are those of ` + "`data`" + `. The body of a POST is JSON too; unknown fields, and unknown parameters in the URL, are an error. What needs no token takes any parameter.
+Every response is a JSON object: ` + "`success`, `data`, `code`, `message`" + ` (the error and the next action) and ` + "`timestamp`" + `.
+The types below are those of ` + "`data`" + `. The body of a POST is JSON too; unknown fields and query parameters are errors, except that endpoints without authentication ignore unknown parameters.
 
-Every ramd serves the same in the form of OpenAPI 3.1, from which clients can be generated, at ` + "`" + openAPIPath + "`" + `.
+Every ramd serves an OpenAPI 3.1 document, from which clients can be generated, at ` + "`" + openAPIPath + "`" + `.
 
 `
 
 const afterStatuses = `
-Errors, obstacles of a plan, refusals of a failover and problems have a stable ` + "`code`" + ` beside the message. Programs
+Errors, plan blockers, failover rejections and problems have a stable ` + "`code`" + ` in addition to the message. Clients
 should test the code, because messages may change. [code.go](../../../reconcile/state/code.go) lists the codes.
 
-The api block of the spec can refuse an address (403), and too many requests or wrong tokens of one (429). With 429, the header Retry-After says how many seconds to wait.
+The api block of the spec can block an address (403) and rate-limit its requests and invalid tokens (429). With 429, the Retry-After header gives the delay in seconds.
 
 ## Requests
 
-*Role* is the least role that a token needs. A viewer reads, but sees no credentials. An operator also does what keeps a cluster running as
-its spec says. An admin also changes the spec, restores, deletes, and makes tokens. The ` + "`admin.token`" + ` has the role admin; ` + "`ramctrl token create`" + ` makes others.
+*Role* is the minimum role that a token needs. A viewer has read access, except to credentials. An operator can also run routine operations that do not change
+the spec. An admin can also change the spec, restore, delete and manage tokens. The ` + "`admin.token`" + ` has the role admin; ` + "`ramctrl token create`" + ` creates other tokens.
 
-*Answered by*: every node receives every request and forwards it to the leader if need be. "this node" is the node that receives it.
+*Served by*: any node accepts any request and forwards it to the leader if necessary. "this node" is the node that receives it.
 
 `
 
@@ -57,17 +57,17 @@ var statuses = []struct {
 	code    int
 	meaning string
 }{
-	{400, "the request is wrong"},
-	{401, "the token is missing, wrong or no longer valid"},
-	{403, "the role of the token is not enough, and the message names the one that is needed; or the token has come without TLS"},
-	{404, "there is no such path or thing"},
-	{405, "the path has other methods, which the header Allow lists"},
-	{409, "the cluster refuses; the message says why"},
+	{400, "the request is invalid"},
+	{401, "the token is missing, invalid, expired or revoked"},
+	{403, "the token's role is insufficient (the message names the required role), or the token was sent without TLS"},
+	{404, "there is no such path or resource"},
+	{405, "the method is not supported; the Allow header lists those that are"},
+	{409, "the cluster rejected the request; the message gives the reason"},
 	{412, "the cluster has changed since the plan was made: plan again"},
 	{413, "the body is too large"},
 	{415, "the body is not JSON: send the header `Content-Type: application/json`"},
-	{421, "leadership is changing and nothing was done: send the request again"},
-	{429, "the client has sent too many requests, or too many wrong tokens"},
+	{421, "leadership is changing and the request had no effect: retry it"},
+	{429, "the client has sent too many requests, or too many invalid tokens"},
 	{503, "there is no leader: a majority of the voters must be up"},
 }
 
@@ -95,7 +95,7 @@ func reference(t *testing.T) string {
 	}
 	b.WriteString(afterStatuses)
 	w := &typeWriter{comments: readComments(t, filepath.Dir(referenceFile))}
-	fmt.Fprintf(&b, "| below `%s` | role | answered by | request | answer | |\n|---|---|---|---|---|---|\n", api.Prefix)
+	fmt.Fprintf(&b, "| below `%s` | role | served by | request | response | |\n|---|---|---|---|---|---|\n", api.Prefix)
 	for _, r := range api.Routes {
 		request := strings.Join(r.Query, ", ")
 		if r.Request != nil {
@@ -111,22 +111,22 @@ func reference(t *testing.T) string {
 	}
 	b.WriteString("\n`POST " + api.WebhookPath + "` starts a fetch of the Git source. It is authenticated by the secret of the " +
 		"[webhook](../../../examples/guides/gitops.md#webhook) instead of a token.\n")
-	b.WriteString("\n### Other names\n\nPrograms for similar daemons ask for these paths, which are the same requests. `GET " + metricsPath + "` returns the metrics of this node.\n\n| request | is |\n|---|---|\n")
+	b.WriteString("\n### Aliases\n\nThese paths are provided for clients of similar daemons. `GET " + metricsPath + "` returns the metrics of this node.\n\n| alias | request |\n|---|---|\n")
 	for _, a := range aliases {
 		fmt.Fprintf(&b, "| `%s %s` | `%s %s` |\n", a.method, a.path, a.routeMethod, a.routePath)
 	}
-	b.WriteString("\n## Health checks\n\nFor load balancers, without a token, with GET, HEAD or OPTIONS. The status is 200 or 503. The answer is a " + w.name(reflect.TypeFor[patroni.Node]()) + ", without an envelope.\n" +
+	b.WriteString("\n## Health checks\n\nFor load balancers, without a token, with GET, HEAD or OPTIONS. The status is 200 or 503. The response is a " + w.name(reflect.TypeFor[patroni.Node]()) + ", without an envelope.\n" +
 		"Browsers get the [live page](../../../examples/guides/monitor.md#in-a-browser) at `/` instead.\n" +
 		"Conditions are `lag=16MB`, the largest allowed lag, `tag_NAME=VALUE`, a tag of the node, and for standbys `replication_state=streaming`.\n\n| path | 200 when | conditions |\n|---|---|---|\n")
 	for _, c := range healthChecks {
 		paths := strings.ReplaceAll(strings.ReplaceAll(c.paths, "{$}", ""), " ", "` `")
 		fmt.Fprintf(&b, "| `%s` | %s | %s |\n", paths, c.when, map[bool]string{true: "yes"}[c.conditions])
 	}
-	b.WriteString("\n## Patroni's other paths\n\nPrograms written for Patroni read them, without a token, with GET. The answers have no envelope. [patroni](../server/patroni/doc.go) makes them.\n\n| path | answered by | answer |\n|---|---|---|\n")
+	b.WriteString("\n## Patroni's other paths\n\nClients written for Patroni can GET these paths without a token. The responses have no envelope. [patroni](../server/patroni/doc.go) builds them.\n\n| path | served by | response |\n|---|---|---|\n")
 	for _, p := range patroniPaths {
 		fmt.Fprintf(&b, "| `%s` | %s | %s |\n", p.path, p.answeredBy, p.what)
 	}
-	b.WriteString("\n## Types\n\nTypes with a dot are in the Go packages of that name, where their fields are explained. Fields marked with * may be missing.\n")
+	b.WriteString("\n## Types\n\nQualified types are documented in their Go packages. Fields marked with * may be omitted.\n")
 	for i := 0; i < len(w.types); i++ { // describe adds types
 		b.WriteString(w.describe(w.types[i]))
 	}

@@ -10,7 +10,7 @@ import (
 
 // AddCluster adds what only the leader knows, so that nothing is counted twice. The set has the label cluster.
 func AddCluster(set Set, rec *state.Record, s status.Status) {
-	set.Flag("ramd_converged", "1 if every server is as the spec says.", s.Converged)
+	set.Flag("ramd_converged", "1 if every server matches the spec.", s.Converged)
 	set.Flag("ramd_awaiting_window", "1 if the only remaining steps wait for a maintenance window.", s.Window != nil)
 	reported := map[string]int{}
 	for _, d := range s.ReportedDrift {
@@ -22,13 +22,13 @@ func AddCluster(set Set, rec *state.Record, s status.Status) {
 			healthy++
 		}
 		peer := set.With("peer", n.Name)
-		peer.Flag("ramd_node_healthy", "1 if a node does its job.", n.Healthy)
+		peer.Flag("ramd_node_healthy", "1 if a node is healthy.", n.Healthy)
 		peer.Gauge("ramd_node_reported_drift", "Manual changes on a node that the drift policy keeps and reports.", float64(reported[n.Name]))
 		if n.LagBytes >= 0 {
-			peer.Gauge("ramd_node_lag_bytes", "How much WAL of the primary a node has not received. Missing while that is not known.", float64(n.LagBytes))
+			peer.Gauge("ramd_node_lag_bytes", "WAL that a node has not yet received. Absent if unknown.", float64(n.LagBytes))
 		}
 		if n.ReplayLagBytes >= 0 {
-			peer.Gauge("ramd_node_replay_lag_bytes", "How much WAL of the primary a node has not replayed. Missing while that is not known.", float64(n.ReplayLagBytes))
+			peer.Gauge("ramd_node_replay_lag_bytes", "WAL that a node has not yet replayed. Absent if unknown.", float64(n.ReplayLagBytes))
 		}
 		peer.Flag("ramd_node_replay_paused", "1 if WAL replay is paused on a standby.", n.ReplayPaused)
 		addConditions(peer, n.Conditions)
@@ -37,9 +37,9 @@ func AddCluster(set Set, rec *state.Record, s status.Status) {
 		}
 	}
 	set.Gauge("ramd_cluster_nodes_total", "Nodes of the cluster, witnesses included.", float64(len(s.Nodes)))
-	set.Gauge("ramd_cluster_healthy_nodes_total", "Nodes that do their job.", float64(healthy))
-	set.Gauge("ramd_sync_standbys_needed", "For how many standbys each commit waits.", float64(s.SyncStandbys.Needed))
-	set.Gauge("ramd_sync_standbys_replicating", "Standbys that replicate, of those that can confirm a commit.", float64(s.SyncStandbys.Replicating))
+	set.Gauge("ramd_cluster_healthy_nodes_total", "Healthy nodes.", float64(healthy))
+	set.Gauge("ramd_sync_standbys_needed", "Standbys that must confirm each commit.", float64(s.SyncStandbys.Needed))
+	set.Gauge("ramd_sync_standbys_replicating", "Standbys in the sync set that are replicating.", float64(s.SyncStandbys.Replicating))
 	set.Flag("ramd_writes_wait", "1 if commits wait because too few standbys replicate or confirm them.", s.WritesWait != "")
 	steps := map[state.StepState]int{}
 	if rec.Run != nil {
@@ -52,15 +52,15 @@ func AddCluster(set Set, rec *state.Record, s status.Status) {
 	}
 	if last, ok := status.LastFailover(rec); ok {
 		of := set.With("kind", string(last.Kind))
-		of.Gauge("ramd_last_failover_timestamp_seconds", "When the latest change of the primary began, in seconds since 1970.", float64(last.Began.Unix()))
+		of.Gauge("ramd_last_failover_timestamp_seconds", "Unix time at which the latest failover or switchover began.", float64(last.Began.Unix()))
 		if last.Took > 0 {
-			of.Gauge("ramd_last_failover_duration_seconds", "From the decision to replace the primary until the new one was seen to accept writes.", last.Took.Seconds())
+			of.Gauge("ramd_last_failover_duration_seconds", "Time from the decision to replace the primary until the new one was seen to accept writes.", last.Took.Seconds())
 		}
 	}
 	for _, r := range s.Notify {
 		of := set.With("notify", r.Name)
-		of.Flag("ramd_notify_failing", "1 if the receiver of a notify block could not be told what has happened.", r.Failure != "")
-		of.Gauge("ramd_notify_waiting_events", "Events that the receiver of a notify block has yet to be told.", float64(r.Waiting))
+		of.Flag("ramd_notify_failing", "1 if delivery to the receiver of a notify block is failing.", r.Failure != "")
+		of.Gauge("ramd_notify_waiting_events", "Events awaiting delivery to the receiver of a notify block.", float64(r.Waiting))
 	}
 	if s.Source != nil {
 		addSource(set, *s.Source)
@@ -94,7 +94,7 @@ func addSource(set Set, s gitsync.Status) {
 			Gauge("ramd_source_commit_info", "The applied commit of the Git source. Always 1.", 1)
 	}
 	if !s.FetchedAt.IsZero() {
-		set.Gauge("ramd_source_last_fetch_timestamp_seconds", "When this leader last fetched the Git source, in seconds since 1970.", float64(s.FetchedAt.Unix()))
+		set.Gauge("ramd_source_last_fetch_timestamp_seconds", "Unix time of this leader's last fetch of the Git source.", float64(s.FetchedAt.Unix()))
 	}
 }
 
@@ -109,8 +109,8 @@ func addBackups(set Set, b status.BackupStatus) {
 	if !b.LastVerified.IsZero() {
 		verified = b.LastVerified
 	}
-	set.Gauge("ramd_backup_last_timestamp_seconds", "When the latest backup was made, in seconds since 1970; 0 for never.", float64(last.Unix()))
-	set.Gauge("ramd_backup_last_proof_timestamp_seconds", "When a backup was last restored as a test, in seconds since 1970; 0 for never.", float64(verified.Unix()))
+	set.Gauge("ramd_backup_last_timestamp_seconds", "Unix time of the latest backup; 0 if there is none.", float64(last.Unix()))
+	set.Gauge("ramd_backup_last_proof_timestamp_seconds", "Unix time of the latest test restore; 0 if there is none.", float64(verified.Unix()))
 	set.Gauge("ramd_backups", "Backups in all repositories.", float64(b.Count))
-	set.Flag("ramd_backup_failed", "1 if the latest scheduled backup or test has failed.", b.Failed != nil)
+	set.Flag("ramd_backup_failed", "1 if the latest scheduled backup or verification has failed.", b.Failed != nil)
 }

@@ -31,17 +31,17 @@ func (n Node) AddTo(set Set) {
 	rec := n.Record
 	set.Flag("ramd_member", "1 if this ramd belongs to the cluster.", n.Member)
 	set.Flag("ramd_raft_leader", "1 if this ramd leads the Raft group.", n.Leads)
-	set.Flag("ramd_raft_quorum", "1 if this ramd knows of a majority of the voters.", n.HasQuorum)
+	set.Flag("ramd_raft_quorum", "1 if this ramd has a Raft quorum.", n.HasQuorum)
 	set.Gauge("ramd_raft_applied_index", "The last entry of the Raft log that this node has applied.", float64(n.Applied))
 	set.Counter("ramd_cluster_leader_changes_total", "Changes of the Raft leader that this ramd has seen.", float64(n.LeaderChanges))
-	set.Gauge("ramd_spec_revision", "The number of the spec in force.", float64(rec.Revision))
-	set.Gauge("ramd_term", "The number of the present primary's time in office. It grows with each failover and switchover.", float64(rec.Term))
+	set.Gauge("ramd_spec_revision", "The revision of the current spec.", float64(rec.Revision))
+	set.Gauge("ramd_term", "The current term. It increases with each failover and switchover.", float64(rec.Term))
 	set.Flag("ramd_paused", "1 while the cluster is paused.", rec.Pause != nil)
 	for _, kind := range []state.FailoverKind{state.KindFailover, state.KindSwitchover} {
 		set.With("kind", string(kind)).Counter("ramd_failovers_total", "Changes of the primary since this ramd started, by kind.", float64(n.Failovers[kind]))
 	}
 	for _, c := range n.Certificates {
-		set.With("use", string(c.Use)).Gauge("ramd_certificate_expiry_timestamp_seconds", "When a certificate expires, in seconds since 1970.", float64(c.NotAfter.Unix()))
+		set.With("use", string(c.Use)).Gauge("ramd_certificate_expiry_timestamp_seconds", "Unix time at which a certificate expires.", float64(c.NotAfter.Unix()))
 	}
 	if n.Report != nil {
 		n.addServer(set, *n.Report)
@@ -54,20 +54,20 @@ func (n Node) AddTo(set Set) {
 func (n Node) addServer(set Set, r state.Report) {
 	s := r.Server
 	running := s.State == pg.ServerRunning
-	set.Flag("ramd_postgresql_running", "1 if PostgreSQL runs and answers.", running)
+	set.Flag("ramd_postgresql_running", "1 if PostgreSQL is running and responding.", running)
 	set.Flag("ramd_postgresql_primary", "1 if PostgreSQL runs and accepts writes.", running && !s.Recovery)
 	set.Flag("ramd_postgresql_streaming", "1 if PostgreSQL receives WAL from another node.", s.Receiver.Streaming())
 	set.Gauge("ramd_postgresql_timeline", "The timeline of PostgreSQL; 0 if it does not run.", float64(s.Timeline))
-	set.Gauge("ramd_postgresql_wal_bytes", "Where the WAL of PostgreSQL ends, in bytes.", float64(s.LSN))
+	set.Gauge("ramd_postgresql_wal_bytes", "The current WAL position, in bytes.", float64(s.LSN))
 	set.Gauge("ramd_postgresql_pending_restart", "Settings that need a restart.", float64(len(s.PendingRestart)))
-	set.Gauge("ramd_postgresql_drift", "Settings and files that were changed by hand.", float64(len(r.Drift)))
+	set.Gauge("ramd_postgresql_drift", "Settings and files that were changed manually.", float64(len(r.Drift)))
 	if lag, known := ReplicationLag(s, n.Now); known {
-		const help = "How old the last transaction is that a standby has replayed, or 0 if it streams and has replayed all."
+		const help = "Age of the last transaction that a standby replayed; 0 if it is streaming and caught up."
 		set.Gauge("ramd_postgresql_replication_lag_seconds", help, lag.Seconds())
 		set.page.With().Gauge("pg_replication_lag_seconds", help, lag.Seconds())
 	}
 	if running && !s.Recovery && n.Lease > 0 {
-		set.Gauge("ramd_lease_remaining_seconds", "How long the primary may go on if no voter answers any more.", n.Lease.Seconds())
+		set.Gauge("ramd_lease_remaining_seconds", "Time until the primary's lease expires unless it is renewed.", n.Lease.Seconds())
 	}
 }
 
@@ -93,25 +93,25 @@ func addPooler(set Set, p *state.PoolerReport) {
 	if p.Problem != "" {
 		return
 	}
-	const help = "Clients that are connected to the pooler. Those that wait are to get a connection to PostgreSQL."
+	const help = "Clients connected to the pooler, active or waiting for a server connection."
 	set.With("state", "active").Gauge("ramd_pooler_clients", help, float64(p.Clients-p.Waiting))
 	set.With("state", "waiting").Gauge("ramd_pooler_clients", help, float64(p.Waiting))
-	set.Gauge("ramd_pooler_longest_wait_seconds", "How long the client has waited that waits longest for a connection to PostgreSQL; 0 if none does.", p.LongestWait.Seconds())
+	set.Gauge("ramd_pooler_longest_wait_seconds", "Longest current wait of a client for a server connection; 0 if none is waiting.", p.LongestWait.Seconds())
 	set.Gauge("ramd_pooler_server_connections", "Connections of the pooler to PostgreSQL.", float64(p.Connections))
 }
 
 func addHost(set Set, r state.Report) {
-	set.Flag("ramd_agent_problem", "1 if something keeps ramd from its work on this node.", r.Problem != nil)
+	set.Flag("ramd_agent_problem", "1 if the agent on this node reports a problem.", r.Problem != nil)
 	for _, f := range r.FileSystems {
 		disk := set.With("disk", f.Uses())
-		disk.Gauge("ramd_disk_size_bytes", "The size of a disk that the node uses. The label says for what.", float64(f.Size))
-		disk.Gauge("ramd_disk_free_bytes", "The free space on a disk that the node uses. The label says for what.", float64(f.Free))
+		disk.Gauge("ramd_disk_size_bytes", "The size of a disk that the node uses, labelled by its contents.", float64(f.Size))
+		disk.Gauge("ramd_disk_free_bytes", "The free space on a disk that the node uses, labelled by its contents.", float64(f.Free))
 		disk.Gauge("ramd_disk_min_free_bytes", "The free space below which ramctrl status warns.", float64(f.WarnBelow()))
 	}
 	if a := r.Archive; a != nil {
-		set.Gauge("ramd_archive_backlog_files", "Files with WAL that are not in the repository yet.", float64(a.Backlog))
-		set.Gauge("ramd_archive_backlog_bytes", "The size of the WAL that is not in the repository yet.", float64(a.Bytes))
-		set.Gauge("ramd_archive_backlog_seconds", "How long the oldest WAL has waited that is not in the repository yet.", a.Oldest.Seconds())
-		set.Gauge("ramd_archive_failing_seconds", "For how long archiving has failed; 0 if it works.", a.Failing.Seconds())
+		set.Gauge("ramd_archive_backlog_files", "WAL files waiting to be archived.", float64(a.Backlog))
+		set.Gauge("ramd_archive_backlog_bytes", "Size of the WAL waiting to be archived.", float64(a.Bytes))
+		set.Gauge("ramd_archive_backlog_seconds", "Age of the oldest WAL file waiting to be archived.", a.Oldest.Seconds())
+		set.Gauge("ramd_archive_failing_seconds", "How long archiving has been failing; 0 if it is working.", a.Failing.Seconds())
 	}
 }

@@ -19,17 +19,17 @@ func AddStatistics(page *Page, own Set, s pg.Server, statistics []instance.Stati
 		return // ramd has not looked yet
 	}
 	server := page.With()
-	server.Flag("pg_up", "1 if PostgreSQL runs and answers.", s.State == pg.ServerRunning)
+	server.Flag("pg_up", "1 if PostgreSQL is running and responding.", s.State == pg.ServerRunning)
 	if len(statistics) == 0 {
 		return
 	}
 	connections, transactions := 0.0, 0.0
 	version := fmt.Sprintf("%d.%d", s.Version/10000, s.Version%10000)
 	page.With("short_version", version).Gauge("pg_static", "The version of PostgreSQL.", 1)
-	server.Gauge("pg_postmaster_start_time_seconds", "When PostgreSQL started, in seconds since 1970.", float64(s.StartedAt.UnixMilli())/1000)
+	server.Gauge("pg_postmaster_start_time_seconds", "Unix time at which PostgreSQL started.", float64(s.StartedAt.UnixMilli())/1000)
 	server.Flag("pg_replication_is_replica", "1 if PostgreSQL is a standby.", s.Recovery)
 	for _, name := range slices.Sorted(maps.Keys(s.DatabaseSizes)) {
-		server.With("datname", name).Gauge("pg_database_size_bytes", "The size of a database. Missing if PostgreSQL takes too long to read it.", float64(s.DatabaseSizes[name]))
+		server.With("datname", name).Gauge("pg_database_size_bytes", "The size of a database. Absent if PostgreSQL takes too long to read it.", float64(s.DatabaseSizes[name]))
 	}
 	for _, row := range statistics {
 		set := server
@@ -50,7 +50,7 @@ func AddStatistics(page *Page, own Set, s pg.Server, statistics []instance.Stati
 			switch {
 			case column == "datid":
 			case row.View == "pg_database_wraparound": // the exporter's name says seconds
-				set.Gauge(row.View+"_"+column+"_seconds", "How many transaction IDs ago the oldest one was that is not frozen. These are not seconds.", row.Values[column])
+				set.Gauge(row.View+"_"+column+"_seconds", "Age of the oldest unfrozen ID, in IDs rather than seconds.", row.Values[column])
 			case row.View == "pg_stat_bgwriter", row.View == "pg_stat_checkpointer":
 				set.Counter(row.View+"_"+column+"_total", help, row.Values[column])
 			default:
@@ -59,5 +59,5 @@ func AddStatistics(page *Page, own Set, s pg.Server, statistics []instance.Stati
 		}
 	}
 	own.Gauge("ramd_postgresql_connections_total", "Sessions in all databases.", connections)
-	own.Counter("ramd_postgresql_queries_total", "Transactions that have ended in all databases. PostgreSQL does not count single statements.", transactions)
+	own.Counter("ramd_postgresql_queries_total", "Completed transactions in all databases. PostgreSQL does not count individual statements.", transactions)
 }

@@ -26,7 +26,7 @@ type Cluster interface {
 	Apply(ctx context.Context, r api.ApplyRequest) (api.ApplyAnswer, error)
 }
 
-// Add puts a spec with one more node in force. If the spec has this node already, nothing changes.
+// Add puts a spec with one more node in force. If the node is already in the spec, nothing changes.
 func Add(ctx context.Context, c Cluster, r api.AddNodeRequest) (api.NodesChanged, error) {
 	host := cmp.Or(r.Address, r.Hostname)
 	if r.Node == "" || host == "" {
@@ -35,7 +35,7 @@ func Add(ctx context.Context, c Cluster, r api.AddNodeRequest) (api.NodesChanged
 	name, id := string(r.Node), 0
 	if number, err := strconv.Atoi(name); err == nil {
 		if number < 1 {
-			return api.NodesChanged{}, api.Errorf(http.StatusBadRequest, "%d is not the number of a node: the first is 1", number)
+			return api.NodesChanged{}, api.Errorf(http.StatusBadRequest, "invalid node number %d: numbers start at 1", number)
 		}
 		name, id = nameFrom(r.Hostname), number
 	}
@@ -99,7 +99,7 @@ func (ch change) try(ctx context.Context, c Cluster) (api.NodesChanged, error) {
 		return none, err
 	}
 	if inForce.Revision == 0 {
-		return none, api.Conflictf(state.CodeNoSpec, "no spec has been applied yet: begin with ramctrl apply")
+		return none, api.Conflictf(state.CodeNoSpec, "no spec has been applied yet: run ramctrl apply")
 	}
 	next, node, err := ch.edit(inForce.Spec)
 	var known *api.Error
@@ -109,7 +109,7 @@ func (ch change) try(ctx context.Context, c Cluster) (api.NodesChanged, error) {
 	case err != nil:
 		return none, api.Errorf(http.StatusConflict, "%s", err)
 	case next == inForce.Spec:
-		return api.NodesChanged{Revision: inForce.Revision, Node: node, Note: "the spec has this node already"}, nil
+		return api.NodesChanged{Revision: inForce.Revision, Node: node, Note: "the node is already in the spec"}, nil
 	}
 	planned, err := c.Plan(ctx, api.PlanRequest{Spec: next})
 	if err != nil {

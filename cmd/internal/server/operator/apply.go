@@ -21,10 +21,10 @@ import (
 	"github.com/ramhq/ram/spec/hclspec"
 )
 
-var errNoSpec = api.Conflictf(state.CodeNoSpec, "no spec has been applied yet: ramctrl apply")
+var errNoSpec = api.Conflictf(state.CodeNoSpec, "no spec has been applied yet: run ramctrl apply")
 
 func errPaused(rec *state.Record) error {
-	return api.Conflictf(state.CodePaused, "the cluster is paused by %s: ramctrl resume first", rec.Pause.By)
+	return api.Conflictf(state.CodePaused, "the cluster is paused by %s: run ramctrl resume first", rec.Pause.By)
 }
 
 // desired returns the spec that a request is about, and its text: the given one, the one in
@@ -49,7 +49,7 @@ func (b *Backend) Plan(ctx context.Context, r api.PlanRequest) (api.PlanAnswer, 
 	desired, _ := b.desired(given)
 	if r.Spec != nil && !api.HolderIn(ctx).Role.Includes(access.Admin) {
 		if text, err := json.Marshal(desired); err != nil || len(text) > maxUntried {
-			return api.PlanAnswer{}, api.Errorf(http.StatusForbidden, "to plan a spec of this size needs a token with the role %s", access.Admin)
+			return api.PlanAnswer{}, api.Errorf(http.StatusForbidden, "planning a spec of this size needs a token with the role %s", access.Admin)
 		}
 		return b.answerPlan(b.planUntried(desired, r.Now), desired), nil
 	}
@@ -61,8 +61,8 @@ func (b *Backend) Plan(ctx context.Context, r api.PlanRequest) (api.PlanAnswer, 
 func (b *Backend) answerPlan(plan reconcile.Plan, desired *spec.Cluster) api.PlanAnswer {
 	rec := b.Store.Record()
 	if earlier := earlierRevision(rec.History, desired.Digest()); earlier != 0 {
-		plan.Warnings = append(plan.Warnings, fmt.Sprintf("the spec is that of revision %d, and revision %d is in force: this plan goes back. "+
-			"To bring a spec file up to date instead: ramctrl spec pull", earlier, rec.Revision))
+		plan.Warnings = append(plan.Warnings, fmt.Sprintf("the spec is that of revision %d, but the current revision is %d: this plan rolls back. "+
+			"To update a spec file instead, run ramctrl spec pull", earlier, rec.Revision))
 	}
 	plan.Warnings = append(plan.Warnings, status.ProgramWarnings(b.Leader.Observed())...)
 	plan.Spec = desired.PublicDigest()
@@ -117,7 +117,7 @@ func (b *Backend) primaryOnly(ctx context.Context, rec *state.Record) pg.Primary
 	case rec.Primary == "":
 		return pg.PrimaryOnly{}
 	case !b.Leader.Observed().Nodes[rec.Primary].Running():
-		return pg.PrimaryOnly{Problem: fmt.Sprintf("PostgreSQL on %s does not answer", rec.Primary)}
+		return pg.PrimaryOnly{Problem: fmt.Sprintf("PostgreSQL on node %s is not responding", rec.Primary)}
 	}
 	return b.AskPrimary(ctx, rec.Primary)
 }
@@ -217,9 +217,9 @@ func refuseApply(rec *state.Record, plan reconcile.Plan, r api.ApplyRequest) err
 	case plan.Refused():
 		return api.Conflictf(plan.Blocked[0].Code, "%s", plan.Blocked[0].Reason)
 	case r.Base != nil && *r.Base != plan.Base:
-		return api.Errorf(http.StatusPreconditionFailed, "the plan is stale: it was made for revision %d, in force is revision %d, or a node has changed since; plan again", r.Base.Revision, plan.Base.Revision)
+		return api.Errorf(http.StatusPreconditionFailed, "the plan is stale: it was made for revision %d, but the current revision is %d or a node has changed since; plan again", r.Base.Revision, plan.Base.Revision)
 	case plan.Summary.Destructive && !r.AllowDestroy:
-		return api.Conflictf(state.CodeDestructive, "the plan destroys %s: repeat with --allow-destroy if that is meant", destroyed(plan))
+		return api.Conflictf(state.CodeDestructive, "the plan destroys %s: repeat with --allow-destroy if that is intended", destroyed(plan))
 	}
 	return nil
 }

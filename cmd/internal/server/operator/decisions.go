@@ -68,5 +68,5 @@ func noDecision(rec *state.Record, event uint64) string {
 	for _, d := range rec.Decisions {
 		known = append(known, strconv.FormatUint(d.Event, 10))
 	}
-	return "event " + strconv.FormatUint(event, 10) + " is not about the choice of a primary, or is too long ago: name one of " + strings.Join(known, ", ")
+	return "event " + strconv.FormatUint(event, 10) + " is not about the choice of a primary, or is no longer retained: use one of " + strings.Join(known, ", ")
 }

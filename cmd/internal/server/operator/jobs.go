@@ -121,7 +121,7 @@ func (b *Backend) VerifyBackup(ctx context.Context, r api.VerifyBackupRequest) (
 		}
 	}
 	if n, known := rec.Spec.Node(job.Node); !known || n.Witness || !obs.Nodes[job.Node].Reachable {
-		return api.JobAnswer{}, api.Conflictf(state.CodeNodeUnreachable, "node %q holds no data, or its ramd does not answer: name another", job.Node)
+		return api.JobAnswer{}, api.Conflictf(state.CodeNodeUnreachable, "node %q holds no data, or its ramd is unreachable: choose another node", job.Node)
 	}
 	return b.beginJob(ctx, job)
 }
@@ -143,7 +143,7 @@ func (b *Backend) DeleteBackups(ctx context.Context, r api.DeleteBackupsRequest)
 		return api.JobAnswer{}, err
 	}
 	if len(r.Backups) == 0 {
-		return api.JobAnswer{}, api.Errorf(http.StatusBadRequest, "name the backups to delete: see ramctrl backup list")
+		return api.JobAnswer{}, api.Errorf(http.StatusBadRequest, "specify the backups to delete: see ramctrl backup list")
 	}
 	catalog, history := make([]state.CatalogBackup, len(entries)), repositories.HistoryOf(ctx, repository)
 	for i, e := range entries {
@@ -169,7 +169,7 @@ func (b *Backend) RestorePoint(ctx context.Context, r api.RestorePointRequest) (
 	}
 	rec := b.Store.Record()
 	if rec.Spec == nil || rec.Spec.Archive == nil {
-		return api.JobAnswer{}, api.Errorf(http.StatusConflict, "a restore point is of no use without archived WAL: add archive { repository = \"...\" } to the spec")
+		return api.JobAnswer{}, api.Errorf(http.StatusConflict, "a restore point requires archived WAL: add archive { repository = \"...\" } to the spec")
 	}
 	return b.beginJob(ctx, state.Job{
 		Kind: state.JobRestorePoint, Repository: rec.Spec.Archive.Repository, Name: r.Name, Node: rec.Primary, By: r.By, Attempt: 1,
@@ -180,7 +180,7 @@ func (b *Backend) RestorePoint(ctx context.Context, r api.RestorePointRequest) (
 func (b *Backend) CancelJob(ctx context.Context, r api.CancelJobRequest) (api.JobAnswer, error) {
 	job := b.Store.Record().Job
 	if job == nil || r.Job != 0 && job.ID != r.Job {
-		return api.JobAnswer{}, api.Errorf(http.StatusConflict, "no such job is under way: see ramctrl backup jobs")
+		return api.JobAnswer{}, api.Errorf(http.StatusConflict, "no such job is in progress: see ramctrl backup jobs")
 	}
 	after, err := b.Store.ProposeRecord(ctx, state.Command{At: time.Now().UTC(), By: r.By, CancelJob: &state.CancelJob{ID: job.ID}})
 	if err != nil {
@@ -193,7 +193,7 @@ func (b *Backend) CancelJob(ctx context.Context, r api.CancelJobRequest) (api.Jo
 func refuseJob(rec *state.Record) error {
 	switch {
 	case rec.Job != nil:
-		return api.Conflictf(state.CodeJobInProgress, "job %d (%s) is under way: wait for its end, or ramctrl backup cancel", rec.Job.ID, rec.Job.Title())
+		return api.Conflictf(state.CodeJobInProgress, "job %d (%s) is in progress: wait for it to finish, or run ramctrl backup cancel", rec.Job.ID, rec.Job.Title())
 	case rec.PlanningBlocker() != nil && !rec.Releasing(): // a release may be stuck for days, with working servers
 		return conflict(rec.PlanningBlocker().Conflict())
 	case rec.SystemID == 0:
@@ -207,7 +207,7 @@ func (b *Backend) beginJob(ctx context.Context, job state.Job) (api.JobAnswer, e
 		return api.JobAnswer{}, err
 	}
 	if job.Node == "" {
-		return api.JobAnswer{}, api.Conflictf(state.CodeNoPrimary, "the cluster has no primary at present: try again when ramctrl status shows one")
+		return api.JobAnswer{}, api.Conflictf(state.CodeNoPrimary, "the cluster has no primary: retry when ramctrl status shows one")
 	}
 	after, err := b.Store.ProposeRecord(ctx, state.Command{At: time.Now().UTC(), By: job.By, BeginJob: &state.BeginJob{Job: job}})
 	if err != nil {

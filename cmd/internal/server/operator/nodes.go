@@ -59,7 +59,7 @@ func (b *Backend) SetReplication(ctx context.Context, stopped bool, r api.Replic
 		return errNoSpec
 	}
 	if r.Node == "" {
-		return api.Errorf(http.StatusBadRequest, "name the standby with node_id")
+		return api.Errorf(http.StatusBadRequest, "specify the standby with node_id")
 	}
 	node, err := nodeNamed(rec, r.Node)
 	if err != nil {

@@ -23,9 +23,9 @@ func (b *Backend) TestNotify(ctx context.Context, r api.TestNotifyRequest) ([]ap
 	}
 	switch {
 	case len(rec.Spec.Notify) == 0:
-		return nil, api.Errorf(http.StatusNotFound, "the spec in force has no notify block")
+		return nil, api.Errorf(http.StatusNotFound, "the current spec has no notify block")
 	case len(blocks) == 0:
-		return nil, api.Errorf(http.StatusNotFound, "the spec in force has no notify block %q", r.Notify)
+		return nil, api.Errorf(http.StatusNotFound, "the current spec has no notify block %q", r.Notify)
 	}
 	results := make([]api.NotifyTested, len(blocks))
 	var tests sync.WaitGroup

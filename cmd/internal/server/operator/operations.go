@@ -122,7 +122,7 @@ func (b *Backend) CancelOperation(ctx context.Context, r api.CancelOperationRequ
 
 // errNewLeader has the status with which ramctrl repeats a request.
 var errNewLeader = api.Errorf(http.StatusMisdirectedRequest,
-	"the leader was elected just now and has not heard from every node yet: try again in a few seconds")
+	"the leader was just elected and not every node has reported yet: retry in a few seconds")
 
 // UpgradeMinor implements api.Backend.
 func (b *Backend) UpgradeMinor(ctx context.Context, r api.MinorUpgradeRequest) (out api.MinorUpgradeResponse, err error) {

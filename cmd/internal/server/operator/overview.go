@@ -106,7 +106,7 @@ func (b *Backend) previewResume() (api.PreviewAnswer, error) {
 	desired, _ := b.desired(nil)
 	var text strings.Builder
 	err := render.Plan(&text, reconcile.Diff(desired, b.Store.Record(), b.Leader.Observed()), previewStyle)
-	return api.PreviewAnswer{Text: text.String(), Question: "End the pause?"}, err
+	return api.PreviewAnswer{Text: text.String(), Question: "Resume the cluster?"}, err
 }
 
 func (b *Backend) previewBackup(ctx context.Context, from string) (api.PreviewAnswer, error) {

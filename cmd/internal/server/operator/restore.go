@@ -131,11 +131,11 @@ func (b *Backend) chooseBackup(ctx context.Context, rec *state.Record, repositor
 		return refuse("%s", err)
 	}
 	if entry.SystemID != rec.SystemID {
-		return refuse("backup %s is of another PostgreSQL cluster (system identifier %s, this cluster has %s): begin a new cluster with bootstrap { restore { ... } }", entry.ID, entry.SystemID, rec.SystemID)
+		return refuse("backup %s belongs to another PostgreSQL cluster (system identifier %s, this cluster has %s): create a new cluster with bootstrap { restore { ... } }", entry.ID, entry.SystemID, rec.SystemID)
 	}
 	reachable := history.ReachableFrom(entry.Timeline, entry.StopLSN)
 	if timeline != 0 && !reachable {
-		return refuse("backup %s cannot be recovered to %s: the cluster was on another timeline then; name another backup, or none to have one chosen", entry.ID, r.Target)
+		return refuse("backup %s cannot be recovered to %s: the cluster was on another timeline then; specify another backup, or omit it to let ram choose", entry.ID, r.Target)
 	}
 	archive, archives := b.archiveOf(rec, r.Repository) // before the listing, which must have all that it reports
 	found, err := wal.FindRecoveryWindowOn(ctx, repository, entry, timeline)
@@ -248,10 +248,10 @@ func whyChainFails(t state.RecoveryTarget, chain wal.Chain, untilNow bool) strin
 
 // unreachable returns the reason why a target cannot be reached, or an empty string.
 func unreachable(t state.RecoveryTarget, window *api.RecoveryRange, now time.Time) string {
-	possible := fmt.Sprintf("what can be restored is LSN %s to %s, about %s to %s", window.From, window.To,
+	possible := fmt.Sprintf("the recovery range is LSN %s to %s, about %s to %s", window.From, window.To,
 		window.Since.UTC().Format(time.RFC3339), window.Until.UTC().Format(time.RFC3339))
 	if window.UntilNow {
-		possible = fmt.Sprintf("what can be restored is LSN %s, of about %s, to the present", window.From, window.Since.UTC().Format(time.RFC3339))
+		possible = fmt.Sprintf("the recovery range is LSN %s (about %s) to the present", window.From, window.Since.UTC().Format(time.RFC3339))
 	}
 	if window.Gap != "" {
 		possible += fmt.Sprintf("; WAL file %s is missing after that", window.Gap)
@@ -268,14 +268,14 @@ func unreachable(t state.RecoveryTarget, window *api.RecoveryRange, now time.Tim
 // restoreSteps describes in order what a restore of the cluster does.
 func restoreSteps(rec *state.Record, r restore.Params) []string {
 	steps := []string{
-		fmt.Sprintf("stop PostgreSQL on %s: nobody can write from here on", rec.Primary),
-		fmt.Sprintf("restore backup %s on %s and recover it to %s", r.Source.Backup, r.Node, r.Source.Target),
-		fmt.Sprintf("keep the old data directory of %s beside the new one", r.Node),
-		fmt.Sprintf("start %s as the primary of term %d, on a new timeline", r.Node, rec.Term+1),
+		fmt.Sprintf("stop PostgreSQL on node %s: writes are unavailable from this point", rec.Primary),
+		fmt.Sprintf("restore backup %s on node %s and recover it to %s", r.Source.Backup, r.Node, r.Source.Target),
+		fmt.Sprintf("keep the old data directory of node %s beside the new one", r.Node),
+		fmt.Sprintf("start node %s as the primary of term %d, on a new timeline", r.Node, rec.Term+1),
 	}
 	for _, n := range rec.Spec.Nodes {
 		if n.Name != r.Node && !n.Witness {
-			steps = append(steps, fmt.Sprintf("clone %s from %s", n.Name, r.Node))
+			steps = append(steps, fmt.Sprintf("clone node %s from node %s", n.Name, r.Node))
 		}
 	}
 	return steps

@@ -42,7 +42,7 @@ func (b *Backend) Run(_ context.Context, id uint64) (api.RunAnswer, error) {
 			return answer, nil
 		}
 	}
-	return api.RunAnswer{}, api.Errorf(http.StatusNotFound, "there is no run %d, or it is too long ago", id)
+	return api.RunAnswer{}, api.Errorf(http.StatusNotFound, "there is no run %d, or it is no longer retained", id)
 }
 
 // remainsOf returns what the nodes that a run has removed left on their hosts.
@@ -102,7 +102,7 @@ func waitsOf(run state.Run, plan reconcile.Plan, obs state.Observed) map[string]
 	for _, s := range run.Steps {
 		running[s.ID] = s.State == state.StepRunning
 		if v, member := obs.Nodes[s.Node]; running[s.ID] && member && !v.Reachable {
-			waits[s.ID] = fmt.Sprintf("ramd on %s to answer", s.Node)
+			waits[s.ID] = fmt.Sprintf("ramd on node %s to respond", s.Node)
 		}
 	}
 	for _, s := range plan.Steps {
@@ -180,7 +180,7 @@ func (b *Backend) Ask(ctx context.Context, action state.Trigger, r api.NodesRequ
 // restartDuringRelease starts a primary that has ended. Nothing else that is asked of nodes is done while ram releases them.
 func (b *Backend) restartDuringRelease(ctx context.Context, rec *state.Record, action state.Trigger, by string, nodes []string) (api.RunStarted, error) {
 	if action != state.TriggerRestart {
-		return api.RunStarted{}, api.Conflictf(state.CodeReleased, "ram releases the servers, and does no %s any more", action)
+		return api.RunStarted{}, api.Conflictf(state.CodeReleased, "%s is not available while ram is releasing the servers", action)
 	}
 	change, whyNot := failover.RestartDuringRelease(rec, b.Leader.Observed(), nodes)
 	if whyNot != "" {
@@ -239,7 +239,7 @@ func nodesFor(rec *state.Record, action state.Trigger, names []string) ([]string
 		case n.Witness:
 			return nil, api.Errorf(http.StatusConflict, "node %s is a witness and has no PostgreSQL", name)
 		case action == state.TriggerReinit && name == rec.Primary:
-			return nil, api.Conflictf(state.CodeSwitchoverRequired, "node %s is the primary, and its data directory is the one that the others copy: it cannot be reinitialised; switch over to another node first", name)
+			return nil, api.Conflictf(state.CodeSwitchoverRequired, "node %s is the primary and cannot be reinitialised: switch over to another node first", name)
 		}
 	}
 	return names, nil

@@ -21,19 +21,19 @@ func (f Facts) AddMetrics(page *metrics.Page) {
 	replica, isReplica := n.XLog.(ReplicaXLog)
 	isPrimary := n.State == stateRunning && n.Role == rolePrimary
 
-	number("version", "The version of Patroni whose metrics these are, as a number.", versionNumber())
+	number("version", "The version of Patroni that is emulated, as a number.", versionNumber())
 	flag("postgres_running", "1 if PostgreSQL runs.", n.State == stateRunning)
-	number("postmaster_start_time", "When PostgreSQL started, in seconds since 1970.", unixSeconds(f.Report.Server.StartedAt))
-	flag("master", "1 if this node is the primary. Patroni before version 4 has this name.", isPrimary)
+	number("postmaster_start_time", "Unix time at which PostgreSQL started.", unixSeconds(f.Report.Server.StartedAt))
+	flag("master", "1 if this node is the primary. This is the name used before Patroni 4.", isPrimary)
 	flag("primary", "1 if this node is the primary.", isPrimary)
-	number("xlog_location", "Where the WAL of a primary ends, in bytes; otherwise 0.", float64(primary.Location))
+	number("xlog_location", "WAL position of a primary, in bytes; otherwise 0.", float64(primary.Location))
 	flag("standby_leader", "Always 0: ram has no standby clusters.", false)
 	flag("replica", "1 if this node is a standby.", isReplica)
 	flag("sync_standby", "Always 0: commits wait for a quorum of standbys.", false)
 	flag("quorum_standby", "1 if commits may wait for this standby.", n.QuorumStandby)
-	number("xlog_received_location", "Up to where a standby has received WAL, in bytes; otherwise 0.", float64(replica.ReceivedLocation))
-	number("xlog_replayed_location", "Up to where a standby has replayed WAL, in bytes; otherwise 0.", float64(replica.ReplayedLocation))
-	number("xlog_replayed_timestamp", "When the last transaction was committed that a standby has replayed, in seconds since 1970; 0 for none.", unixSeconds(f.Report.Server.ReplayedAt))
+	number("xlog_received_location", "WAL position received by a standby, in bytes; otherwise 0.", float64(replica.ReceivedLocation))
+	number("xlog_replayed_location", "WAL position replayed by a standby, in bytes; otherwise 0.", float64(replica.ReplayedLocation))
+	number("xlog_replayed_timestamp", "Unix commit time of the last transaction that a standby replayed; 0 for none.", unixSeconds(f.Report.Server.ReplayedAt))
 	flag("xlog_paused", "1 if a standby has paused the replay of WAL.", replica.Paused)
 	flag("postgres_streaming", "1 if a standby receives WAL from another node.", n.ReplicationState == stateStreaming)
 	flag("postgres_in_archive_recovery", "1 if a standby gets its WAL from the archive.", n.ReplicationState == stateInArchiveRecovery)
@@ -41,13 +41,13 @@ func (f Facts) AddMetrics(page *metrics.Page) {
 	flag("cluster_unlocked", "1 if the cluster has no primary.", n.ClusterUnlocked)
 	flag("failsafe_mode_is_active", "Always 0: ram has no such mode.", false)
 	number("postgres_timeline", "The timeline of PostgreSQL; 0 if it does not run.", float64(n.Timeline))
-	number("dcs_last_seen", "When this node last knew a Raft leader, in seconds since 1970.", float64(n.DCSLastSeen))
+	number("dcs_last_seen", "Unix time at which this node last had a Raft leader.", float64(n.DCSLastSeen))
 	flag("pending_restart", "1 if a setting needs a restart.", n.PendingRestart)
 	flag("is_paused", "1 while the cluster is paused.", n.Pause)
-	number("postgres_state", "What PostgreSQL does: 4=creating_replica, 5=running, 6=starting, 11=stopping, 12=stopped.", stateNumbers[n.State])
+	number("postgres_state", "State of PostgreSQL: 4=creating_replica, 5=running, 6=starting, 11=stopping, 12=stopped.", stateNumbers[n.State])
 	if f.record().Spec != nil {
 		own, _ := f.record().Spec.Node(f.Node)
-		number("failover_priority", "Which of several equal standbys becomes the primary; 0 for one that never does.", float64(own.Priority))
+		number("failover_priority", "Failover priority among equally advanced standbys; 0 means never promote.", float64(own.Priority))
 	}
 }
 

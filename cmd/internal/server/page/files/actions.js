@@ -1,8 +1,8 @@
-// What operators can do. Before each action, the cluster says what ramctrl would say.
+// Operator actions. Each is confirmed after the same preview that ramctrl shows.
 import { $, element, show } from "./text.js";
 import { Refusal, order, read } from "./cluster.js";
 
-// Each action has a label, and the body of the request that it becomes.
+// Each action has a label, and a function that builds its request body.
 const actions = {
   switchover: { label: "Switch over", body: (node, preview) => ({ to: node, term: preview.term }) },
   restart: { label: "Restart", body: (node) => ({ nodes: [node] }) },
@@ -31,7 +31,7 @@ export function fill(place, names, node = "") {
 
 function explain(error) {
   if (error instanceof Refusal) return error.message;
-  return "No answer. The cluster may have done it all the same: look at the events before you try again.";
+  return "No response. The request may still have been accepted: check the events before you retry.";
 }
 
 async function prepare(name, node) {
@@ -39,7 +39,7 @@ async function prepare(name, node) {
   const action = actions[name];
   const title = node ? `${action.label}${name === "switchover" ? " to" : ""} ${node}` : action.label;
   show($("dialog-title"), title);
-  show($("dialog-question"), "Asking the cluster what this would do…");
+  show($("dialog-question"), "Loading the preview…");
   show($("dialog-error"), "");
   $("dialog-text").hidden = $("dialog-go").hidden = true;
   $("dialog-reason").hidden = name !== "pause";
@@ -49,17 +49,17 @@ async function prepare(name, node) {
     if (number !== asked) return;
     show($("dialog-text"), preview.text);
     $("dialog-text").hidden = !preview.text;
-    show($("dialog-question"), preview.question || "The cluster refuses this for the reasons above.");
+    show($("dialog-question"), preview.question || "The cluster rejects this for the reasons above.");
     offer(title, preview.question && (() => carryOut(name, action.body(node, preview), () => prepare(name, node))));
   } catch (error) {
     if (number !== asked) return;
     show($("dialog-question"), "");
-    show($("dialog-error"), error instanceof Refusal ? error.message : "No answer, and nothing was changed.");
+    show($("dialog-error"), error instanceof Refusal ? error.message : "No response. Nothing was changed.");
     offer("Try again", () => prepare(name, node));
   }
 }
 
-// offer shows the button that goes on; none without a function.
+// offer shows the confirmation button, or hides it if there is no function to call.
 function offer(label, act) {
   const go = $("dialog-go");
   go.hidden = !act;
@@ -85,7 +85,7 @@ async function carryOut(name, body, again) {
 }
 
 dialog.querySelector("form").addEventListener("submit", (submitted) => {
-  submitted.preventDefault(); // Enter in the field for the reason
+  submitted.preventDefault(); // Enter in the reason field
   if (!$("dialog-go").hidden) $("dialog-go").click();
 });
 $("dialog-cancel").addEventListener("click", () => dialog.close());

@@ -1,8 +1,8 @@
-// Requests to the cluster. The token stays in this tab, and is sent only in the header Authorization, which no other site can
-// have a browser send.
+// Requests to the cluster. The token stays in this tab, and is sent only in the Authorization header, which other sites cannot
+// make a browser send.
 
 const home = new URL("api/v1/", document.baseURI).href;
-const patience = 6000; // milliseconds; a node looks for a new leader for up to five seconds
+const patience = 6000; // milliseconds; a node waits for a new leader for up to five seconds
 
 let base = home;
 let others = []; // the same paths on the other nodes
@@ -14,7 +14,7 @@ export const token = {
   forget: () => sessionStorage.removeItem("token"),
 };
 
-// Refusal is an answer of the cluster that says why it does not do something.
+// Refusal is an error response from the cluster.
 export class Refusal extends Error {
   constructor(status, message) {
     super(message);
@@ -22,14 +22,14 @@ export class Refusal extends Error {
   }
 }
 
-// Silence means that a node has not answered, or not to the end.
+// Silence means that a node sent no response, or an incomplete one.
 export class Silence extends Error {
   constructor(message, asked) {
     super(message);
     this.asked = asked;
   }
 
-  // isOld is set if the page asks another node since.
+  // isOld is set if the page has since switched to another node.
   get isOld() {
     return this.asked !== base;
   }
@@ -55,11 +55,11 @@ async function dataFrom(asked, response) {
   return (await response.json().catch(silenceOf(asked))).data;
 }
 
-// read returns what the cluster says, and order what has become of an order. An order is never sent twice.
+// read sends a GET and order a POST; both return the response data. A POST is never retried.
 export const read = async (path, limit = patience) => dataFrom(base, await send(path, "application/json", { signal: AbortSignal.timeout(limit) }));
 export const order = async (path, body) => dataFrom(base, await send(path, "application/json", { method: "POST", body: JSON.stringify(body) }));
 
-// follow calls a function for each event after a number until the connection ends.
+// follow calls a function for each event after a number until the connection closes.
 export async function follow(after, happened) {
   stream = new AbortController();
   const response = await send(`events?after=${after}&limit=60`, "text/event-stream", { signal: stream.signal });
@@ -77,10 +77,10 @@ export async function follow(after, happened) {
   }
 }
 
-// schemeOf returns how to ask another node. The token crosses a network only over TLS, also if this page came from its own host without.
+// schemeOf returns the URL scheme for another node. The token crosses a network only over TLS, even if this page was loaded locally over http.
 const schemeOf = (address) => (/^(127(\.\d+){3}|\[::1\]|localhost):/.test(address) ? location.protocol : "https:");
 
-// knows notes where the other nodes answer.
+// knows records the addresses of the other nodes.
 export function knows(addresses) {
   others = addresses.filter((a) => a && a !== location.host).map((a) => `${schemeOf(a)}//${a}/api/v1/`);
 }
@@ -93,13 +93,13 @@ function turnTo(next) {
   stream.abort();
 }
 
-// turnToNext asks another node from now on.
+// turnToNext switches to the next node.
 export function turnToNext() {
   const all = [home, ...others];
   turnTo(all[(all.indexOf(base) + 1) % all.length]);
 }
 
-// comeHome asks the node of this page again once it answers.
+// comeHome switches back to the node that served this page once it responds.
 export async function comeHome() {
   const answer = await fetch(home + "health", { signal: AbortSignal.timeout(patience), credentials: "omit" }).catch(() => null);
   if (answer?.ok && isAway()) turnTo(home);

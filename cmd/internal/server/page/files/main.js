@@ -1,15 +1,15 @@
-// The live page: logs in, asks the cluster how it is again and again, and shows each event when it happens.
+// The live page: logs in, polls the cluster's status, and streams its events.
 import { $, element, show } from "./text.js";
 import { Refusal, Silence, asks, comeHome, follow, isAway, knows, read, token, turnToNext } from "./cluster.js";
 import { draw } from "./picture.js";
 import { fill } from "./actions.js";
 
-const interval = 2000; // milliseconds between two looks when nothing happens
+const interval = 2000; // milliseconds between polls when there are no events
 const maxEvents = 200;
 
 let session = 0; // counts logins, so that the loops of an earlier one end
 let lastEvent = 0;
-let answered = null; // when the cluster last answered
+let answered = null; // when the cluster last responded
 let wake = () => {};
 let waking = false; // wakeSoon is about to call it
 
@@ -19,7 +19,7 @@ function showPage(loggedIn) {
   const changed = $("cluster").hidden === loggedIn;
   $("login").hidden = loggedIn;
   $("cluster").hidden = !loggedIn;
-  if (changed) $(loggedIn ? "name" : "token").focus(); // what had the focus is hidden now
+  if (changed) $(loggedIn ? "name" : "token").focus(); // the focused element is hidden now
 }
 
 function logOut(reason) {
@@ -40,7 +40,7 @@ function logIn() {
   listen(session);
 }
 
-// watch shows how the cluster is until the next login or logout.
+// watch polls and displays the status until the next login or logout.
 async function watch(mine) {
   while (mine === session) {
     try {
@@ -64,8 +64,8 @@ async function watch(mine) {
   }
 }
 
-// wakeSoon looks at the cluster after an event. All open pages hear of it at the same time, when the leader has most to do, so
-// each waits for a moment of its own. Hidden ones look when they are shown again.
+// wakeSoon polls after an event. All open pages receive the event at once, when the leader is busiest, so
+// each adds a random delay. Hidden pages poll when they become visible.
 function wakeSoon() {
   if (waking) return;
   waking = true;
@@ -85,30 +85,30 @@ async function listen(mine) {
       lastEvent = event.seq;
       showEvent(event);
       wakeSoon();
-    }).catch(() => {}); // watch says what is wrong
+    }).catch(() => {}); // watch reports errors
     await new Promise((done) => setTimeout(done, 1000));
   }
 }
 
-// tellConnection says so when another node answers than the one that this page is from.
+// tellConnection shows a notice while the page uses a node other than the one that served it.
 function tellConnection() {
   $("cluster").classList.remove("stale");
   $("connection").hidden = !isAway();
-  show($("connection"), isAway() ? `${location.host} does not answer. This page asks ${asks()} until it does.` : "");
+  show($("connection"), isAway() ? `${location.host} is not responding. This page is using ${asks()} until it recovers.` : "");
 }
 
 function tellTrouble(error) {
-  if (!(error instanceof Refusal || error instanceof Silence)) error.message = `This page has failed, load it again: ${error.message}`;
-  if (error.status === 404) error.message = "The leader's ramd is of an earlier version, which has no live page: finish the upgrade";
+  if (!(error instanceof Refusal || error instanceof Silence)) error.message = `This page has failed; reload it: ${error.message}`;
+  if (error.status === 404) error.message = "The leader's ramd is an older version without the live page: finish the upgrade";
   if (answered === null) {
     showPage(false);
-    show($("login-error"), error instanceof Silence ? `${asks()} does not answer. Trying again…` : error.message);
+    show($("login-error"), error instanceof Silence ? `${asks()} is not responding. Retrying…` : error.message);
     return;
   }
-  const since = `What you see is from ${moment(answered)}.`;
+  const since = `Last updated ${moment(answered)}.`;
   $("cluster").classList.add("stale");
   $("connection").hidden = false;
-  const trouble = error instanceof Silence ? `${asks()} does not answer. Asking another node…` : `${error.message}.`;
+  const trouble = error instanceof Silence ? `${asks()} is not responding. Trying another node…` : `${error.message}.`;
   show($("connection"), `${trouble} ${since}`);
 }
 
@@ -152,7 +152,7 @@ function showBackups(lines) {
   if (!lines.length) place.append(element("dd", {}, "The spec has no repository for backups."));
 }
 
-// moment is a time of today, or the day and the time.
+// moment formats a time, with the date unless it is today.
 function moment(at) {
   const time = { hour: "2-digit", minute: "2-digit", hourCycle: "h23" };
   if (at.toDateString() === new Date().toDateString()) return at.toLocaleTimeString([], { ...time, second: "2-digit" });
@@ -179,7 +179,7 @@ $("login").querySelector("form").addEventListener("submit", (submitted) => {
 });
 $("logout").addEventListener("click", () => {
   token.forget();
-  location.reload(); // nothing of the cluster stays behind
+  location.reload(); // discards all cluster data
 });
 document.addEventListener("visibilitychange", () => document.hidden || wake());
 

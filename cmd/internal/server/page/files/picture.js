@@ -1,11 +1,11 @@
-// The picture of the nodes: the primary on top, below it those that receive WAL from it, and lines between them.
+// The topology diagram: the primary on top, below it those that receive WAL from it, and lines between them.
 import { $, element, show } from "./text.js";
 
 const cards = new Map(); // by name of the node
 const narrow = matchMedia("(max-width: 40rem)");
 let drawn = [];
 
-// newCard returns the parts of the card of a node. Whole is all of it.
+// newCard returns the parts of the card of a node. The property whole is the root element.
 function newCard(name) {
   const card = {
     name,
@@ -21,7 +21,7 @@ function newCard(name) {
   return card;
 }
 
-// factsOf returns what there is to know of a node, as names and texts.
+// factsOf returns the details of a node, as label and value pairs.
 function factsOf(node, more) {
   const facts = [];
   if (node.role === "standby") facts.push(["Replay lag", more.lag], ["Sync", node.sync || "-"]);
@@ -55,7 +55,7 @@ function depths(overview) {
   return new Map(nodes.map((n) => [n.name, depth(n.name, 0)]));
 }
 
-// draw shows the nodes of an overview. buttons fills in what can be done with a node.
+// draw shows the nodes of an overview. buttons adds a node's action buttons.
 export function draw(overview, buttons) {
   const picture = $("picture");
   const focused = document.activeElement;
@@ -79,7 +79,7 @@ export function draw(overview, buttons) {
   connect();
 }
 
-// connect draws the lines between the cards where these are now.
+// connect draws the lines between the cards at their current positions.
 function connect() {
   const svg = $("picture").querySelector("svg");
   const origin = svg.getBoundingClientRect();

@@ -1,4 +1,4 @@
-// Text on the page. Nothing that comes from the cluster is ever read as HTML.
+// Text on the page. Nothing that comes from the cluster is ever parsed as HTML.
 
 export const $ = (id) => document.getElementById(id);
 
@@ -12,7 +12,7 @@ export function element(tag, attributes = {}, ...children) {
 
 const colours = { 1: "bold", 2: "faint", 31: "bad", 32: "good", 33: "warn", 36: "info" };
 
-// coloured returns a line of ramctrl with the colours that it has on a terminal.
+// coloured returns a line of ramctrl output with its ANSI colours converted to elements.
 function coloured(line) {
   const parts = line.split(/\x1b\[(\d+)m/);
   const made = [parts[0]];
@@ -23,7 +23,7 @@ function coloured(line) {
   return made;
 }
 
-// indented returns a line that, where it is too long, goes on a little to the right of its beginning.
+// indented returns a line that wraps with a hanging indent.
 function indented(line) {
   const made = element("span", { class: "line" }, ...coloured(line), "\n");
   const indent = line.search(/[^ ]/) + 2;
@@ -32,8 +32,8 @@ function indented(line) {
   return made;
 }
 
-// show writes a text of ramctrl into an element. It leaves an element alone that shows the text already, so that what
-// somebody has selected stays selected.
+// show writes ramctrl output into an element. It does nothing if the text is unchanged, so that
+// the user's selection is preserved.
 export function show(place, text) {
   if (place.shown === text) return;
   place.shown = text;
