@@ -9,17 +9,17 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// maxBalancers is how many addresses are remembered. Health checks need no token, so strangers can come from a great number.
+// maxBalancers limits the tracked addresses, because health checks are unauthenticated.
 const maxBalancers = 32
 
-// Balancers remembers how often load balancers ask whether this node is the primary. The zero Balancers knows none. Its methods may
-// be called concurrently.
+// Balancers tracks how often load balancers check whether this node is the primary. The zero value is ready to use, and
+// it is safe for concurrent use.
 type Balancers struct {
 	mu     sync.Mutex                 // guards checks
 	checks map[netip.Addr][]time.Time // the latest ones, oldest first
 }
 
-// Add takes a health check from a host:port.
+// Add records a health check from a host:port.
 func (b *Balancers) Add(from string, now time.Time) {
 	addr := addressOf(from)
 	b.mu.Lock()
@@ -37,8 +37,9 @@ func (b *Balancers) Add(from string, now time.Time) {
 	b.checks[addr] = append(times, now)
 }
 
-// Slow returns the interval of each load balancer that asks so seldom that its clients wait for seconds when the primary changes. The
-// keys are IP addresses, and the intervals whole seconds. It is nil if there is none. Those that have stopped asking are forgotten.
+// Slow returns the check interval, in whole seconds and keyed by IP address, of each load balancer that checks so
+// rarely that its clients wait for seconds after a change of primary. It returns nil if there is none. Load balancers
+// that have stopped checking are dropped.
 func (b *Balancers) Slow(now time.Time) (intervals map[string]time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -12,8 +12,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Connections keeps the connections to one port from becoming too many. A new one never waits and is never refused: it
-// takes the place of another. So strangers cannot keep load balancers out with connections that say nothing.
+// Connections limits the connections to one port. A new connection is never queued or rejected; it evicts another.
+// Unauthenticated clients therefore cannot lock out load balancers with idle connections.
 type Connections struct {
 	rules func() spec.API
 
@@ -28,16 +28,16 @@ type connection struct {
 	opened time.Time
 }
 
-// patience is how long a client may take to ask for something, also over TLS, before its connection counts as silent.
+// patience is how long a client may take to send its first request, including the TLS handshake, before its connection
+// counts as silent.
 const patience = time.Second
 
 func (c connection) isSilent(now time.Time) bool { return !c.asked && now.Sub(c.opened) >= patience }
 
-// NewConnections returns the connections of a port that has none yet.
+// NewConnections returns a limiter that calls rules for each new connection.
 func NewConnections(rules func() spec.API) *Connections { return &Connections{rules: rules} }
 
-// Changed is the function http.Server.ConnState. The connections of ramds of the cluster are left alone as soon as they
-// have proved who they are.
+// Changed is an http.Server.ConnState hook. Connections from cluster members are exempt once they have authenticated.
 func (c *Connections) Changed(conn net.Conn, state http.ConnState) {
 	if state == http.StateIdle {
 		return
@@ -51,7 +51,7 @@ func (c *Connections) Changed(conn net.Conn, state http.ConnState) {
 	if state == http.StateNew {
 		for len(c.open) >= limit {
 			i := toClose(c.open)
-			go c.open[i].Close() // says goodbye first, which can take seconds
+			go c.open[i].Close() // a TLS close can block for seconds
 			c.open = slices.Delete(c.open, i, i+1)
 		}
 		c.open = append(c.open, connection{Conn: conn, client: network(addressOf(conn.RemoteAddr().String())), opened: time.Now()})
@@ -65,13 +65,12 @@ func (c *Connections) Changed(conn net.Conn, state http.ConnState) {
 		c.open[i].asked = true
 		return
 	}
-	c.open = slices.Delete(c.open, i, i+1) // it has ended, or is a ramd's
+	c.open = slices.Delete(c.open, i, i+1) // closed, or from a member
 }
 
-// toClose returns the index of the connection that loses its place: the oldest of the client that has most. Those that
-// have asked for something are chosen only if none is silent. New ones do not count as silent: otherwise a client whose many
-// connections have all asked could drive out everybody who has just connected. The connections are in the order in which they
-// came.
+// toClose returns the index of the connection to evict: the oldest one of the client that has the most. Connections
+// that have sent a request are chosen only if none is silent. New connections do not count as silent; otherwise a
+// client with many active connections could evict every newcomer. open is in order of arrival.
 func toClose(open []connection) int {
 	now := time.Now()
 	silent := slices.ContainsFunc(open, func(c connection) bool { return c.isSilent(now) })

@@ -1,6 +1,5 @@
-// Package clients applies the api block of the spec: which addresses ramd answers, how many requests they may send, and
-// how many connections are open. The rules hold neither for the ramds of the cluster nor for programs on the same host,
-// so that no spec can lock them out.
+// Package clients enforces the api block of the spec: allowed addresses, rate limits and connection limits. Cluster
+// members and local clients are exempt, so that no spec can lock them out.
 package clients
 
 import (
@@ -26,27 +25,27 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// An address may send so many wrong tokens at once, and then one a second. A monitoring system with an old token does
-// not lock out who works behind the same address.
+// The burst and the refill interval for invalid tokens from one address. They are generous enough that a monitoring
+// system with an old token does not lock out users behind the same address.
 const (
 	wrongTokens        = 50
 	wrongTokenInterval = time.Second
 )
 
-// maxClients is how many addresses have limits of their own. Strangers can have a great number.
+// maxClients limits the tracked addresses, of which an attacker can have many.
 const maxClients = 4096
 
-// Limits answers requests, or refuses them. Its methods may be called concurrently.
+// Limits filters and rate-limits requests. It is safe for concurrent use.
 type Limits struct {
-	rules func(context.Context) spec.API // those that are in force now
-	// refused counts the requests that were refused, by reason.
+	rules func(context.Context) spec.API // returns the current rules
+	// refused counts rejected requests by reason.
 	refused [reasons]atomic.Uint64
 
 	mu      sync.Mutex // guards clients
 	clients map[netip.Prefix]*client
 }
 
-// Reason is why a request was refused.
+// Reason is the reason for rejecting a request.
 type Reason int
 
 // The reasons. Their order is that of Limits.Refused.
@@ -58,18 +57,18 @@ const (
 	reasons
 )
 
-// String returns the reason as metrics have it.
+// String returns the reason as a metric label.
 func (r Reason) String() string { return [...]string{"address", "rate", "wrong_tokens"}[r] }
 
-// client is what one address may still do.
+// client holds the rate limiters of one address.
 type client struct{ requests, wrongTokens *rate.Limiter }
 
-// NewLimits returns limits that ask for the rules at each request.
+// NewLimits returns limits that call rules for each request.
 func NewLimits(rules func(context.Context) spec.API) *Limits {
 	return &Limits{rules: rules, clients: map[netip.Prefix]*client{}}
 }
 
-// Refused returns how many requests were refused since ramd has started, by Reason.
+// Refused returns the number of requests rejected since ramd started, indexed by Reason.
 func (l *Limits) Refused() []uint64 {
 	counts := make([]uint64, reasons)
 	for i := range counts {
@@ -78,9 +77,9 @@ func (l *Limits) Refused() []uint64 {
 	return counts
 }
 
-// Handler passes on the requests that the rules let through. What ramds ask each other passes from any address: one that is
-// no member yet, or was removed while it was down, has no proof to show here, and package peer decides whom it believes. But
-// what anybody may ask there, nobody may ask too often.
+// Handler passes permitted requests to next. Peer requests are accepted from any address, because a node that has not
+// joined yet, or was removed while it was down, cannot authenticate here; package peer authorizes them. Unauthenticated
+// peer endpoints are still rate-limited.
 func (l *Limits) Handler(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		from := addressOf(r.RemoteAddr)
@@ -111,7 +110,7 @@ func (l *Limits) Handler(next http.Handler) http.Handler {
 	})
 }
 
-// serveLimited passes on a request if its client has not made too many.
+// serveLimited passes a request to next unless its client is over a limit.
 func (l *Limits) serveLimited(w http.ResponseWriter, r *http.Request, c *client, next http.Handler) {
 	if !c.requests.Allow() {
 		l.refuse(w, ByRate, time.Second, api.Errorf(http.StatusTooManyRequests, "your address exceeds %v requests per second (api.rate_limit)", c.requests.Limit()))
@@ -128,7 +127,7 @@ func (l *Limits) serveLimited(w http.ResponseWriter, r *http.Request, c *client,
 		return
 	}
 	next.ServeHTTP(&watched{ResponseWriter: w, unauthorized: func() {
-		// A reservation also counts when there is nothing left: many guesses at a time have to wait for longer.
+		// Reserve also counts when the bucket is empty, so concurrent guesses lengthen the wait.
 		c.wrongTokens.Reserve()
 	}}, r)
 }
@@ -145,7 +144,7 @@ func (l *Limits) refuse(w http.ResponseWriter, why Reason, wait time.Duration, e
 
 func seconds(d time.Duration) int { return int(math.Ceil(d.Seconds())) }
 
-// client returns what an address may still do.
+// client returns the rate limiters of an address.
 func (l *Limits) client(addr netip.Addr, requests int) *client {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -166,7 +165,7 @@ func (l *Limits) client(addr netip.Addr, requests int) *client {
 	return c
 }
 
-// forgetSome makes room for another client. Who has asked for nothing lately loses nothing by that.
+// forgetSome makes room for another client. It first drops clients with full buckets, which loses no state.
 func (l *Limits) forgetSome() {
 	if len(l.clients) < maxClients {
 		return
@@ -181,7 +180,7 @@ func (l *Limits) forgetSome() {
 	}
 }
 
-// network returns the addresses that count as one client: whoever has an IPv6 address has at least 64 bits of them.
+// network returns the prefix that counts as one client. An IPv6 client usually controls at least a /64.
 func network(addr netip.Addr) netip.Prefix {
 	if addr.Is4() {
 		return netip.PrefixFrom(addr, 32)
@@ -205,8 +204,8 @@ func IsLocal(r *http.Request) bool {
 	return ok && from.IsValid() && addressOf(to.String()) == from
 }
 
-// isHealthCheck reports whether a load balancer may have sent a request: the paths of the API, of the metrics, of the files
-// of the live page and for Patroni's other programs are not for them.
+// isHealthCheck reports whether a request may be a health check: it is not for the API, the metrics, the files of the
+// live page or Patroni's other paths.
 func isHealthCheck(r *http.Request) bool {
 	return !strings.HasPrefix(r.URL.Path, api.Root) && !strings.HasPrefix(r.URL.Path, page.Prefix) && r.URL.Path != MetricsPath && !httpapi.IsPatroniPath(r.URL.Path)
 }
@@ -214,7 +213,7 @@ func isHealthCheck(r *http.Request) bool {
 // MetricsPath is the path of the metrics.
 const MetricsPath = "/metrics"
 
-// watched calls a function when a request is answered with status 401.
+// watched calls unauthorized when the response has status 401.
 type watched struct {
 	http.ResponseWriter
 	unauthorized func()
@@ -237,7 +236,7 @@ func withAddress(ctx context.Context, addr netip.Addr) context.Context {
 	return context.WithValue(ctx, addressKey{}, addr)
 }
 
-// Warning returns what to tell the client of a request if a spec would refuse it from now on; empty otherwise.
+// Warning returns a warning if next would block the client of the request with this context, or "".
 func Warning(ctx context.Context, next *spec.Cluster) string {
 	addr, _ := ctx.Value(addressKey{}).(netip.Addr)
 	if !addr.IsValid() || addr.IsLoopback() || next.ClientRules().Permits(addr) {
@@ -245,7 +244,7 @@ func Warning(ctx context.Context, next *spec.Cluster) string {
 	}
 	for _, n := range next.Nodes {
 		if transport.IsHost(ctx, addr, n.Host) {
-			return "" // that node still answers
+			return "" // that node still accepts the client
 		}
 	}
 	return fmt.Sprintf("api: this spec blocks your own address, %s: after this change, run ramctrl from an allowed address or on a node's host", addr)

@@ -14,7 +14,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// change is a command that changes the spec in force.
+// change is a command that edits and applies the spec.
 type change func(ctx context.Context, c Cluster, by string) (api.NodesChanged, error)
 
 const (
@@ -58,7 +58,7 @@ func parseChange(words []string) (statement, error) {
 	return s, nil
 }
 
-// apply puts the changed spec in force.
+// apply runs the change and returns its result row.
 func (ch change) apply(ctx context.Context, c Cluster, _ int) ([][]any, error) {
 	info, err := c.Info(ctx)
 	if err != nil {
@@ -75,9 +75,9 @@ func (ch change) apply(ctx context.Context, c Cluster, _ int) ([][]any, error) {
 	return [][]any{{int64(done.Revision), known(int64(done.Run)), done.Note}}, err
 }
 
-// forPostgres is the cluster for PostgreSQL's system user, who is every superuser in SQL. A host that joins the cluster gets
-// its secrets. So only hosts that prove themselves with the cluster's key may be added in SQL: otherwise a superuser could add
-// a host of his own, read the admin token there, and do on all hosts what that allows.
+// forPostgres restricts the cluster for PostgreSQL's system user, as whom every SQL superuser can act. A joining host
+// receives the cluster's secrets, so SQL may add nodes only if hosts must authenticate with the cluster's key.
+// Otherwise a superuser could add a host under their control, read the admin token there, and use it against all hosts.
 type forPostgres struct{ Cluster }
 
 // Apply implements Cluster.

@@ -9,7 +9,9 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 )
 
-// extended answers a message of the extended protocol, in which drivers prepare a statement before they execute it.
+// extended handles a message of the extended query protocol.
+//
+// See https://www.postgresql.org/docs/current/protocol-flow.html.
 func (c *session) extended(ctx context.Context, message pgproto3.FrontendMessage) error {
 	switch message := message.(type) {
 	case *pgproto3.Parse:
@@ -45,7 +47,7 @@ func (c *session) extended(ctx context.Context, message pgproto3.FrontendMessage
 		c.client.Send(&pgproto3.CloseComplete{})
 		return nil
 	case *pgproto3.Flush:
-		return nil // every answer is sent at once
+		return nil // every response is flushed immediately
 	}
 	return &sqlError{notSupported, fmt.Sprintf("ramd's console does not support %T", message), helpHint}
 }
@@ -110,7 +112,7 @@ func (c *session) bind(message *pgproto3.Bind) error {
 	return nil
 }
 
-// describe tells the client the columns of a statement. The simple protocol has no message for a statement without columns.
+// describe sends the columns of a statement. The simple protocol has no message for a statement without columns.
 func (c *session) describe(s statement, formats []int16, extended bool) {
 	columns := s.columnsOf()
 	if columns == nil {
@@ -129,7 +131,7 @@ func (c *session) describe(s statement, formats []int16, extended bool) {
 // sizes are the sizes of the types of columns (pg_type.typlen).
 var sizes = map[uint32]int16{pgtype.TextOID: -1, pgtype.JSONOID: -1, pgtype.Int8OID: 8, pgtype.Float8OID: 8, pgtype.BoolOID: 1, pgtype.TimestamptzOID: 8}
 
-// execute sends the rows of a statement, or at most most of them if that is not zero.
+// execute sends the rows of a statement, limited to most unless that is zero.
 func (c *session) execute(ctx context.Context, p *portal, most int) error {
 	if p.tag == "" {
 		c.client.Send(&pgproto3.EmptyQueryResponse{})
@@ -160,17 +162,17 @@ func (c *session) execute(ctx context.Context, p *portal, most int) error {
 		return c.flush()
 	}
 	c.finish(p.statement)
-	return c.flush() // so that the answers to many statements do not gather in memory
+	return c.flush() // so that responses to pipelined statements do not accumulate in memory
 }
 
-// finish tells the client that a statement is done, and changes the session as it says.
+// finish sends CommandComplete and applies the statement's effect on the session.
 func (c *session) finish(s statement) {
 	if s.encoding != "" {
 		c.setEncoding(s.encoding)
 	}
 	tag := s.tag
 	if tag == "COMMIT" && c.transaction == failed {
-		tag = "ROLLBACK" // as PostgreSQL answers then
+		tag = "ROLLBACK" // as in PostgreSQL
 	}
 	if s.transaction != 0 {
 		c.transaction = s.transaction
@@ -188,7 +190,7 @@ func (c *session) encodeRow(columns []column, formats []int16, row []any) ([][]b
 			values[i] = []byte(c.encode(v))
 			continue
 		case time.Time:
-			if formats[i] == pgtype.TextFormatCode { // pgtype writes Z for the time zone, which drivers for Java do not read
+			if formats[i] == pgtype.TextFormatCode { // pgtype writes the time zone as Z, which Java drivers cannot parse
 				values[i] = []byte(v.UTC().Format("2006-01-02 15:04:05.999999-07"))
 				continue
 			}

@@ -11,24 +11,24 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
-// Network is what the console needs for clients that come over TCP.
+// Network holds the dependencies of the console's TCP listener.
 type Network struct {
 	// Encrypt begins TLS on a connection.
 	Encrypt func(net.Conn) (net.Conn, error)
-	// Cluster returns the cluster as the holder of a token may see and change it, or an error if the token is not valid.
+	// Cluster returns the cluster with the permissions of a token, or an error if the token is invalid.
 	Cluster func(ctx context.Context, conn net.Conn, token string) (Cluster, error)
-	// Changed is told of each connection that it is new, active after the login, or closed. It may close connections, so that
-	// there are not too many.
+	// Changed is called when a connection is new, active (after login) or closed. It may close connections to enforce a
+	// limit.
 	Changed func(net.Conn, http.ConnState)
 }
 
-// ServeNetwork answers clients that log in with a token as the password, until ctx ends. Any name of a user will do. It closes
-// the listener.
+// ServeNetwork serves clients that log in with a token as the password and any user name. It returns nil when ctx is
+// done, or the error if Accept fails. It closes the listener.
 func (s *Server) ServeNetwork(ctx context.Context, l net.Listener, n Network) error {
 	ctx, stop := context.WithCancel(ctx)
 	var sessions sync.WaitGroup
 	defer sessions.Wait()
-	defer stop() // after an error of the listener, sessions would keep the caller from listening again
+	defer stop() // after a listener error, open sessions would keep the caller from listening again
 	defer context.AfterFunc(ctx, func() { l.Close() })()
 	defer l.Close()
 	for {
@@ -55,7 +55,7 @@ func (s *Server) ServeNetwork(ctx context.Context, l net.Listener, n Network) er
 	}
 }
 
-// check asks a client for its token.
+// check authenticates a client by its token.
 func (n Network) check(ctx context.Context, client *pgproto3.Backend, conn net.Conn) (Cluster, error) {
 	if _, encrypted := conn.(*tls.Conn); !encrypted && !isLoopback(conn.LocalAddr()) {
 		return nil, &sqlError{"28000", "ramd's console accepts only encrypted connections at this address", "Use sslmode=require, or verify-full with ramd's ca.crt."}
@@ -66,7 +66,7 @@ func (n Network) check(ctx context.Context, client *pgproto3.Backend, conn net.C
 	}
 	message, err := client.Receive()
 	if err != nil {
-		return nil, errNoSession // psql first asks a person for the password, and then connects again
+		return nil, errNoSession // psql disconnects to prompt for the password
 	}
 	password, ok := message.(*pgproto3.PasswordMessage)
 	if !ok {
@@ -81,7 +81,6 @@ func (n Network) check(ctx context.Context, client *pgproto3.Backend, conn net.C
 	return n.Cluster(ctx, conn, password.Password)
 }
 
-// isLoopback reports whether an address is reached only from its own host.
 func isLoopback(addr net.Addr) bool {
 	tcp, ok := addr.(*net.TCPAddr)
 	return ok && tcp.IP.IsLoopback()

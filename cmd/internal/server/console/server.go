@@ -1,10 +1,14 @@
-// Package console answers PostgreSQL's wire protocol, so that psql and every driver can ask ramd about the cluster: SHOW
-// NODES instead of tables, as in PgBouncer's console. The functions of the extension pgraft use it too.
+// Package console implements PostgreSQL's wire protocol, so that psql and any driver can query ramd with commands such
+// as SHOW NODES, as in PgBouncer's admin console. The functions of the pgraft extension also use it.
 //
-// It listens on a Unix socket. The kernel says which system user has connected, and only root, ramd's own user and that of
-// PostgreSQL may. The last one is who every superuser in SQL is, and must not become an administrator of the cluster.
+// It listens on a Unix socket and identifies clients by their peer credentials. Only root, ramd's user and PostgreSQL's
+// user may connect. Every SQL superuser can act as PostgreSQL's user, which therefore must not gain admin rights over
+// the cluster.
 //
-// If the spec names a port, it listens there too. Clients of that port log in with a token, and may do what its role allows.
+// If the spec configures a port, it also listens on TCP. Clients there log in with a token and have the permissions of
+// its role.
+//
+// See https://www.postgresql.org/docs/current/protocol.html.
 package console
 
 import (
@@ -26,7 +30,7 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// Cluster is what the console asks, and changes. All methods but Metrics are those of *api.Client.
+// Cluster is the API that the console uses. *api.Client implements all methods except Metrics.
 type Cluster interface {
 	Status(ctx context.Context) (status.Status, error)
 	Spec(ctx context.Context) (api.SpecAnswer, error)
@@ -43,11 +47,11 @@ type Cluster interface {
 // Server is the console of one ramd.
 type Server struct {
 	Cluster Cluster
-	// Admins are the system users that may read the admin token anyway, and Postgres is the one that PostgreSQL runs as. Nobody
-	// else may connect.
+	// Admins are the system users that can read the admin token anyway, and Postgres is the user that PostgreSQL runs
+	// as. No other user may connect.
 	Admins   []uint32
 	Postgres uint32
-	// Version is that of ramd.
+	// Version is the version of ramd.
 	Version string
 	Logger  zerolog.Logger
 }
@@ -55,35 +59,35 @@ type Server struct {
 const (
 	// Dir is the directory of the socket in ramd's own directory. Its path is no longer than that of PostgreSQL's socket.
 	Dir = "sql"
-	// Port is the port in the name of the socket: the one that clients expect.
+	// Port is the port number in the socket's name, which is the clients' default.
 	Port = "5432"
 
-	// maxSessions limits the sessions, also of those who may connect.
+	// maxSessions limits the concurrent sessions on the socket.
 	maxSessions = 64
-	// maxRefusals limits the clients that are told why they get none. The others are only disconnected.
+	// maxRefusals limits the rejected clients that are concurrently sent an error. Others are just disconnected.
 	maxRefusals    = 16
 	refusalTimeout = time.Second
-	// startupTimeout is how long a client may take to begin, idleTimeout how long it may say nothing afterwards, and
-	// writeTimeout how long it may take to read an answer.
+	// startupTimeout bounds the startup phase, idleTimeout the wait for the next message, and writeTimeout the sending
+	// of a response.
 	startupTimeout = 5 * time.Second
 	idleTimeout    = time.Hour
 	writeTimeout   = 10 * time.Second
-	// statementTimeout is how long the cluster may take to answer. A session of an older PostgreSQL cannot be cancelled while
-	// one of the extension's functions waits.
+	// statementTimeout bounds a request to the cluster. In older PostgreSQL versions, a session cannot be cancelled
+	// while one of the extension's functions waits.
 	statementTimeout = 10 * time.Second
-	// changeTimeout is the same for a change, which the hosts try first.
+	// changeTimeout bounds a change, which is first checked on the hosts.
 	changeTimeout = 30 * time.Second
 )
 
-// Listen makes the socket in ramd's own directory. It belongs to PostgreSQL's system user, and nobody else but root can open
-// it. The caller closes the listener, which removes the socket.
+// Listen creates the socket below stateDir. It is owned by PostgreSQL's system user, and only that user and root can
+// open it. The caller closes the listener, which removes the socket.
 func Listen(stateDir string, user sysuser.User) (*net.UnixListener, error) {
 	dir := filepath.Join(stateDir, Dir)
 	if err := os.Mkdir(dir, 0o711); err != nil && !errors.Is(err, os.ErrExist) {
 		return nil, err
 	}
 	path := filepath.Join(dir, ".s.PGSQL."+Port)
-	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) { // a ramd that was killed has left it
+	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) { // left behind by a killed ramd
 		return nil, err
 	}
 	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: path, Net: "unix"})
@@ -101,7 +105,7 @@ func Listen(stateDir string, user sysuser.User) (*net.UnixListener, error) {
 	return l, nil
 }
 
-// Serve answers clients until ctx ends. It closes the listener.
+// Serve serves clients until ctx is done. It closes the listener.
 func (s *Server) Serve(ctx context.Context, l *net.UnixListener) error {
 	var sessions sync.WaitGroup
 	defer sessions.Wait()
@@ -164,7 +168,8 @@ func userOf(conn *net.UnixConn) (uid uint32, err error) {
 	return peer.Uid, nil
 }
 
-// refusal returns what tells a client that it gets no session. Clients begin before they read the answer.
+// refusal returns a handler that rejects a client. It reads the startup message first, because clients send it before
+// they read.
 func refusal(code, message, hint string) func(context.Context, net.Conn) {
 	return func(_ context.Context, conn net.Conn) {
 		_ = conn.SetDeadline(time.Now().Add(refusalTimeout))
@@ -174,7 +179,7 @@ func refusal(code, message, hint string) func(context.Context, net.Conn) {
 	}
 }
 
-// end tells a client why its connection ends.
+// end sends a FATAL error.
 func end(conn net.Conn, code, message, hint string) {
 	_ = conn.SetDeadline(time.Now().Add(refusalTimeout))
 	client := pgproto3.NewBackend(conn, conn)

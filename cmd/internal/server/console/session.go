@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// maxMessage is how many bytes a message of the client may have.
+	// maxMessage limits the size of a client message, in bytes.
 	maxMessage = 8 << 10
 	// maxPrepared limits the prepared statements of a session, and its portals.
 	maxPrepared = 64
@@ -29,7 +29,7 @@ const (
 	failed        byte = 'E'
 )
 
-// session is the conversation with one client.
+// session is the state of one client connection.
 type session struct {
 	cluster Cluster
 	conn    net.Conn
@@ -37,7 +37,8 @@ type session struct {
 	types   *pgtype.Map
 
 	transaction byte
-	// ascii is set if the client asks for another encoding than UTF-8. Then it gets ASCII, which is a part of them all.
+	// ascii is set if the client requests an encoding other than UTF-8. Output is then restricted to ASCII, a subset of
+	// all of them.
 	ascii bool
 	// skip is set after an error in the extended protocol, until the next Sync.
 	skip       bool
@@ -54,12 +55,12 @@ type portal struct {
 	ran  bool
 }
 
-// serve talks to a client until it leaves, breaks the protocol, or conn is closed.
+// serve serves a client until it disconnects, violates the protocol, or conn is closed.
 func (s *Server) serve(ctx context.Context, conn net.Conn, cluster Cluster) {
 	s.logIn(ctx, conn, nil, func(context.Context, *pgproto3.Backend, net.Conn) (Cluster, error) { return cluster, nil })
 }
 
-// logIn begins a session, and talks to its client. cluster returns what the client may ask, or an error that is its answer.
+// logIn starts and serves a session. cluster authenticates the client; its error is sent to the client.
 func (s *Server) logIn(ctx context.Context, conn net.Conn, encrypt encrypt, cluster func(context.Context, *pgproto3.Backend, net.Conn) (Cluster, error)) {
 	_ = conn.SetDeadline(time.Now().Add(startupTimeout))
 	begin, conn, err := readStartup(conn, encrypt)
@@ -85,7 +86,7 @@ func (s *Server) logIn(ctx context.Context, conn net.Conn, encrypt encrypt, clus
 	c.converse(ctx)
 }
 
-// converse answers messages until the client leaves.
+// converse handles messages until the client disconnects.
 func (c *session) converse(ctx context.Context) {
 	for {
 		if c.flush() != nil {
@@ -135,7 +136,7 @@ func (c *session) greet(begin startup, version string) {
 		encoding = "UTF8"
 	}
 	c.setEncoding(encoding)
-	c.client.Send(&pgproto3.BackendKeyData{SecretKey: make([]byte, 4)}) // requests to cancel have no effect
+	c.client.Send(&pgproto3.BackendKeyData{SecretKey: make([]byte, 4)}) // cancel requests are ignored
 	c.client.Send(&pgproto3.ReadyForQuery{TxStatus: idle})
 }
 
@@ -149,7 +150,6 @@ func (c *session) setEncoding(name string) {
 	c.client.Send(&pgproto3.ParameterStatus{Name: "client_encoding", Value: name})
 }
 
-// answer answers one message.
 func (c *session) answer(ctx context.Context, message pgproto3.FrontendMessage) {
 	switch message := message.(type) {
 	case *pgproto3.Sync:
@@ -196,7 +196,7 @@ func (c *session) query(ctx context.Context, text string) error {
 	return nil
 }
 
-// fail tells the client of an error.
+// fail sends an error to the client.
 func (c *session) fail(err error) {
 	if c.transaction == inTransaction {
 		c.transaction = failed
@@ -206,7 +206,7 @@ func (c *session) fail(err error) {
 	c.client.Send(response)
 }
 
-// sqlErrorOf returns an error as the client is told.
+// sqlErrorOf maps an error to a SQLSTATE. See https://www.postgresql.org/docs/current/errcodes-appendix.html.
 func sqlErrorOf(err error) *sqlError {
 	if known, ok := errors.AsType[*sqlError](err); ok {
 		return known
@@ -225,7 +225,7 @@ func sqlErrorOf(err error) *sqlError {
 	return &sqlError{code: code, message: err.Error()}
 }
 
-// encode returns a text in the client's encoding.
+// encode converts text to the client's encoding.
 func (c *session) encode(text string) string {
 	text = strings.ReplaceAll(strings.ToValidUTF8(text, "?"), "\x00", "?")
 	if !c.ascii {

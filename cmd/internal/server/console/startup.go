@@ -12,37 +12,39 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
-// Codes of the first message of a connection, where a version of the protocol would be.
+// Request codes, which replace the protocol version in the first message of a connection.
+//
+// See https://www.postgresql.org/docs/current/protocol-message-formats.html.
 const (
 	cancelCode = 80877102
 	sslCode    = 80877103
 	gssCode    = 80877104
 
 	protocolMajor = 3
-	// maxStartup is how many bytes the first message may have, as in PostgreSQL.
+	// maxStartup limits the size of the first message in bytes, as in PostgreSQL.
 	maxStartup = 10_000
-	// maxOffers is how often a client may offer encryption before it begins. There are two kinds.
+	// maxOffers limits the encryption requests before the startup message: one for TLS and one for GSSAPI.
 	maxOffers = 2
 )
 
-// errNoSession ends a connection that was not made for a session.
+// errNoSession closes a connection without sending an error.
 var errNoSession = errors.New("no session was requested")
 
-// startup is how a client begins a session.
+// startup is a decoded startup message.
 type startup struct {
 	parameters map[string]string
-	// newer is set if the client asks for more than version 3.0 of the protocol. unknown are the options of the protocol
-	// that it asks for.
+	// newer is set if the client requests a protocol version above 3.0. unknown lists the protocol options that it
+	// requests.
 	newer   bool
 	unknown []string
 }
 
-// encrypt begins TLS on a connection whose client has asked for it.
+// encrypt starts TLS on a connection after an SSLRequest.
 type encrypt func(net.Conn) (net.Conn, error)
 
-// readStartup reads the first messages of a connection, and returns the connection on which the session goes on: with TLS if
-// the client asks for it and encrypt is not nil, which it is on a Unix socket. pgproto3 refuses clients that ask for a newer
-// protocol than it knows, where PostgreSQL offers what it has.
+// readStartup reads the first messages of a connection and returns the connection for the session. It uses TLS if the
+// client requests it and encrypt is not nil; encrypt is nil on a Unix socket. pgproto3 is not used here because it
+// rejects newer protocol versions, whereas PostgreSQL negotiates.
 func readStartup(conn net.Conn, encrypt encrypt) (startup, net.Conn, error) {
 	for range maxOffers + 1 {
 		begin, code, err := readFirst(conn)
@@ -56,7 +58,7 @@ func readStartup(conn net.Conn, encrypt encrypt) (startup, net.Conn, error) {
 			// Nothing was read beyond the request, so all that follows is encrypted.
 			encrypted, err := encrypt(conn)
 			if err != nil {
-				return startup{}, conn, errNoSession // the client knows why
+				return startup{}, conn, errNoSession // the client sees the TLS error
 			}
 			conn, encrypt = encrypted, nil
 		case code == sslCode || code == gssCode:
@@ -70,7 +72,7 @@ func readStartup(conn net.Conn, encrypt encrypt) (startup, net.Conn, error) {
 	return startup{}, conn, errors.New("encryption was already declined")
 }
 
-// readFirst reads one message of those that can begin a connection, and returns its code.
+// readFirst reads a startup, encryption or cancel request, and returns its code.
 func readFirst(conn io.Reader) (startup, uint32, error) {
 	var header [8]byte
 	if _, err := io.ReadFull(conn, header[:]); err != nil {

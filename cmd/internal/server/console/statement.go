@@ -13,21 +13,21 @@ import (
 
 // statement is one parsed command.
 type statement struct {
-	// tag is what the client is told when the statement is done.
+	// tag is the command tag for CommandComplete.
 	tag string
-	// table is what the statement shows; nil for nothing.
+	// table is the statement's result; nil if it returns no rows.
 	table *table
 	limit int
 	json  bool
-	// timeout is how long the cluster may take to answer.
+	// timeout bounds the request to the cluster.
 	timeout time.Duration
-	// encoding is the new client_encoding; empty if it stays.
+	// encoding is the new client_encoding; empty if unchanged.
 	encoding string
-	// transaction is the state of the session afterwards, as in ReadyForQuery; zero if it stays.
+	// transaction is the resulting transaction status, as in ReadyForQuery; zero if unchanged.
 	transaction byte
 }
 
-// sqlError is an error for the client, with a code of PostgreSQL's.
+// sqlError is an error with a SQLSTATE code.
 type sqlError struct{ code, message, hint string }
 
 func (e *sqlError) Error() string { return e.message }
@@ -47,10 +47,10 @@ const (
 	helpHint = "HELP lists the commands."
 )
 
-// tokens matches what a statement consists of: comments and space, a quoted text, a word or number, or another character.
+// tokens matches one token: a comment, white space, a quoted string, a word or number, or any other character.
 var tokens = regexp.MustCompile(`(?s)--[^\n]*|/\*.*?\*/|\s+|'(?:[^']|'')*'|"(?:[^"]|"")*"|[A-Za-z_0-9.]+|.`)
 
-// parse returns the statements of a text, which are separated by semicolons.
+// parse parses statements separated by semicolons.
 func parse(text string) (statements []statement, err error) {
 	var words []string
 	end := func() error {
@@ -154,7 +154,7 @@ func parseSet(words []string) (statement, error) {
 	return s, nil
 }
 
-// shorten returns a text of the client as it may stand in a message.
+// shorten truncates and sanitizes client input for use in a message.
 func shorten(text string) string {
 	const most = 40
 	if runes := []rune(strings.ToValidUTF8(text, "?")); len(runes) > most {

@@ -19,11 +19,11 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// table is what SHOW prints under a name.
+// table is the result of one SHOW command.
 type table struct {
 	name, about string
 	columns     []column
-	// limit is how many rows are shown unless the client says so; zero if there is no LIMIT.
+	// limit is the default number of rows; zero if LIMIT is not supported.
 	limit int
 	rows  func(ctx context.Context, c Cluster, limit int) ([][]any, error)
 }
@@ -31,7 +31,7 @@ type table struct {
 // maxLimit is the highest LIMIT.
 const maxLimit = 1000
 
-// column is a column of a table. Its values are nil, or what Go has for the type: string, int64, float64, bool or time.Time.
+// column is a column of a table. Its values are nil, string, int64, float64, bool or time.Time, according to its type.
 type column struct {
 	name string
 	oid  uint32
@@ -42,11 +42,11 @@ func integer(name string) column { return column{name, pgtype.Int8OID} }
 func boolean(name string) column { return column{name, pgtype.BoolOID} }
 func instant(name string) column { return column{name, pgtype.TimestamptzOID} }
 
-// jsonColumn is the only one of a SHOW ... AS JSON.
+// jsonColumn is the single column of SHOW ... AS JSON.
 var jsonColumn = []column{{"json", pgtype.JSONOID}}
 
-// tables are all tables but help. The functions of the extension read columns by name, also those of an older
-// version of the extension: a column may be added, and none may go.
+// tables lists all tables except help. The extension, including its older versions, reads columns by name, so columns
+// may be added but never removed.
 var tables = []table{
 	{
 		name: "STATUS", about: "the status of the cluster and of this node", rows: clusterRow,
@@ -244,7 +244,7 @@ func versionRow(ctx context.Context, c Cluster, _ int) ([][]any, error) {
 	return [][]any{{info.Node, info.Version, at(info.Started)}}, err
 }
 
-// known returns a value, or NULL for the zero value, which stands for what is not known or not there.
+// known returns v, or NULL for the zero value, which means unknown or absent.
 func known[T comparable](v T) any {
 	var zero T
 	if v == zero {
@@ -310,7 +310,7 @@ func asJSON(columns []column, rows [][]any) ([][]any, error) {
 	return [][]any{{"[" + strings.Join(objects, ",") + "]"}}, nil
 }
 
-// columnsOf returns the columns of what a statement shows; nil if it shows nothing.
+// columnsOf returns the result columns; nil if the statement returns no rows.
 func (s statement) columnsOf() []column {
 	switch {
 	case s.table == nil:
@@ -321,7 +321,7 @@ func (s statement) columnsOf() []column {
 	return slices.Clip(s.table.columns)
 }
 
-// run returns the rows that a statement shows.
+// run returns the result rows.
 func (s statement) run(ctx context.Context, c Cluster) ([][]any, error) {
 	if s.table == nil {
 		return nil, nil

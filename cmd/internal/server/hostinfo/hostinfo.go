@@ -1,4 +1,4 @@
-// Package hostinfo reads from the kernel how busy a host is.
+// Package hostinfo reads the load and memory usage of a host from the kernel.
 package hostinfo
 
 import (
@@ -10,7 +10,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Read returns the load and memory of a host, and the given disks. mountPoint is that of the proc file system.
+// Read returns the load and memory of a host together with the given disks. It returns an error if the proc file system
+// at mountPoint cannot be read.
 func Read(mountPoint string, disks []state.FileSystem) (*api.HostInfo, error) {
 	proc, err := procfs.NewFS(mountPoint)
 	if err != nil {

@@ -12,19 +12,19 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Access knows the tokens of the cluster.
+// Access authenticates tokens.
 type Access interface {
-	// HolderOf returns who shows the secret of a token. The error is state.ErrNotFormed while the cluster has no tokens, and
-	// an *Error while this ramd does not know them. For a token that is no longer valid, it says why, and the holder has the
-	// name of the token.
+	// HolderOf returns the holder of a token's secret. It returns state.ErrNotFormed while the cluster has no tokens,
+	// and an *api.Error while this ramd has not loaded them. For a token that is no longer valid, the error gives the
+	// reason and the holder has the token's name.
 	HolderOf(secret string) (access.Holder, error)
 }
 
-// stranger stands in the audit log for who shows no token of the cluster.
+// stranger is the audit log's name for a client without a known token.
 const stranger = "unauthenticated"
 
-// authorised passes on the requests of those whose token has the role that a route needs, and refuses the others. A
-// request that is forwarded has its token with it, so the leader sees for itself who asks.
+// authorised rejects requests whose token lacks the route's role. A forwarded request keeps its token, so the leader
+// authenticates it again.
 func (s *Server) authorised(route api.Route, next http.Handler) http.Handler {
 	if route.Role == api.Public {
 		return next
@@ -57,7 +57,7 @@ func (s *Server) authorised(route api.Route, next http.Handler) http.Handler {
 	})
 }
 
-// errInClearText refuses a request whose token others on the network may have read.
+// errInClearText rejects a request whose token may have been intercepted.
 func errInClearText(holder access.Holder) error {
 	replace := "ramctrl token rotate " + holder.Token
 	if holder.Token == access.AdminToken {
@@ -67,15 +67,15 @@ func errInClearText(holder access.Holder) error {
 		"ramctrl uses https automatically if it has the whole token, including the part after the dot", holder.Token, replace)
 }
 
-// isAudited reports whether a request is written to the audit log: one that is refused, and one for which the role of a
-// viewer is not enough, because it changes something or returns what is secret. Whoever follows the audit log is there
-// once: otherwise each look at it would be the next entry.
+// isAudited reports whether a request is written to the audit log: it failed authentication or authorization, or it
+// needs more than the viewer role because it changes something or returns a secret. A client that follows the audit log
+// is logged only once; otherwise each poll would produce the next entry.
 func isAudited(r api.Route, request *http.Request, status int) bool {
 	follows := r.Path == "/audit" && request.URL.Query().Has("latest")
 	return r.Role != api.Viewer && r.Role != api.Public && !follows || status == http.StatusUnauthorized || status == http.StatusForbidden
 }
 
-// audit writes to the audit log what has become of a request; err is nil if it was carried out.
+// audit logs the result of a request; err is nil on success.
 func (s *Server) audit(route api.Route, r *http.Request, who string, err error) {
 	entry := api.AuditEntry{
 		At: time.Now().UTC(), Who: who, By: api.ClaimIn(r.Context()), Remote: r.RemoteAddr, Client: r.Header.Get(api.ClientHeader),

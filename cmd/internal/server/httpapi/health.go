@@ -19,7 +19,8 @@ type LocalState struct {
 
 func (h LocalState) isPrimary() bool { return h.Running && h.Role == state.RolePrimary }
 
-// isStandby reports whether load balancers may lead readers to the node. As with Patroni, the tag noloadbalance keeps them away.
+// isStandby reports whether load balancers may route reads to the node. As in Patroni, the noloadbalance tag excludes
+// it.
 func (h LocalState) isStandby() bool {
 	return h.Running && h.Role == state.RoleStandby && h.Tags["noloadbalance"] != "true"
 }
@@ -32,9 +33,9 @@ type healthCheck struct {
 	paths string
 	// passes reports whether the status is 200. Otherwise it is 503.
 	passes func(LocalState) bool
-	// conditions is set if the parameters lag, replication_state and tag_NAME are conditions, too.
+	// conditions is set if the check accepts the parameters lag, replication_state and tag_NAME.
 	conditions bool
-	// when says in words when the check passes.
+	// when describes, for the reference, when the check passes.
 	when string
 }
 
@@ -89,16 +90,15 @@ func (s *Server) answerHealth(w http.ResponseWriter, r *http.Request, check heal
 	writePlain(w, status, h.document())
 }
 
-// document is the answer to a health check.
+// document returns the response body of a health check.
 func (h LocalState) document() patroni.Node {
 	node := h.Facts.DescribeNode()
 	node.Reason = h.Reason
 	return node
 }
 
-// matches reports whether the node meets the conditions in the query: lag=16MB is the largest
-// allowed lag of a standby, tag_rack=r1 a tag that the node must have in the spec, and
-// replication_state=streaming how it must receive WAL.
+// matches reports whether the node meets the conditions in the query: lag=16MB is the maximum lag of a standby,
+// tag_rack=r1 a required tag, and replication_state=streaming the required source of WAL.
 func (h LocalState) matches(query url.Values) (bool, error) {
 	matches := true
 	for name := range query {

@@ -7,7 +7,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 )
 
-// openAPIPath is where the description of this API is. Nobody needs a token for it: it is the same in every cluster.
+// openAPIPath serves the OpenAPI document. It needs no token, because it is the same in every cluster.
 const openAPIPath = api.Prefix + "/openapi.json"
 
 // openAPI describes this API in the form of OpenAPI 3.1. A test writes it from the routes and types.

@@ -12,8 +12,8 @@ import (
 // addPage adds the live page for browsers.
 func (s *Server) addPage(mux *http.ServeMux) { mux.HandleFunc("GET "+page.Prefix, page.ServeFile) }
 
-// orPage answers browsers with the live page, and passes on all other requests for the same path. Nobody types a token into a
-// page that has come in clear text: others on the network could have changed it.
+// orPage serves the live page to browsers and passes other requests to health. Remote clients are redirected to https,
+// because a page loaded in clear text could have been modified to steal the token.
 func (s *Server) orPage(health http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		switch {
@@ -27,9 +27,9 @@ func (s *Server) orPage(health http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
-// shareWithNodes lets the live page of one node read the answers of another. Browsers keep them from all other sites.
-// Every request still needs its token, which the page sends in a header, and no browser adds by itself. A browser that
-// would send it in clear text is not permitted to.
+// shareWithNodes adds CORS headers that let the live page of one node, and no other origin, read the responses of
+// another. Every request still needs a token, which the page sends in a header that browsers never add automatically.
+// Clear-text requests get no CORS headers, so that browsers do not send the token.
 func (s *Server) shareWithNodes(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		origin := r.Header.Get("Origin")

@@ -11,18 +11,18 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// patroniPath is a path of Patroni's REST API that returns what a program of Patroni's users reads. It needs no token.
+// patroniPath is a read-only endpoint of Patroni's REST API. It needs no token.
 type patroniPath struct {
 	path       string
 	answeredBy api.AnsweredBy
 	document   func(context.Context, *Server) (any, error)
-	// answer has the type of the document.
+	// answer is a value of the document's type.
 	answer any
-	// what says in words what it returns.
+	// what describes the response, for the reference.
 	what string
 }
 
-// patroniPaths are those that are not health checks.
+// patroniPaths lists the endpoints other than health checks.
 var patroniPaths = []patroniPath{
 	{"/patroni", api.ThisNode, describeNode, patroni.Node{}, "The node that receives the request, as health checks return it."},
 	{"/cluster", api.Leader, describeCluster, patroni.Cluster{}, "The data nodes whose ramd is reachable."},
@@ -57,7 +57,7 @@ func (s *Server) addPatroniPaths(mux *http.ServeMux) {
 	}
 }
 
-// writePlain writes an answer without an envelope.
+// writePlain writes a response without an envelope.
 func writePlain(w http.ResponseWriter, status int, document any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)

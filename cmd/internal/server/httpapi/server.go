@@ -10,7 +10,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 )
 
-// Server answers operators and load balancers.
+// Server serves operators and load balancers.
 type Server struct {
 	Backend api.Backend
 	Access  Access
@@ -18,21 +18,21 @@ type Server struct {
 	Audit   Auditor
 	// Local returns the state of the local node. Health checks and Patroni's paths require it.
 	Local func() LocalState
-	// InClearText reports whether a request has come from another host without TLS. Such a request is refused. Without
-	// this function none is.
+	// InClearText reports whether a request came from another host without TLS. Such requests are rejected. It may be
+	// nil.
 	InClearText func(*http.Request) bool
-	// Nodes returns the host:port of the cluster's ramds, whose pages may ask this one. Without it, as before ramd is a member,
-	// there is no page.
+	// Nodes returns the host:port of every ramd, whose pages may query this one. If it is nil, as before ramd is a
+	// member, the page is not served.
 	Nodes func() []string
-	// Metrics answers Prometheus. It needs no token.
+	// Metrics serves Prometheus scrapes, which need no token.
 	Metrics http.HandlerFunc
 	// Webhook authenticates the push event of a Git forge and starts a fetch. It is called on the leader, and may be nil.
 	Webhook func(*http.Request) error
-	// AskedForPrimary is told of each health check that asks whether this node is the primary. It may be nil.
+	// AskedForPrimary is called for each health check of the primary role. It may be nil.
 	AskedForPrimary func(*http.Request)
 }
 
-// metricsPath is where metrics are on the API port, for programs that know only that one.
+// metricsPath serves the metrics below the API root, for clients that expect them there.
 const metricsPath = api.Root + "metrics"
 
 // Handler returns the handler of all routes and health checks.
@@ -47,7 +47,7 @@ func (s *Server) Handler() http.Handler {
 	}
 	for _, a := range aliases {
 		mux.HandleFunc(a.method+" "+a.path, func(w http.ResponseWriter, r *http.Request) {
-			// The leader, to which the request may go, can be a ramd that does not know the alias yet.
+			// Rewrite the request, because it may be forwarded to a leader that is too old to support the alias.
 			r = r.Clone(r.Context())
 			r.Method, r.URL.Path, r.URL.RawPath = a.routeMethod, a.routePath, ""
 			mux.ServeHTTP(w, r)
@@ -97,7 +97,7 @@ func allowedMethods(mux *http.ServeMux, r *http.Request) []string {
 	})
 }
 
-// handler checks the token, has the right node answer, and writes the answer.
+// handler authorizes a request and routes it to the node that must serve it.
 func (s *Server) handler(r api.Route) http.Handler {
 	h := s.answer(r)
 	switch r.AnsweredBy {
@@ -110,7 +110,7 @@ func (s *Server) handler(r api.Route) http.Handler {
 	return s.authorised(r, h)
 }
 
-// answer carries out a request and writes the envelope.
+// answer executes a request and writes the envelope.
 func (s *Server) answer(route api.Route) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var data any
@@ -137,9 +137,9 @@ func (s *Server) answer(route api.Route) http.Handler {
 	})
 }
 
-// endedWithoutLead returns the result of a request during which this node has stopped to lead; err is nil if it was carried
-// out. A former leader knows nothing of the nodes, so that what it has read or refused may be wrong. Only the events are on
-// every node.
+// endedWithoutLead returns the result of a request during which this node lost leadership; err is nil if the request
+// succeeded. A previous leader has no observations, so its reads and rejections may be wrong. Only events are available
+// on every node.
 func endedWithoutLead(r api.Route, err error) error {
 	status := api.HTTPStatus(err)
 	isReading := r.AnsweredBy == api.Leader && r.Role == api.Viewer
@@ -162,7 +162,7 @@ func (s *Server) preferLeader(next http.Handler) http.Handler {
 // alias is another method and path of a route.
 type alias struct{ method, path, routeMethod, routePath string }
 
-// aliases are what programs for similar daemons ask for. All paths are whole.
+// aliases are the paths that clients of similar daemons use. All paths are absolute.
 var aliases = []alias{
 	{"GET", api.Prefix + "/cluster/status", "GET", api.Prefix + "/status"},
 	{"GET", api.Prefix + "/node/info", "GET", api.Prefix + "/info"},

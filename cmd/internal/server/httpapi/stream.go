@@ -10,19 +10,19 @@ import (
 )
 
 const (
-	// streamKeepAlive is how long a stream may be silent. Proxies end connections on which nothing happens, often after a minute.
+	// streamKeepAlive is the longest silence on a stream. Proxies close idle connections, often after a minute.
 	streamKeepAlive = 15 * time.Second
-	// streamWriteTimeout is how long a client may take no data. One that was ended goes on later where it was.
+	// streamWriteTimeout bounds a write to a client. A disconnected client resumes from its last event.
 	streamWriteTimeout = 30 * time.Second
-	// streamRetry is how long a browser waits before it connects again.
+	// streamRetry is a browser's delay before it reconnects.
 	streamRetry = time.Second
 )
 
-// MayWait reports whether the answer to a request may wait until something happens.
+// MayWait reports whether r may be a long poll or a stream.
 func MayWait(r *http.Request) bool { return r.URL.Path == api.Prefix+api.EventsPath }
 
-// orStream passes on requests for a list of events, and answers those for a stream. The node that receives the request
-// answers it, because every node has the events, and a stream then outlives the leader.
+// orStream serves requests for an event stream and passes the others to list. Streams are not forwarded: every node has
+// the events, and a local stream survives a change of leader.
 func (s *Server) orStream(events api.Route, list http.Handler) http.Handler {
 	stream := s.authorised(events, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if err := events.CheckQuery(r); err != nil {
@@ -40,8 +40,10 @@ func (s *Server) orStream(events api.Route, list http.Handler) http.Handler {
 	})
 }
 
-// streamEvents sends events until the client goes, its token becomes invalid, or ramd stops. A browser that connects again
-// says in a header which event it has got last.
+// streamEvents sends events until the client disconnects, its token becomes invalid, or ramd stops. A reconnecting
+// browser sends its position in Last-Event-ID.
+//
+// See https://html.spec.whatwg.org/multipage/server-sent-events.html.
 func (s *Server) streamEvents(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	if last := r.Header.Get("Last-Event-ID"); last != "" {
@@ -55,7 +57,7 @@ func (s *Server) streamEvents(w http.ResponseWriter, r *http.Request) {
 	out := &streamWriter{w: w, conn: http.NewResponseController(w)}
 	w.Header().Set("Content-Type", api.EventStream)
 	w.Header().Set("Cache-Control", "no-store")
-	w.Header().Set("X-Accel-Buffering", "no") // nginx would collect events before it passes them on
+	w.Header().Set("X-Accel-Buffering", "no") // nginx would otherwise buffer events
 	for err = out.send(fmt.Sprintf("retry: %d\n\n", streamRetry.Milliseconds())); err == nil; {
 		answer, failed := s.Backend.Events(r.Context(), after, limit, streamKeepAlive)
 		if failed != nil || r.Context().Err() != nil {
@@ -82,7 +84,7 @@ type streamWriter struct {
 	conn *http.ResponseController
 }
 
-// send sends text at once.
+// send writes and flushes text.
 func (s *streamWriter) send(text string) error {
 	_ = s.conn.SetWriteDeadline(time.Now().Add(streamWriteTimeout))
 	if _, err := s.w.Write([]byte(text)); err != nil {

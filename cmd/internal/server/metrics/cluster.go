@@ -8,7 +8,8 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// AddCluster adds what only the leader knows, so that nothing is counted twice. The set has the label cluster.
+// AddCluster adds the cluster-wide metrics. Only the leader exports them, so that nothing is counted twice. The set has
+// the label cluster.
 func AddCluster(set Set, rec *state.Record, s status.Status) {
 	set.Flag("ramd_converged", "1 if every server matches the spec.", s.Converged)
 	set.Flag("ramd_awaiting_window", "1 if the only remaining steps wait for a maintenance window.", s.Window != nil)
@@ -98,7 +99,7 @@ func addSource(set Set, s gitsync.Status) {
 	}
 }
 
-// addBackups adds when the latest backup was made and when one was last verified, so that alerts can watch their age.
+// addBackups adds the times of the latest backup and verification, so that alerts can check their age.
 func addBackups(set Set, b status.BackupStatus) {
 	last := time.Unix(0, 0)
 	if b.Last != nil {

@@ -8,22 +8,22 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Failovers counts changes of the primary. The record has only the latest ones, so their number would not grow for ever.
+// Failovers counts changes of the primary. The cluster state retains only the latest ones, so it cannot serve as a
+// monotonic counter.
 type Failovers struct {
 	started time.Time
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	last    uint64     // the event of the latest decision that was counted
 	counted map[state.FailoverKind]uint64
 }
 
-// NewFailovers returns a counter for those that follow a time, that of the start of ramd.
+// NewFailovers returns a counter of the changes after started, the start time of ramd.
 func NewFailovers(started time.Time) *Failovers {
 	return &Failovers{started: started, counted: map[state.FailoverKind]uint64{}}
 }
 
-// Count counts those that are new among the decisions of a record, and returns how many there were, by kind. It may be called
-// concurrently.
+// Count adds the decisions that it has not seen before, and returns the totals by kind. It is safe for concurrent use.
 func (f *Failovers) Count(decisions []state.DecisionRecord) map[state.FailoverKind]uint64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()

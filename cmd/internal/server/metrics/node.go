@@ -7,20 +7,20 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Node is what a ramd knows of itself and of its host. The zero Node is that of a ramd that belongs to no cluster.
+// Node is the local state of a ramd and its host. The zero Node describes a ramd that belongs to no cluster.
 type Node struct {
 	Now time.Time
 	// Member, Leads and HasQuorum are about the Raft group, and Applied is the index of the last entry that this node has applied.
 	Member, Leads, HasQuorum bool
 	Applied                  uint64
-	// LeaderChanges counts the Raft leaders that this ramd has known after its first one.
+	// LeaderChanges counts the changes of Raft leader that this ramd has observed.
 	LeaderChanges uint64
 	Record        *state.Record
 	// Failovers counts changes of the primary since ramd started.
 	Failovers map[state.FailoverKind]uint64
-	// Report is that of the agent; nil for a witness.
+	// Report is the agent's latest report; nil for a witness.
 	Report *state.Report
-	// Lease is how long a primary may go on if no voter answers any more; zero if it is none.
+	// Lease is the time left on the primary's lease; zero on other nodes.
 	Lease time.Duration
 	// Certificates are those in use on the node.
 	Certificates []state.Certificate
@@ -71,9 +71,9 @@ func (n Node) addServer(set Set, r state.Report) {
 	}
 }
 
-// ReplicationLag returns how old the data of a standby is; zero for a primary. It is not known if the standby has replayed
-// nothing since it started, and lacks something. One that does not stream does not know what it lacks, and even if it lacks nothing,
-// that cannot be told from its own state.
+// ReplicationLag returns the age of a standby's data; zero for a primary. The lag is unknown if the standby has
+// replayed nothing since it started and is not caught up. A standby that is not streaming never counts as caught up,
+// because its own state does not show whether WAL is missing.
 func ReplicationLag(s pg.Server, now time.Time) (lag time.Duration, known bool) {
 	switch {
 	case s.State != pg.ServerRunning:
@@ -84,7 +84,7 @@ func ReplicationLag(s pg.Server, now time.Time) (lag time.Duration, known bool) 
 	return max(now.Sub(s.ReplayedAt), 0), !s.ReplayedAt.IsZero()
 }
 
-// addPooler adds how much PgBouncer has to do on one of the pooler's ports.
+// addPooler adds PgBouncer's load on one of the pooler's ports.
 func addPooler(set Set, p *state.PoolerReport) {
 	if p == nil {
 		return

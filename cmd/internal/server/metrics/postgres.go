@@ -10,13 +10,14 @@ import (
 	"github.com/ramhq/ram/pg/instance"
 )
 
-// AddStatistics adds what PostgreSQL counts, under the names of ramd and under those of postgres_exporter
-// (https://github.com/prometheus-community/postgres_exporter), which boards and alerts know. own has the labels cluster and node.
+// AddStatistics adds PostgreSQL's statistics under ramd's names and under those of postgres_exporter
+// (https://github.com/prometheus-community/postgres_exporter), which existing dashboards and alerts use. own has the
+// labels cluster and node.
 //
-// Without statistics there is only pg_up, which alerts compare with 0.
+// Without statistics it adds only pg_up, which alerts compare with 0.
 func AddStatistics(page *Page, own Set, s pg.Server, statistics []instance.Statistic) {
 	if s.State == "" {
-		return // ramd has not looked yet
+		return // not observed yet
 	}
 	server := page.With()
 	server.Flag("pg_up", "1 if PostgreSQL is running and responding.", s.State == pg.ServerRunning)
@@ -49,7 +50,7 @@ func AddStatistics(page *Page, own Set, s pg.Server, statistics []instance.Stati
 			help := fmt.Sprintf("%s of PostgreSQL's view %s.", column, row.View)
 			switch {
 			case column == "datid":
-			case row.View == "pg_database_wraparound": // the exporter's name says seconds
+			case row.View == "pg_database_wraparound": // the exporter's name ends in _seconds
 				set.Gauge(row.View+"_"+column+"_seconds", "Age of the oldest unfrozen ID, in IDs rather than seconds.", row.Values[column])
 			case row.View == "pg_stat_bgwriter", row.View == "pg_stat_checkpointer":
 				set.Counter(row.View+"_"+column+"_total", help, row.Values[column])

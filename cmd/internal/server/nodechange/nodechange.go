@@ -1,5 +1,5 @@
-// Package nodechange adds and removes nodes for those who know no more than a number and an address: callers of the HTTP API and
-// of the SQL console. It makes a new spec from the one in force, and applies that as ramctrl apply does.
+// Package nodechange adds and removes nodes by number and address, for the HTTP API and the SQL console. It edits the
+// current spec and applies the result as ramctrl apply does.
 package nodechange
 
 import (
@@ -26,7 +26,8 @@ type Cluster interface {
 	Apply(ctx context.Context, r api.ApplyRequest) (api.ApplyAnswer, error)
 }
 
-// Add puts a spec with one more node in force. If the node is already in the spec, nothing changes.
+// Add adds a node to the spec and applies it. It does nothing if the node is already in the spec. It returns an
+// *api.Error with status 400 for an incomplete request, and 409 if the change is rejected.
 func Add(ctx context.Context, c Cluster, r api.AddNodeRequest) (api.NodesChanged, error) {
 	host := cmp.Or(r.Address, r.Hostname)
 	if r.Node == "" || host == "" {
@@ -58,7 +59,8 @@ func nameFrom(hostname string) string {
 	return ""
 }
 
-// Remove puts a spec without a node in force.
+// Remove removes a node from the spec and applies it. It returns an *api.Error with status 404 for an unknown node, and
+// 409 if the change is rejected.
 func Remove(ctx context.Context, c Cluster, r api.RemoveNodeRequest) (api.NodesChanged, error) {
 	return change{by: r.By, message: cmp.Or(r.Message, "remove node "+string(r.Node)), removes: true, edit: func(inForce *spec.Cluster) (*spec.Cluster, string, error) {
 		n, ok := inForce.FindNode(string(r.Node))
@@ -72,15 +74,14 @@ func Remove(ctx context.Context, c Cluster, r api.RemoveNodeRequest) (api.NodesC
 type change struct {
 	by, message string
 	removes     bool
-	// edit returns the changed spec, and the name of the node that is new or gone.
+	// edit returns the changed spec and the name of the added or removed node.
 	edit func(*spec.Cluster) (next *spec.Cluster, node string, err error)
 }
 
 // retryPause is the time between two attempts.
 const retryPause = 200 * time.Millisecond
 
-// apply puts the changed spec in force. It begins again if the cluster changes in the meantime, for example because an earlier
-// change is being carried out.
+// apply applies the change. It retries if the plan becomes stale, for example because an earlier change is in progress.
 func (ch change) apply(ctx context.Context, c Cluster) (api.NodesChanged, error) {
 	for {
 		changed, err := ch.try(ctx, c)
@@ -90,8 +91,8 @@ func (ch change) apply(ctx context.Context, c Cluster) (api.NodesChanged, error)
 	}
 }
 
-// try plans and applies the change once. The request is the operator's word for the removal of the node that it names, and
-// for nothing else.
+// try plans and applies the change once. The request authorizes the removal of the named node, but no other destructive
+// step.
 func (ch change) try(ctx context.Context, c Cluster) (api.NodesChanged, error) {
 	var none api.NodesChanged
 	inForce, err := c.Spec(ctx)

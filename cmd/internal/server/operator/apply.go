@@ -27,8 +27,8 @@ func errPaused(rec *state.Record) error {
 	return api.Conflictf(state.CodePaused, "the cluster is paused by %s: run ramctrl resume first", rec.Pause.By)
 }
 
-// desired returns the spec that a request is about, and its text: the given one, the one in
-// force, or the one that ramd was started with.
+// desired returns the spec of a request and its source text. It falls back to the current spec, and then to the one
+// that ramd was started with.
 func (b *Backend) desired(given *spec.Cluster) (desired *spec.Cluster, source string) {
 	rec := b.Store.Record()
 	switch {
@@ -56,8 +56,9 @@ func (b *Backend) Plan(ctx context.Context, r api.PlanRequest) (api.PlanAnswer, 
 	return b.answerPlan(b.plan(ctx, desired, r.Now), desired), nil
 }
 
-// answerPlan returns a plan with a warning if its spec is an earlier revision. So it is when nodes were added over REST or in
-// SQL since, and the spec file was not changed. Another one names the servers that wait for ramctrl upgrade, which no plan restarts.
+// answerPlan adds warnings to a plan. One is for a spec that equals an earlier revision, as when nodes were added
+// through REST or SQL and the spec file was not updated. Another names the servers that await ramctrl upgrade, which no
+// plan restarts.
 func (b *Backend) answerPlan(plan reconcile.Plan, desired *spec.Cluster) api.PlanAnswer {
 	rec := b.Store.Record()
 	if earlier := earlierRevision(rec.History, desired.Digest()); earlier != 0 {
@@ -69,7 +70,7 @@ func (b *Backend) answerPlan(plan reconcile.Plan, desired *spec.Cluster) api.Pla
 	return api.PlanAnswer{Plan: plan, Spec: newSealer(rec).seal(desired), Override: overrideWarning(rec, desired)}
 }
 
-// earlierRevision returns the latest revision with a digest; zero if there is none, or if it is in force.
+// earlierRevision returns the latest revision with a digest; zero if there is none, or if it is the current one.
 func earlierRevision(history []state.Revision, digest string) uint64 {
 	for i, r := range slices.Backward(history) {
 		if r.Digest == digest {
@@ -82,12 +83,12 @@ func earlierRevision(history []state.Revision, digest string) uint64 {
 	return 0
 }
 
-// maxUntried is how many bytes of JSON a spec for planUntried may have. A plan takes memory by the square of its nodes, and who
-// may change nothing must not be able to end the leader's ramd.
+// maxUntried limits the JSON size of a spec for planUntried, in bytes. A plan's memory use is quadratic in the number
+// of nodes, and a read-only client must not be able to crash the leader.
 const maxUntried = 256 << 10
 
-// planUntried returns the plan of a spec from somebody who may not change it. Nothing in it is tried on the hosts: to
-// start PostgreSQL with somebody's settings is to run their programs.
+// planUntried plans a spec for a client that may not apply it. Nothing is checked on the hosts, because starting
+// PostgreSQL with the client's settings would allow it to run arbitrary code.
 func (b *Backend) planUntried(desired *spec.Cluster, now bool) reconcile.Plan {
 	b.untried.Lock()
 	defer b.untried.Unlock()
@@ -99,10 +100,10 @@ func (b *Backend) planUntried(desired *spec.Cluster, now bool) reconcile.Plan {
 	return reconcile.Diff(desired, rec, obs)
 }
 
-// tryTimeout is how long a plan waits for nodes that try new settings.
+// tryTimeout bounds the wait for nodes to test new settings.
 const tryTimeout = 5 * time.Second
 
-// plan returns the plan of a spec, with what the hosts and the primary say of it.
+// plan returns the plan for a spec, including the host checks and the state that a restart of the primary would lose.
 func (b *Backend) plan(ctx context.Context, desired *spec.Cluster, now bool) reconcile.Plan {
 	plan := b.PlanOnHosts(ctx, desired, now)
 	if rec := b.Store.Record(); !plan.Refused() && plan.Restarts(rec.Primary) {
@@ -111,7 +112,7 @@ func (b *Backend) plan(ctx context.Context, desired *spec.Cluster, now bool) rec
 	return plan
 }
 
-// primaryOnly asks the primary, if there is one, what its standbys have not.
+// primaryOnly fetches the state that only the primary has, such as unlogged tables.
 func (b *Backend) primaryOnly(ctx context.Context, rec *state.Record) pg.PrimaryOnly {
 	switch {
 	case rec.Primary == "":
@@ -122,9 +123,9 @@ func (b *Backend) primaryOnly(ctx context.Context, rec *state.Record) pg.Primary
 	return b.AskPrimary(ctx, rec.Primary)
 }
 
-// PlanOnHosts returns the plan of a spec, with what the hosts say of it. If servers would have to restart,
-// each of them first tries whether PostgreSQL starts with its new settings; if not, the plan is
-// refused. A node that does not answer in time does not count: it tries them again before it restarts.
+// PlanOnHosts returns the plan for a spec, including the host checks. Each server that would have to restart first
+// tests whether PostgreSQL starts with its new settings; if not, the plan is rejected. A node that times out is
+// ignored, because it repeats the test before it restarts.
 func (b *Backend) PlanOnHosts(ctx context.Context, desired *spec.Cluster, now bool) reconcile.Plan {
 	checks := b.CheckHosts(ctx, desired)
 	rec, obs := b.Store.Record(), b.Leader.Observed()
@@ -167,8 +168,8 @@ func validate(c *spec.Cluster) error {
 	return nil
 }
 
-// Apply implements api.Backend. It makes the plan again, and puts the spec in force if the plan
-// is still the one that the operator saw and destroys nothing without permission.
+// Apply implements api.Backend. It plans again, and accepts the spec if the plan is still the one that the operator
+// reviewed and destroys nothing without permission.
 func (b *Backend) Apply(ctx context.Context, r api.ApplyRequest) (api.ApplyAnswer, error) {
 	given, err := b.received(ctx, r.Spec)
 	if err != nil {

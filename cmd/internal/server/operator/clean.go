@@ -7,7 +7,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 )
 
-// Clean implements api.Backend. The node itself checks that it keeps what the request names.
+// Clean implements api.Backend. The node itself checks that the paths are among its retained files.
 func (b *Backend) Clean(ctx context.Context, r api.CleanRequest) (api.CleanAnswer, error) {
 	if _, ok := b.Store.Record().Members[r.Node]; !ok {
 		return api.CleanAnswer{}, api.Errorf(http.StatusNotFound, "there is no node %q: see ramctrl nodes", r.Node)

@@ -25,7 +25,7 @@ func (b *Backend) statusOf(rec *state.Record, obs state.Observed, raft status.Ra
 	return s
 }
 
-// statusAndPlan also returns the plan for the spec in force; an empty one if there is no spec or no quorum.
+// statusAndPlan also returns the plan for the current spec, which is empty if there is no spec or no quorum.
 func (b *Backend) statusAndPlan(rec *state.Record, obs state.Observed, raft status.RaftStatus) (status.Status, reconcile.Plan) {
 	if !b.Leader.Leads() {
 		obs = b.ownObserved()
@@ -45,7 +45,7 @@ func (b *Backend) statusAndPlan(rec *state.Record, obs state.Observed, raft stat
 	return s, plan
 }
 
-// ownObserved returns what a node that does not lead can observe: itself.
+// ownObserved returns the observations of a follower, which cover only itself.
 func (b *Backend) ownObserved() state.Observed {
 	report := b.LastReport()
 	return state.Observed{Nodes: map[string]state.NodeView{
@@ -70,7 +70,7 @@ func (b *Backend) Nodes(context.Context) ([]api.NodeInfo, error) {
 	return nodes, nil
 }
 
-// Observed implements api.Backend. The record in the answer has no secrets.
+// Observed implements api.Backend. The returned cluster state has no secrets.
 func (b *Backend) Observed(context.Context) (api.ObservedFile, error) {
 	return api.ObservedFile{Format: api.ObservedFormat, Record: b.Store.Record().Redacted(), Observed: b.Leader.Observed()}, nil
 }
@@ -91,7 +91,7 @@ func (b *Backend) Drift(context.Context) ([]status.NodeDrift, error) {
 	return status.DriftOf(b.Store.Record(), b.Leader.Observed()), nil
 }
 
-// History implements api.Backend. The revisions in the answer have no spec.
+// History implements api.Backend. The returned revisions have no spec.
 func (b *Backend) History(context.Context) ([]state.Revision, error) {
 	list := b.Store.Record().Redacted().History
 	for i := range list {
@@ -139,7 +139,7 @@ func (b *Backend) Events(ctx context.Context, after uint64, limit int, wait time
 	}
 }
 
-// eventsAfter returns the first events after one; the latest events if after is zero.
+// eventsAfter returns up to limit events that follow number after, or the latest ones if after is zero.
 func eventsAfter(rec *state.Record, after uint64, limit int) []state.Event {
 	i, _ := slices.BinarySearchFunc(rec.Events, after+1, func(e state.Event, seq uint64) int {
 		return int(int64(e.Seq) - int64(seq))
@@ -151,10 +151,10 @@ func eventsAfter(rec *state.Record, after uint64, limit int) []state.Event {
 	return events[:min(len(events), limit)]
 }
 
-// Pause implements api.Backend. It returns when all agents know, so that whoever paused the
-// cluster can begin to work on it.
+// Pause implements api.Backend. It returns once the agents have received the pause, so that the operator can start
+// manual work.
 func (b *Backend) Pause(ctx context.Context, r api.PauseRequest) error {
-	if rec := b.Store.Record(); rec.Assignments[rec.Primary].MakesWay() { // there would be no primary until the end of the pause
+	if rec := b.Store.Record(); rec.Assignments[rec.Primary].MakesWay() { // there would be no primary until the pause ends
 		return api.Conflictf(state.CodeFailoverInProgress, "a standby is about to replace primary %s: pause when ramctrl status shows the new primary, or apply the spec without switchover_to first", rec.Primary)
 	}
 	err := b.Store.Propose(ctx, state.Command{
@@ -197,8 +197,8 @@ func (b *Backend) Resume(ctx context.Context, r api.ResumeRequest) error {
 	return nil
 }
 
-// Credentials implements api.Backend. The role is that of initdb, or ramd's own once somebody has changed
-// that one's password or rights.
+// Credentials implements api.Backend. The role is the one created by initdb, or ramd's own if that role's password or
+// privileges were changed.
 func (b *Backend) Credentials(context.Context) (api.Credentials, error) {
 	rec := b.Store.Record()
 	role := cmp.Or(b.Leader.Observed().Nodes[rec.Primary].Report.SuperuserRole, pg.Superuser)

@@ -45,8 +45,7 @@ func decisionOf(rec *state.Record, event uint64) (state.DecisionRecord, bool) {
 	return state.DecisionRecord{}, false
 }
 
-// failoverBefore returns the latest event up to seq that began a failover; nil when the record
-// no longer has it.
+// failoverBefore returns the latest event up to seq that began a failover; nil if it is no longer retained.
 func failoverBefore(rec *state.Record, seq uint64) *state.Event {
 	for _, e := range slices.Backward(rec.Events) {
 		if e.Kind == state.EventFailover && e.Seq <= seq {

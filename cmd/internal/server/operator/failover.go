@@ -13,7 +13,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Preflight implements api.Backend. The answer of Failover does not repeat what it asks the primary.
+// Preflight implements api.Backend. Unlike Failover, it also queries the primary for unreplicated state.
 func (b *Backend) Preflight(ctx context.Context, kind state.FailoverKind, r api.FailoverRequest) (failover.Preview, error) {
 	b.awaitReconnect(ctx, kind, r)
 	rec := b.Store.Record()
@@ -35,7 +35,7 @@ func (b *Backend) awaitReconnect(ctx context.Context, kind state.FailoverKind, r
 }
 
 func (b *Backend) preview(rec *state.Record, kind state.FailoverKind, r api.FailoverRequest) (failover.Preview, error) {
-	if !b.Leader.ReadyToDecide() { // also if it leads no more; with this status, ramctrl sends the request again
+	if !b.Leader.ReadyToDecide() { // also after losing leadership; ramctrl retries on this status
 		return failover.Preview{}, errNewLeader
 	}
 	if err := refuseUnknownNode(rec, r.To); err != nil {
@@ -47,8 +47,8 @@ func (b *Backend) preview(rec *state.Record, kind state.FailoverKind, r api.Fail
 	return failover.PreviewOf(rec, b.Leader.Observed(), kind, r.To, failover.Consent{Loss: r.AcceptLoss, OldPrimaryStopped: r.OldPrimaryStopped}), nil
 }
 
-// Failover implements api.Backend. It begins a failover or a switchover, or schedules a
-// switchover, unless the preview refuses it. The leader's loop does the rest.
+// Failover implements api.Backend. It starts a failover or a switchover, or schedules a switchover, unless the preview
+// rejects it. The leader's loop does the rest.
 func (b *Backend) Failover(ctx context.Context, kind state.FailoverKind, r api.FailoverRequest) (api.FailoverAnswer, error) {
 	b.awaitReconnect(ctx, kind, r)
 	rec, p, err := b.permit(kind, r)
@@ -71,14 +71,14 @@ func (b *Backend) Failover(ctx context.Context, kind state.FailoverKind, r api.F
 		if whyNot := b.Leader.HoldClients(ctx); whyNot != "" {
 			return api.FailoverAnswer{}, api.Conflictf(state.CodeSwitchoverAborted, "the switchover was aborted, nothing has changed, and clients have resumed: %s", whyNot)
 		}
-		if ctx.Err() != nil { // who asked has gone, and some clients go on already
+		if ctx.Err() != nil { // the requester disconnected, and some clients have already resumed
 			b.Leader.ResumeClients(context.WithoutCancel(ctx))
 			return api.FailoverAnswer{}, ctx.Err()
 		}
 	}
 	after, err := b.operate(ctx, r.By, change)
 	if err != nil {
-		if planned && !errors.Is(err, raftstore.ErrOutcomeUnknown) { // otherwise the next leader knows
+		if planned && !errors.Is(err, raftstore.ErrOutcomeUnknown) { // otherwise it is left to the next leader
 			b.Leader.ResumeClients(context.WithoutCancel(ctx))
 		}
 		return api.FailoverAnswer{}, err
@@ -88,7 +88,7 @@ func (b *Backend) Failover(ctx context.Context, kind state.FailoverKind, r api.F
 	}, nil
 }
 
-// permit returns the record, and what a failover or switchover would do now, or an error if it is refused.
+// permit returns the cluster state and the preview of a failover or switchover, or an error if it is rejected.
 func (b *Backend) permit(kind state.FailoverKind, r api.FailoverRequest) (*state.Record, failover.Preview, error) {
 	rec := b.Store.Record()
 	if r.Term != nil && *r.Term != rec.Term {

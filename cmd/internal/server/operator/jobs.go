@@ -25,7 +25,7 @@ func (b *Backend) CreateBackup(ctx context.Context, r api.CreateBackupRequest) (
 	return b.beginJob(ctx, job)
 }
 
-// newBackup returns the job that a request leads to, or an error if it cannot begin now.
+// newBackup returns the job for a request, or an error if it cannot start now.
 func (b *Backend) newBackup(ctx context.Context, r api.CreateBackupRequest) (state.Job, error) {
 	rec := b.Store.Record()
 	if err := refuseJob(rec); err != nil {
@@ -51,8 +51,7 @@ func (b *Backend) newBackup(ctx context.Context, r api.CreateBackupRequest) (sta
 	return job, nil
 }
 
-// backupJob completes a request with the settings of the spec's backup block. from says which
-// node the backup is to be taken from.
+// backupJob fills in a request's defaults from the spec's backup block. from selects the node to back up.
 func (b *Backend) backupJob(rec *state.Record, r api.CreateBackupRequest) (job state.Job, from string, err error) {
 	block, err := backupBlock(rec, r.Schedule)
 	if err != nil {
@@ -189,7 +188,7 @@ func (b *Backend) CancelJob(ctx context.Context, r api.CancelJobRequest) (api.Jo
 	return b.jobAnswer(after, job.ID)
 }
 
-// refuseJob returns the reason why no job can begin now, or nil.
+// refuseJob returns an error if no job can start now.
 func refuseJob(rec *state.Record) error {
 	switch {
 	case rec.Job != nil:
@@ -235,7 +234,7 @@ func (b *Backend) jobAnswer(rec *state.Record, id uint64) (api.JobAnswer, error)
 	return api.JobAnswer{}, api.Errorf(http.StatusNotFound, "there is no job %d: see ramctrl backup jobs", id)
 }
 
-// jobs returns the jobs in the record. The one under way is the last, with its progress.
+// jobs returns the jobs in the cluster state. A job in progress is last and includes its progress.
 func (b *Backend) jobs(rec *state.Record) []api.JobAnswer {
 	answers := []api.JobAnswer{}
 	for _, j := range rec.Jobs {

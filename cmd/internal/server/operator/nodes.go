@@ -12,7 +12,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// changeTimeout is how long a change of the nodes is repeated while the cluster changes too.
+// changeTimeout bounds the retries of adding or removing a node while the cluster is changing.
 const changeTimeout = 10 * time.Second
 
 // AddNode implements api.Backend.
@@ -31,12 +31,12 @@ func (b *Backend) RemoveNode(ctx context.Context, r api.RemoveNodeRequest) (api.
 	return nodechange.Remove(ctx, b, r)
 }
 
-// requestedBy returns who has sent a request: what the request says, or the name of its token.
+// requestedBy returns by, or else the name of the request's token.
 func requestedBy(ctx context.Context, by string) string {
 	return cmp.Or(by, "token "+api.HolderIn(ctx).Token)
 }
 
-// nodeNamed returns the name of the node that a request names; empty if it names none.
+// nodeNamed resolves ref to a node name; it returns "" for an empty ref.
 func nodeNamed(rec *state.Record, ref api.NodeRef) (string, error) {
 	if ref == "" {
 		return "", nil
@@ -51,7 +51,7 @@ func nodeNamed(rec *state.Record, ref api.NodeRef) (string, error) {
 
 // SetReplication implements api.Backend.
 func (b *Backend) SetReplication(ctx context.Context, stopped bool, r api.ReplicationRequest) error {
-	// Two requests at the same time could each rely on the standby that the other one stops.
+	// Concurrent requests could each rely on the standby that the other one stops.
 	b.replication.Lock()
 	defer b.replication.Unlock()
 	rec := b.Store.Record()

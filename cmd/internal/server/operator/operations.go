@@ -14,7 +14,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// operate commits the change that starts or cancels an operation, and pushes its assignments. It returns the new record.
+// operate commits the change that starts or cancels an operation, and pushes its assignments. It returns the new
+// cluster state.
 func (b *Backend) operate(ctx context.Context, by string, change state.StateChange) (*state.Record, error) {
 	after, err := b.Store.ProposeRecord(ctx, state.Command{
 		At: time.Now().UTC(), By: requestedBy(ctx, by),
@@ -120,7 +121,7 @@ func (b *Backend) CancelOperation(ctx context.Context, r api.CancelOperationRequ
 	return findOperation(rec, r.ID)
 }
 
-// errNewLeader has the status with which ramctrl repeats a request.
+// errNewLeader has a status on which ramctrl retries.
 var errNewLeader = api.Errorf(http.StatusMisdirectedRequest,
 	"the leader was just elected and not every node has reported yet: retry in a few seconds")
 

@@ -1,9 +1,8 @@
-// Package operator answers what operators ask of the cluster, through ramctrl or the HTTP API.
-// Backend implements api.Backend but for what is about a single ramd (Info, Stop and Health).
+// Package operator handles operators' requests from ramctrl and the HTTP API. Backend implements api.Backend, except
+// for the methods that concern a single ramd, such as Info, Stop and Health.
 //
-// Each request that changes something becomes one command for the replicated record; the
-// leader's loop and the agents do the rest. Requests that cannot succeed are refused before
-// anything is changed.
+// Each request that changes something becomes one command on the replicated cluster state; the leader's loop and the
+// agents do the rest. Requests that cannot succeed are rejected before anything is changed.
 package operator
 
 import (
@@ -24,30 +23,30 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Leader is the loop of the leading ramd. On other nodes it has observed nothing.
+// Leader is the control loop of the Raft leader. On other nodes it has no observations.
 type Leader interface {
 	Leads() bool
 	// ReadyToDecide reports whether every node has reported to this leader, or has had the time to.
 	ReadyToDecide() bool
 	Observed() state.Observed
 	Plan(want *spec.Cluster) reconcile.Plan
-	// PrepareChange prepares the primary for a planned change, which may take most of a minute if there are poolers. Until done is
-	// called, this node gives the leadership to no other. HoldClients then has the clients of the poolers wait, or says why the
-	// change has to be given up. ResumeClients lets them go on, because the change does not take place.
+	// PrepareChange prepares the primary for a switchover, which may take most of a minute if there are poolers. This
+	// node does not transfer leadership until done is called. HoldClients then pauses the poolers' clients, or returns
+	// the reason why the switchover must be aborted. ResumeClients resumes them if the switchover does not take place.
 	PrepareChange(ctx context.Context) (done func())
 	HoldClients(ctx context.Context) (whyNot string)
 	ResumeClients(ctx context.Context)
 }
 
-// Notifier tells the receivers of the spec's notify blocks what happens.
+// Notifier delivers events to the receivers in the spec's notify blocks.
 type Notifier interface {
-	// Status says how the receivers are, if this node leads.
+	// Status returns the delivery status of each receiver, if this node is the leader.
 	Status(rec *state.Record) []status.Receiver
-	// Try sends a message to a receiver, and returns its answer.
+	// Try sends a message to a receiver and returns its response.
 	Try(ctx context.Context, n spec.Notify, m notify.Message) (answer string, err error)
 }
 
-// Backend answers requests in the name of one membership. All fields are set.
+// Backend handles requests for the duration of one cluster membership. All fields must be set.
 type Backend struct {
 	Store        statestore.Store
 	Leader       Leader
@@ -55,8 +54,8 @@ type Backend struct {
 	Notifier     Notifier
 	GitSource    GitSource
 
-	// StartSpec and StartSource are the spec that ramd was started with, and its text. They
-	// count until a first spec is applied.
+	// StartSpec and StartSource are the spec that ramd was started with, and its text. They are used until the first
+	// spec is applied.
 	StartSpec   *spec.Cluster
 	StartSource string
 
@@ -69,23 +68,23 @@ type Backend struct {
 	// TryStart returns the reason why PostgreSQL on the node of an assignment would not start with
 	// its settings, or an empty string.
 	TryStart func(ctx context.Context, a state.Assignment) (whyNot string, err error)
-	// CheckRestore returns the reason why the node of an assignment could not restore the backup that it names, or an
-	// empty string, also if the node cannot say.
+	// CheckRestore returns the reason why the node of an assignment could not restore the assigned backup. It returns
+	// "" if there is none or the node cannot check.
 	CheckRestore func(ctx context.Context, a state.Assignment) (whyNot string)
-	// PushPause tells all agents whether the cluster is paused, and waits until they know.
+	// PushPause sends the pause state to all agents and waits for their acknowledgement.
 	PushPause func(ctx context.Context)
-	// RemoveKept has a member delete some of what it keeps. It returns false if that takes longer.
+	// RemoveKept makes a member delete retained files. done is false if the deletion is still in progress.
 	RemoveKept func(ctx context.Context, node string, paths []string) (done bool, err error)
-	// CheckHosts has the nodes try on their hosts what a spec asks for. The result is never nil.
+	// CheckHosts makes the nodes check a spec against their hosts. The result is never nil.
 	CheckHosts func(ctx context.Context, c *spec.Cluster) map[string]state.HostCheck
-	// AskPrimary asks the node that is the primary what its standbys have not.
+	// AskPrimary fetches the state that only the primary has, such as unlogged tables.
 	AskPrimary func(ctx context.Context, primary string) pg.PrimaryOnly
 
 	untried     sync.Mutex // held by planUntried
 	replication sync.Mutex // held by SetReplication
 }
 
-// refuseUnknownNode returns an error if the spec has no node with this name. An empty name stands for no node.
+// refuseUnknownNode returns an error if name is neither empty nor a node in the spec.
 func refuseUnknownNode(rec *state.Record, name string) error {
 	if name == "" || rec.Spec == nil {
 		return nil

@@ -19,7 +19,7 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// Overview implements api.Backend. Pages ask for it again and again, so the plan in it is made without asking the hosts.
+// Overview implements api.Backend. Pages poll it, so its plan skips the host checks.
 func (b *Backend) Overview(ctx context.Context, zone *time.Location) (api.Overview, error) {
 	rec, obs, raft := b.Store.Record(), b.Leader.Observed(), b.Raft()
 	s, plan := b.statusAndPlan(rec, obs, raft)
@@ -98,7 +98,7 @@ func (b *Backend) previewSwitchover(ctx context.Context, to string) (api.Preview
 	return answer, err
 }
 
-// previewResume shows what the cluster will do once it is no longer paused.
+// previewResume shows the plan that takes effect when the pause ends.
 func (b *Backend) previewResume() (api.PreviewAnswer, error) {
 	if _, err := failover.Resume(b.Store.Record(), b.Leader.Observed(), "", false); err != nil {
 		return api.PreviewAnswer{Text: render.Capital(err.Error())}, nil

@@ -18,8 +18,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Restore implements api.Backend. A target that cannot be reached is refused before anything is
-// changed.
+// Restore implements api.Backend. An unreachable target is rejected before anything is changed.
 func (b *Backend) Restore(ctx context.Context, r api.RestoreRequest) (api.RestoreAnswer, error) {
 	rec := b.Store.Record()
 	if rec.Spec == nil {
@@ -43,7 +42,7 @@ func (b *Backend) Restore(ctx context.Context, r api.RestoreRequest) (api.Restor
 	return answer, err
 }
 
-// prepareRestore returns the change that restores the cluster, and what it will do.
+// prepareRestore returns the change that restores the cluster, and its description.
 func (b *Backend) prepareRestore(ctx context.Context, rec *state.Record, r api.RestoreRequest) (change state.StateChange, answer api.RestoreAnswer, err error) {
 	repository, err := b.openRepository(ctx, r.Repository)
 	if err != nil {
@@ -82,8 +81,8 @@ func (b *Backend) prepareRestore(ctx context.Context, rec *state.Record, r api.R
 	}, nil
 }
 
-// checkRestore returns an error if a node cannot restore the backup that an assignment names. The node is asked before
-// its server is stopped: its host may lack the key, or the way to the repository.
+// checkRestore returns an error if a node cannot restore the assigned backup. The check runs before the server is
+// stopped, because the host may lack the key or access to the repository.
 func (b *Backend) checkRestore(ctx context.Context, a state.Assignment) error {
 	if a.Restore == nil {
 		return nil
@@ -137,7 +136,7 @@ func (b *Backend) chooseBackup(ctx context.Context, rec *state.Record, repositor
 	if timeline != 0 && !reachable {
 		return refuse("backup %s cannot be recovered to %s: the cluster was on another timeline then; specify another backup, or omit it to let ram choose", entry.ID, r.Target)
 	}
-	archive, archives := b.archiveOf(rec, r.Repository) // before the listing, which must have all that it reports
+	archive, archives := b.archiveOf(rec, r.Repository) // before the listing, which must include every file in the report
 	found, err := wal.FindRecoveryWindowOn(ctx, repository, entry, timeline)
 	if err != nil && !target.Immediate {
 		return refuse("%s", err)
@@ -170,9 +169,9 @@ func (b *Backend) chooseBackup(ctx context.Context, rec *state.Record, repositor
 	return chosen, nil
 }
 
-// writtenLSN returns the position up to which the primary has written WAL. Reports are a little
-// old, so it waits a moment for one that has reached least. A primary that does not run may
-// have written more than is known; least is returned then.
+// writtenLSN returns the position up to which the primary has written WAL. Reports lag slightly, so it waits briefly
+// for one that has reached least. If the primary is not running, it may have written more than was reported, and the
+// result is no lower than least.
 func (b *Backend) writtenLSN(ctx context.Context, least pg.LSN) pg.LSN {
 	for range 30 {
 		v := b.Leader.Observed().Nodes[b.Store.Record().Primary]

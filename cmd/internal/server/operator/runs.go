@@ -45,7 +45,7 @@ func (b *Backend) Run(_ context.Context, id uint64) (api.RunAnswer, error) {
 	return api.RunAnswer{}, api.Errorf(http.StatusNotFound, "there is no run %d, or it is no longer retained", id)
 }
 
-// remainsOf returns what the nodes that a run has removed left on their hosts.
+// remainsOf describes the files left on the hosts of the nodes that a run removed.
 func remainsOf(rec *state.Record, run uint64) (remains []string) {
 	for _, e := range rec.Events {
 		if e.Kind == state.EventMember && e.Run == run && e.Reason != "" {
@@ -72,12 +72,12 @@ func failoversDuring(rec *state.Record, run state.Run) (list []string) {
 	return list
 }
 
-// progressOf returns a run in progress, with what the nodes are doing and waiting for.
+// progressOf returns the progress of a running run.
 func (b *Backend) progressOf(rec *state.Record, run state.Run, now time.Time) api.RunAnswer {
 	obs := b.Leader.Observed()
 	plan := reconcile.Diff(rec.Spec, rec, obs)
 	if !b.Leader.ReadyToDecide() {
-		plan.Blocked = nil // a new leader does not know yet what the nodes are doing
+		plan.Blocked = nil // a new leader has no reports yet
 	}
 	answer := api.RunAnswer{
 		Run: run, Elapsed: now.Sub(run.Started), StepElapsed: stepTimes(run, now),
@@ -95,8 +95,8 @@ func (b *Backend) progressOf(rec *state.Record, run state.Run, now time.Time) ap
 	return answer
 }
 
-// waitsOf returns, by step, what the steps of a run wait for. A step that has begun can have to wait again: for its
-// node, or for other steps, when the plan has changed.
+// waitsOf returns the wait reason of each step, by ID. A step that has started may have to wait again: for its node, or
+// for other steps after the plan has changed.
 func waitsOf(run state.Run, plan reconcile.Plan, obs state.Observed) map[string]string {
 	waits, running, summaries := map[string]string{}, map[string]bool{}, map[string]string{}
 	for _, s := range run.Steps {
@@ -177,7 +177,7 @@ func (b *Backend) Ask(ctx context.Context, action state.Trigger, r api.NodesRequ
 	return api.RunStarted{Run: after.LastRun}, nil
 }
 
-// restartDuringRelease starts a primary that has ended. Nothing else that is asked of nodes is done while ram releases them.
+// restartDuringRelease starts a primary that has exited. All other node actions are rejected during a release.
 func (b *Backend) restartDuringRelease(ctx context.Context, rec *state.Record, action state.Trigger, by string, nodes []string) (api.RunStarted, error) {
 	if action != state.TriggerRestart {
 		return api.RunStarted{}, api.Conflictf(state.CodeReleased, "%s is not available while ram is releasing the servers", action)
@@ -196,8 +196,8 @@ func (b *Backend) restartDuringRelease(ctx context.Context, rec *state.Record, a
 	return api.RunStarted{Run: after.LastRun}, nil
 }
 
-// checkNewCopy returns an error if a node cannot get a new copy of the data now: from a backup, or from the primary if
-// source is nil. The node's server would be stopped for nothing.
+// checkNewCopy returns an error if a node cannot be re-cloned now, from a backup or, if source is nil, from the
+// primary. This avoids stopping its server needlessly.
 func (b *Backend) checkNewCopy(ctx context.Context, rec *state.Record, node string, source *state.RestoreSource) error {
 	if r := b.Leader.Observed().Nodes[node].Report; r.Problem != nil && r.Data == (pg.DataDirectory{}) {
 		return api.Conflictf(state.CodeDataDirUnusable, "ramd on node %s cannot identify its data directory, so it does not replace it: %s", node, r.Problem.Text)
@@ -213,8 +213,7 @@ func (b *Backend) checkNewCopy(ctx context.Context, rec *state.Record, node stri
 	return b.checkRestore(ctx, a)
 }
 
-// nodesFor checks the nodes that a request names. If it names none, all nodes with PostgreSQL
-// are meant.
+// nodesFor validates the nodes of a request. An empty list means all data nodes.
 func nodesFor(rec *state.Record, action state.Trigger, names []string) ([]string, error) {
 	if len(names) == 0 && action == state.TriggerReinit {
 		return nil, api.Errorf(http.StatusBadRequest, "reinit needs the name of a node")

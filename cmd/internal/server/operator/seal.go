@@ -18,7 +18,7 @@ import (
 )
 
 // sealer encrypts the sensitive values of specs that leave the cluster, and decrypts those that come back. Clients can
-// therefore roll back, edit the spec in force and save plans without ever receiving a secret.
+// therefore roll back, edit the current spec and save plans without ever receiving a secret.
 //
 // The cipher is AES-256-GCM with a random nonce, so equal values cannot be recognized. The key is derived from the peer
 // token, which only members have: ramctrl secrets rotate invalidates all sealed values. The name of the parameter is

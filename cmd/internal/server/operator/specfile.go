@@ -17,8 +17,8 @@ import (
 )
 
 // ApplyFileChange applies an edit of a watched spec file. It fails with status 425 until a majority of the watched
-// copies have the edit. A change that would destroy something is
-// kept in the record until an operator approves it; the answer then says what it waits for.
+// copies have the edit. A destructive change is held in the cluster state until an operator approves it; waitsFor then
+// gives the reason.
 func (b *Backend) ApplyFileChange(ctx context.Context, change peer.SpecFileChange) (waitsFor string, err error) {
 	if !b.Leader.Leads() {
 		return "", peer.ErrStarting
@@ -40,8 +40,8 @@ func (b *Backend) ApplyFileChange(ctx context.Context, change peer.SpecFileChang
 	return b.applyOrHold(ctx, change.Apply)
 }
 
-// withdraw removes the spec that waits for approval if it came from the same file, which now
-// holds the spec in force again.
+// withdraw removes the spec that awaits approval if it came from the same file, which now matches the current spec
+// again.
 func (b *Backend) withdraw(ctx context.Context, by string) error {
 	if pending := b.Store.Record().PendingSpec; pending == nil || pending.By != by {
 		return nil
@@ -59,13 +59,13 @@ func (b *Backend) applyOrHold(ctx context.Context, r api.ApplyRequest) (waitsFor
 	}
 	_, err = b.Apply(ctx, r)
 	if errors.Is(err, state.ErrStale) {
-		// The file of another host was applied first. This one is looked at again.
+		// Another host's file was applied first. This one will be checked again.
 		return "", api.Errorf(http.StatusServiceUnavailable, "%s", err)
 	}
 	return "", err
 }
 
-// hold keeps a spec in the record until an operator approves it.
+// hold stores a spec in the cluster state until an operator approves it.
 func (b *Backend) hold(ctx context.Context, r api.ApplyRequest, reason string) (waitsFor string, err error) {
 	pending := b.Store.Record().PendingSpec
 	if pending == nil || pending.Spec.Digest() != r.Spec.Digest() {

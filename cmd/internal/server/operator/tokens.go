@@ -52,7 +52,7 @@ func (b *Backend) RevokeToken(ctx context.Context, r api.RevokeTokenRequest) err
 	return err
 }
 
-// makeToken makes a new secret, and the change that a token needs to have it.
+// makeToken generates a secret and commits the change that assigns it to a token.
 func (b *Backend) makeToken(ctx context.Context, name, by string, change func(access.Secret) access.Change) (api.TokenMade, error) {
 	secret := peer.NewSecret()
 	hash := access.HashOf(secret)
@@ -71,8 +71,8 @@ func (b *Backend) makeToken(ctx context.Context, name, by string, change func(ac
 	return made, nil
 }
 
-// changeTokens returns when the other nodes know of the change too, as far as they are up: the next request may go to
-// any of them.
+// changeTokens commits a change and waits until the reachable nodes have it, because the next request may go to any of
+// them.
 func (b *Backend) changeTokens(ctx context.Context, name, by string, change access.Change) (access.Tokens, error) {
 	now := time.Now().UTC()
 	if name == access.AdminToken {
@@ -89,6 +89,6 @@ func (b *Backend) changeTokens(ctx context.Context, name, by string, change acce
 	case err != nil:
 		return nil, err
 	}
-	_ = b.Store.Announce(ctx) // without it they hear of the change a moment later
+	_ = b.Store.Announce(ctx) // on failure they receive the change a moment later
 	return after.Tokens, nil
 }

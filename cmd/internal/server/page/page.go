@@ -1,5 +1,5 @@
-// Package page has the live page: the files that browsers get, and how they are served. The files ask the API for
-// everything else, with the token of whoever looks at the page.
+// Package page embeds and serves the static files of the live page. The page gets all its data from the API, with the
+// user's token.
 package page
 
 import (
@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// Prefix is where the files of the page are, except for the first one, which is at /.
+// Prefix is the path prefix of the page's files, except for index.html, which is served at /.
 const Prefix = "/page/"
 
 //go:embed files
@@ -23,28 +23,29 @@ var embedded embed.FS
 
 const first = "index.html"
 
-// types are the media types of the files. Those of package mime depend on the host.
+// types maps extensions to media types. Package mime is not used because its table depends on the host.
 var types = map[string]string{
 	".html": "text/html; charset=utf-8", ".css": "text/css; charset=utf-8",
 	".js": "text/javascript; charset=utf-8", ".svg": "image/svg+xml",
 }
 
-// IsAskedFor reports whether a browser asks for the page. Load balancers and monitors ask for the same path to learn how
-// the node is. Some of them accept HTML, as Uptime Kuma and Java's HttpURLConnection do, but only browsers call themselves Mozilla.
+// IsAskedFor reports whether r is a browser's request for the page. Load balancers and monitors use the same path as a
+// health check. Some of them accept HTML, such as Uptime Kuma and Java's HttpURLConnection, but only browsers identify
+// themselves as Mozilla.
 func IsAskedFor(r *http.Request) bool {
 	return r.Method == http.MethodGet && r.URL.Path == "/" && strings.Contains(r.Header.Get("Accept"), "text/html") &&
 		strings.HasPrefix(r.UserAgent(), "Mozilla/")
 }
 
-// Serve answers a request for the page. nodes are the host:port of the cluster's ramds: the page asks another one when its own
-// is lost.
+// Serve serves the page. nodes lists the host:port of every ramd, so that the page can switch to another one when its
+// own fails.
 func Serve(w http.ResponseWriter, r *http.Request, nodes []string) {
 	w.Header().Set("Vary", "Accept, User-Agent")
 	w.Header().Set("Content-Security-Policy", policy(nodes))
 	serve(w, r, first)
 }
 
-// ServeFile answers a request for one of the other files.
+// ServeFile serves a file below Prefix.
 func ServeFile(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Security-Policy", policy(nil))
 	serve(w, r, strings.TrimPrefix(r.URL.Path, Prefix))
@@ -67,8 +68,8 @@ func serve(w http.ResponseWriter, r *http.Request, name string) {
 	http.ServeContent(w, r, name, time.Time{}, bytes.NewReader(text))
 }
 
-// policy permits the page its own files and the API of the cluster's nodes, and nothing else: no code and no style that
-// somebody has put into a text, no other site, no frame around it.
+// policy returns a Content Security Policy that allows only the page's own files and the API of the cluster's nodes: no
+// inline code or styles, no other origins and no framing. See https://www.w3.org/TR/CSP3/.
 func policy(nodes []string) string {
 	// The grammar of the policy has no IPv6 addresses.
 	nodes = slices.DeleteFunc(slices.Clone(nodes), func(addr string) bool { return strings.ContainsAny(addr, "[]; ,") })

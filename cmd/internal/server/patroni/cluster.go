@@ -12,7 +12,7 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// Cluster is the answer to GET /cluster.
+// Cluster is the response to GET /cluster.
 type Cluster struct {
 	Members             []Member    `json:"members"`
 	Scope               string      `json:"scope"`
@@ -34,8 +34,7 @@ type Member struct {
 	*Positions
 }
 
-// Positions say where the WAL of a standby ends, and how many bytes it is behind the primary. Each lag is a number, or
-// "unknown", which is also the text of an LSN then.
+// Positions holds a standby's WAL positions and its lag in bytes. An unknown lag or LSN is the string "unknown".
 type Positions struct {
 	ReceiveLSN string `json:"receive_lsn"`
 	ReceiveLag any    `json:"receive_lag"`
@@ -45,15 +44,16 @@ type Positions struct {
 	Lag        any    `json:"lag"`
 }
 
-// Switchover is one that begins at a given time.
+// Switchover is a scheduled switchover.
 type Switchover struct {
 	At   string `json:"at"`
 	From string `json:"from,omitempty"`
 	To   string `json:"to,omitempty"`
 }
 
-// DescribeCluster returns the nodes with data whose ramd answers. Patroni does not list a member whose host is lost either,
-// and checks count on that. The leader has the arguments: the nodes as status.Of describes them, and their latest reports.
+// DescribeCluster lists the data nodes whose ramd is reachable. Patroni also omits members whose host is down, and
+// monitoring checks rely on that. The arguments come from the leader: the nodes as status.Of describes them, and their
+// latest reports.
 func (f Facts) DescribeCluster(nodes []status.NodeStatus, reports map[string]state.Report) Cluster {
 	rec := f.record()
 	c := Cluster{Members: []Member{}, Scope: rec.Cluster, Pause: rec.Pause != nil}
@@ -89,10 +89,10 @@ func (f Facts) describeMember(n status.NodeStatus, member state.Member, r state.
 	return m
 }
 
-// unknown stands in the place of a position or a lag that is not known.
+// unknown replaces an unknown position or lag.
 const unknown = "unknown"
 
-// positions returns where a standby is. All of it is from the report of the primary, and so of one moment.
+// positions returns a standby's positions. All come from the primary's report, so they are consistent.
 func positions(n status.NodeStatus, primary pg.Server) *Positions {
 	p := &Positions{ReceiveLSN: unknown, ReceiveLag: unknown, ReplayLSN: unknown, ReplayLag: unknown, LSN: unknown, Lag: unknown}
 	if n.LSN == "" || n.LagBytes < 0 {

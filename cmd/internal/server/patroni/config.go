@@ -7,13 +7,13 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Config is the answer to GET /config: what the spec says in Patroni's words, without anything that strangers should not
-// know. Programs compare it with what they read before.
+// Config is the response to GET /config: the public parts of the spec, in Patroni's terms. Clients compare it with an
+// earlier response to detect changes.
 type Config struct {
-	// Revision is the number of the spec, which Patroni has not. It changes with every attribute, also with those that are
-	// not shown.
+	// Revision is the revision of the spec. Patroni has no such field. It changes with every attribute, including those
+	// that are not shown.
 	Revision uint64 `json:"revision"`
-	// TTL is how many seconds a primary that is cut off may go on.
+	// TTL is how long a partitioned primary may keep running, in seconds.
 	TTL                  int            `json:"ttl"`
 	MaximumLagOnFailover int64          `json:"maximum_lag_on_failover"`
 	SynchronousMode      any            `json:"synchronous_mode"`
@@ -29,11 +29,11 @@ type PostgresConfig struct {
 	Parameters  map[string]string `json:"parameters"`
 }
 
-// publicParameters are the settings that anybody may know. Patroni also sets them by itself. Others can have commands,
-// addresses and passwords in them.
+// publicParameters are the settings that unauthenticated clients may read. Patroni also sets them itself. Other
+// settings can contain commands, addresses and passwords.
 var publicParameters = append([]string{"hot_standby", "max_replication_slots", "track_commit_timestamp", "wal_level", "wal_log_hints"}, pgconf.HotStandbyMinimums...)
 
-// Config returns what the spec says; false before the first one.
+// Config returns the current spec in Patroni's terms, or false if none has been applied.
 func (f Facts) Config() (Config, bool) {
 	c := f.record().Spec
 	if c == nil {

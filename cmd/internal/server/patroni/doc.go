@@ -1,9 +1,9 @@
-// Package patroni describes a cluster as the REST API and the metrics of Patroni describe one
-// (https://patroni.readthedocs.io/en/latest/rest_api.html), so that programs written for Patroni read a cluster of ram
-// without a change. Its functions decide by their arguments alone.
+// Package patroni emulates the REST API and the metrics of Patroni
+// (https://patroni.readthedocs.io/en/latest/rest_api.html), so that clients written for Patroni can monitor a ram
+// cluster unchanged. Its functions are pure.
 //
-// Anybody who reaches the port gets these answers, as with Patroni. So they contain what health checks tell too, and of the
-// settings only those in publicParameters.
+// As in Patroni, the responses need no authentication. They therefore contain only the data that health checks expose,
+// and the settings in publicParameters.
 package patroni
 
 import (
@@ -12,16 +12,16 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Version is the version of Patroni whose answers these are. Programs decide by it which fields they expect.
+// Version is the emulated version of Patroni. Clients use it to determine which fields to expect.
 const Version = "4.1.0"
 
-// Facts are what the answers are made from. The zero Facts are those of a ramd that belongs to no cluster yet.
+// Facts is the input for all responses. The zero value describes a ramd that belongs to no cluster yet.
 type Facts struct {
-	// Node is the name of the node that answers, and Report its latest one.
+	// Node is the name of the local node, and Report its latest report.
 	Node   string
 	Report state.Report
 	Record *state.Record
-	// LeaderSeen is when this node last knew a Raft leader; zero for never.
+	// LeaderSeen is when this node last had a Raft leader; zero for never.
 	LeaderSeen time.Time
 }
 
@@ -32,7 +32,7 @@ func (f Facts) record() *state.Record {
 	return f.Record
 }
 
-// The roles and states that ram's nodes can have in Patroni's words.
+// Patroni's names for the roles and states that ram's nodes can have.
 const (
 	rolePrimary = "primary" // of a node that describes itself
 	roleLeader  = "leader"  // of the same node in the description of the cluster

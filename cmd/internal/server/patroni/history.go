@@ -12,7 +12,7 @@ import (
 // bytes, the reason, the time, and the name of the new primary.
 type Switch [5]any
 
-// History is the answer to GET /history: the latest changes of the primary, oldest first.
+// History returns the response to GET /history: the latest changes of the primary, oldest first.
 func (f Facts) History() []Switch {
 	history := []Switch{}
 	for _, d := range f.record().Decisions {

@@ -7,11 +7,11 @@ import (
 	"github.com/ramhq/ram/cmd/internal/server/metrics"
 )
 
-// stateNumbers are Patroni's numbers of the states.
+// stateNumbers maps states to Patroni's numeric codes.
 var stateNumbers = map[string]float64{stateCreatingReplica: 4, stateRunning: 5, stateStarting: 6, stateStopping: 11, stateStopped: 12, stateUnknown: -1}
 
-// AddMetrics adds Patroni's metrics of the node to a page. Boards and alerts use their names and labels. Their type is gauge
-// also where Patroni has another one, which makes no difference in a query.
+// AddMetrics adds Patroni's node metrics to a page, with the names and labels that existing dashboards and alerts use.
+// All are gauges, even where Patroni uses another type; queries are not affected.
 func (f Facts) AddMetrics(page *metrics.Page) {
 	n := f.DescribeNode()
 	set := page.With("scope", n.Patroni.Scope, "name", n.Patroni.Name)

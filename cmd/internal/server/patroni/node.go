@@ -10,7 +10,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Node is the answer to GET /patroni and to health checks: one node, as it sees itself.
+// Node is the response to GET /patroni and to health checks: the local state of one node.
 type Node struct {
 	State               string `json:"state"`
 	PostmasterStartTime string `json:"postmaster_start_time,omitempty"`
@@ -26,7 +26,7 @@ type Node struct {
 	Pause            bool        `json:"pause,omitempty"`
 	// ClusterUnlocked is set while the cluster has no primary.
 	ClusterUnlocked bool `json:"cluster_unlocked,omitempty"`
-	// DCSLastSeen is when this node last knew a Raft leader, in seconds since 1970.
+	// DCSLastSeen is the Unix time at which this node last had a Raft leader.
 	DCSLastSeen    int64          `json:"dcs_last_seen"`
 	Tags           map[string]any `json:"tags,omitempty"`
 	SystemID       pg.SystemID    `json:"database_system_identifier,omitzero"`
@@ -36,7 +36,7 @@ type Node struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-// Identity says which node of which cluster answers.
+// Identity identifies the responding node and its cluster.
 type Identity struct {
 	Version string `json:"version"`
 	Scope   string `json:"scope"`
@@ -48,7 +48,7 @@ type PrimaryXLog struct {
 	Location uint64 `json:"location"`
 }
 
-// ReplicaXLog are the positions of a standby, in bytes.
+// ReplicaXLog holds the positions of a standby, in bytes.
 type ReplicaXLog struct {
 	ReceivedLocation uint64 `json:"received_location"`
 	ReplayedLocation uint64 `json:"replayed_location"`
@@ -71,7 +71,7 @@ type Sender struct {
 // timeFormat is how Python, and therefore Patroni, prints a time.
 const timeFormat = "2006-01-02 15:04:05.000000-07:00"
 
-// DescribeNode returns what the node says of itself.
+// DescribeNode describes the local node.
 func (f Facts) DescribeNode() Node {
 	r, rec := f.Report, f.record()
 	n := Node{
@@ -107,7 +107,7 @@ func (f Facts) DescribeNode() Node {
 	return n
 }
 
-// senders returns the nodes of the cluster that receive WAL from this one. Other programs that do are left out.
+// senders returns the cluster's nodes that receive WAL from this one. Other replication clients are omitted.
 func (f Facts) senders() []Sender {
 	if f.record().Spec == nil {
 		return nil
@@ -131,7 +131,7 @@ func (f Facts) senders() []Sender {
 	return senders
 }
 
-// serverState returns what a node's PostgreSQL is doing.
+// serverState returns Patroni's name for the state of a node's server.
 func serverState(r state.Report) string {
 	if a := r.Activity; a != nil && (a.Step == state.StepClone || a.Step == state.StepRestore) {
 		return stateCreatingReplica
@@ -149,11 +149,12 @@ func serverState(r state.Report) string {
 	return stateStopped
 }
 
-// archiveFetchLimit is how long ago a standby may have fetched WAL from the repository, and count as replicating from it.
+// archiveFetchLimit is how recently a standby must have fetched WAL from the repository to count as replicating from
+// it.
 const archiveFetchLimit = time.Minute
 
-// replicationState says how a standby gets its WAL; empty if it gets none. Programs take a standby without such a state
-// for one that does not replicate.
+// replicationState returns a standby's source of WAL, or "" if it has none. Clients treat a standby without a state as
+// not replicating.
 func replicationState(r state.Report) string {
 	switch {
 	case r.Server.State != pg.ServerRunning || !r.Server.Recovery:
@@ -174,7 +175,7 @@ func replicaRole(rec *state.Record, node string) string {
 	return roleReplica
 }
 
-// tagsOf returns the tags of a node. Patroni has a tag, and no priority, for a node that never becomes the primary.
+// tagsOf returns the tags of a node. Priority 0 is reported as Patroni's nofailover tag.
 func tagsOf(n spec.Node) map[string]any {
 	tags := map[string]any{}
 	for name, value := range n.Tags {
