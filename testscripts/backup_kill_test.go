@@ -126,7 +126,7 @@ func TestBackupsAreStruck(t *testing.T) {
 			c.Logged(logs, ofJob(state.JobBackup))
 			second := c.Ctl("backup", "create")
 			cancelled = c.Ctl("backup", "cancel").Code == 0
-			if cancelled && (second.Code == 0 || !strings.Contains(second.Stderr, "is under way") || !strings.Contains(second.Stderr, "ramctrl backup cancel")) {
+			if cancelled && (second.Code == 0 || !strings.Contains(second.Stderr, "is in progress") || !strings.Contains(second.Stderr, "ramctrl backup cancel")) {
 				t.Errorf("a second backup: %s", second)
 			}
 		}

@@ -206,7 +206,7 @@ func refusesUnreachable(t *testing.T, c *cluster.Cluster, first string) {
 	t.Helper()
 	seq, before := c.LastEvent(), c.AwaitConverged()
 	for _, unreachable := range []struct{ flags, parts []string }{
-		{[]string{"--to-time", time.Now().Add(time.Hour).UTC().Format(time.RFC3339)}, []string{"in the future", "what can be restored is"}},
+		{[]string{"--to-time", time.Now().Add(time.Hour).UTC().Format(time.RFC3339)}, []string{"in the future", "the recovery range is"}},
 		{[]string{"--to-time", "2020-01-01T00:00:00Z"}, []string{"no backup leads to 2020-01-01T00:00:00Z", first, "after that"}},
 		{[]string{"--to-lsn", "0/28"}, []string{"no backup leads to LSN 0/28", first, "after that"}},
 		{[]string{"--to-lsn", "FF/28"}, []string{"LSN FF/28 cannot be reached", "so far"}},

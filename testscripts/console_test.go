@@ -98,7 +98,7 @@ func checkSQLPort(t *testing.T, c *cluster.Cluster, s cluster.Spec) {
 	_, err := conn.Exec(t.Context(), "REMOVE NODE 3")
 	refused(err, "42501", "the role admin, and token dashboard has the role viewer")
 	_, err = connect("wrong")
-	refused(err, "28P01", "wrong token")
+	refused(err, "28P01", "invalid token")
 	c.CtlOK("token", "revoke", "dashboard")
 	c.Until("a session ends to be of use when its token is revoked", cluster.Patience, func() bool {
 		_, err = conn.Exec(t.Context(), "SHOW NODES")

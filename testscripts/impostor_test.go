@@ -121,7 +121,7 @@ func impersonate(t *testing.T, c *cluster.Cluster, node string) (lines []string)
 		return err == nil
 	})
 	defer time.AfterFunc(cluster.Patience, func() { _ = cmd.Process.Kill() }).Stop()
-	if r := c.CtlAt([]string{node}, "status"); r.Code == 0 || !strings.Contains(r.Stderr, "does not prove to be a ramd of the cluster") {
+	if r := c.CtlAt([]string{node}, "status"); r.Code == 0 || !strings.Contains(r.Stderr, "could not verify that the server is a ramd of the cluster") {
 		t.Errorf("ramctrl asks the impostor: %s", r)
 	}
 	for scanner, joins := bufio.NewScanner(out), 0; scanner.Scan(); {

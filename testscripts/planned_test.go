@@ -99,7 +99,7 @@ func TestASwitchoverAtATime(t *testing.T) {
 			t.Errorf("planned %+v, term %d after %d", s.Scheduled, s.Term, before.Term)
 		}
 		r := c.Ctl("switchover", "--cancel")
-		if err := failedWith(r, "no switchover is planned"); err != nil {
+		if err := failedWith(r, "no switchover is scheduled"); err != nil {
 			t.Error(err)
 		}
 	})

@@ -30,7 +30,7 @@ func changesAreGivenUp(c *cluster.Cluster) func(t *testing.T) {
 			return r.Code == 0 || strings.Contains(r.Stdout+r.Stderr, ") since 20")
 		})
 		for _, part := range []string{
-			"nothing has changed, and clients go on", "user app in database shop on node " + before.Primary + " (pid ", ") since 20", "through the pooler of node b",
+			"nothing has changed, and clients have resumed", "user app in database shop on node " + before.Primary + " (pid ", ") since 20", "through the pooler of node b",
 		} {
 			if err := failedWith(r, part); err != nil {
 				t.Error(err)

@@ -227,7 +227,7 @@ func (w *watched) followREST(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.awaitWatch("node a", "stale copy", "ramctrl spec pull")
-		if r := w.Ctl("plan", file); !strings.Contains(r.String(), fmt.Sprintf("and revision %d is in force", revision+1)) {
+		if r := w.Ctl("plan", file); !strings.Contains(r.String(), fmt.Sprintf("but the current revision is %d:", revision+1)) {
 			t.Errorf("the plan does not say that the file is older: %s", r)
 		}
 		w.CtlOK("spec", "pull", file)

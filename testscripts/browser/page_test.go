@@ -38,7 +38,7 @@ func TestLivePage(t *testing.T) {
 	page.Use(Screen{Width: 1280, Height: 900})
 	page.Goto("https://" + c.Addr("a") + "/")
 	s.logIn("wrong")
-	page.Await("a wrong token is refused", "document.querySelector('#login-error').textContent.includes('wrong token')")
+	page.Await("a wrong token is refused", "document.querySelector('#login-error').textContent.includes('invalid token')")
 
 	s.logIn(s.token("eve", "viewer"))
 	s.awaitPrimary("a")
@@ -63,7 +63,7 @@ func TestLivePage(t *testing.T) {
 
 	s.act("Pause", "it starts no steps, corrects no drift")
 	page.Await("the page says that the cluster is paused", "document.querySelector('#verdict').textContent.includes('paused')")
-	s.act("Resume", "End the pause?")
+	s.act("Resume", "Resume the cluster?")
 	page.Await("the cluster is not paused", "!document.querySelector('#verdict').textContent.includes('paused')")
 
 	s.act("Switch over to b", "Make node b the primary instead of a?")

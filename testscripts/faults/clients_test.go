@@ -29,19 +29,19 @@ func clientsKeptOut(c *Cluster) {
 
 	plain := &http.Client{Transport: &http.Transport{DialContext: c.Client.Dial, DisableKeepAlives: true}}
 	err := cluster.Request(c.T().Context(), plain, c.Token(), http.MethodGet, "http://"+c.Addr(primary)+"/api/v1/status", nil, nil)
-	if err == nil || !strings.Contains(err.Error(), "403 Forbidden: token admin.token has come over the network in clear text") {
+	if err == nil || !strings.Contains(err.Error(), "403 Forbidden: token admin.token was sent over the network in clear text") {
 		c.T().Errorf("a token in clear text: %v", err)
 	}
 
 	limited := c.base
 	limited.Cluster += fmt.Sprintf("  api {\n    allow = [%q]\n    rate_limit = 100\n  }\n", monitoring.Addr)
 	c.UseSpec(limited)
-	if r := c.Ctl("plan", c.ApplyFile("")); !strings.Contains(r.Stdout, "this spec refuses your own address, "+c.Client.Addr.String()) {
+	if r := c.Ctl("plan", c.ApplyFile("")); !strings.Contains(r.Stdout, "this spec blocks your own address, "+c.Client.Addr.String()) {
 		c.T().Errorf("plan does not warn the operator who locks themselves out: %s", r)
 	}
 	limited.Cluster = strings.Replace(limited.Cluster, "allow = [", fmt.Sprintf("allow = [%q, ", c.Client.Addr), 1)
 	c.UseSpec(limited)
-	if r := c.Ctl("plan", c.ApplyFile("")); strings.Contains(r.Stdout, "refuses your own address") {
+	if r := c.Ctl("plan", c.ApplyFile("")); strings.Contains(r.Stdout, "blocks your own address") {
 		c.T().Errorf("plan warns an operator who is let in: %s", r)
 	}
 	c.Apply("")

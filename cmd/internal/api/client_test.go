@@ -144,7 +144,7 @@ func TestClientTakesUpAReplacedToken(t *testing.T) {
 func TestAddressesWithTheSameReasonAreNamedTogether(t *testing.T) {
 	stranger := fails(&transport.UnprovenError{Wanted: "a ramd of the cluster", Err: errors.New("it has no certificate")})
 	_, err := twoHosts(stranger, stranger).client(t, 0).Status(t.Context())
-	want := "no ramd of the cluster answers (10.0.0.11:8080, 10.0.0.12:8080: this does not prove to be a ramd of the cluster: it has no certificate)"
+	want := "could not reach any ramd of this cluster (10.0.0.11:8080, 10.0.0.12:8080: could not verify that the server is a ramd of the cluster: it has no certificate)"
 	if err == nil || err.Error() != want {
 		t.Errorf("%v\nwant %s", err, want)
 	}
@@ -215,7 +215,7 @@ func TestClientRefusesAnswersOfOtherServers(t *testing.T) {
 		return &http.Response{StatusCode: 200, Body: io.NopCloser(strings.NewReader("<html>hello</html>"))}, nil
 	}
 	_, err := twoHosts(page, page).client(t, 0).Status(t.Context())
-	if err == nil || !strings.Contains(err.Error(), "does not answer as a ramd does (HTTP 200): check --addr") {
+	if err == nil || !strings.Contains(err.Error(), "is not from ramd (HTTP 200): check --addr") {
 		t.Error(err)
 	}
 }
@@ -280,7 +280,7 @@ func TestClientLeavesAHostThatHangs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := c.Status(t.Context()); !errors.Is(err, ErrUnreachable) || !strings.Contains(err.Error(), "no answer in time") {
+	if _, err := c.Status(t.Context()); !errors.Is(err, ErrUnreachable) || !strings.Contains(err.Error(), "timed out") {
 		t.Error(err)
 	}
 }

@@ -76,7 +76,7 @@ func TestBackupCreateShowsProgress(t *testing.T) {
 Note: no standby is streaming, so the backup is taken from the primary.
   wait  node b: waiting for ramd to start the job
   start backing up, 0 B of 1.2 GB
-  the cluster is not responding, retrying: no ramd answers (127.0.0.1:8080: connection refused): see whether ramd runs there, or name other nodes with --addr
+  the cluster is not responding, retrying: could not reach ramd (127.0.0.1:8080: connection refused): check that ramd is running, or specify other nodes with --addr
   the cluster is responding again
   done  backing up, at 50 MB/s [20s]
 Done: backup 20261122T030000Z-daily, 1.2 GB, stored as 400 MB (3.0 : 1), took 24s.

@@ -58,7 +58,7 @@ func TestStatusWatchContinuesWhenTheClusterDoesNotAnswer(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(2500*time.Millisecond, cancel)
 		got := ctltest.Operator{Cluster: f}.Run(ctx, "status", "--watch")
-		if got.Code != 0 || strings.Count(got.Stdout, "Cluster demo") != 2 || strings.Count(got.Stdout, "no ramd answers") != 1 {
+		if got.Code != 0 || strings.Count(got.Stdout, "Cluster demo") != 2 || strings.Count(got.Stdout, "could not reach ramd") != 1 {
 			t.Errorf("%+v", got)
 		}
 	})
@@ -76,7 +76,7 @@ func TestStatusWatchWritesOneDocumentForEachAnswer(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(2500*time.Millisecond, cancel)
 		got := ctltest.Operator{Cluster: f}.Run(ctx, "status", "--watch", "-o", "json")
-		if got.Code != 0 || strings.Count(got.Stdout, `"cluster": "demo"`) != 2 || strings.Contains(got.Stdout, "no ramd") || !strings.Contains(got.Stderr, "no ramd answers") {
+		if got.Code != 0 || strings.Count(got.Stdout, `"cluster": "demo"`) != 2 || strings.Contains(got.Stdout, "could not reach") || !strings.Contains(got.Stderr, "could not reach ramd") {
 			t.Errorf("%+v", got)
 		}
 	})
@@ -150,7 +150,7 @@ func TestStatusWatchOnATerminalKeepsTheLastStatus(t *testing.T) {
 		}
 		frames := strings.Split(screen.String(), "\x1b[H")
 		last := frames[len(frames)-1]
-		if !strings.Contains(last, "no ramd answers") || !strings.Contains(last, "This was the state 2.") || !strings.Contains(last, "10.0.0.11:5432") {
+		if !strings.Contains(last, "could not reach ramd") || !strings.Contains(last, "This was the state 2.") || !strings.Contains(last, "10.0.0.11:5432") {
 			t.Errorf("the last of %d frames is %q", len(frames), last)
 		}
 		if !strings.HasPrefix(screen.String(), "\x1b[?1049h") || !strings.HasSuffix(screen.String(), "\x1b[?1049l") {

@@ -225,15 +225,15 @@ func ask(t *testing.T, conn *pgx.Conn, query string, mode pgx.QueryExecMode) str
 func TestErrorsSayWhatToDo(t *testing.T) {
 	conn := connect(t, serve(t, two{}), "")
 	for query, want := range map[string]string{
-		"SELECT 1":                  "42601 this is ramd's console, which has no SELECT",
+		"SELECT 1":                  "42601 ramd's console does not support SELECT",
 		"SHOW tables":               "42704 there is no SHOW TABLES",
 		"SHOW EVENTS LIMIT 0":       "22023 LIMIT must be a number from 1 to 1000",
-		"SHOW NODES LIMIT 1":        "42601 SHOW NODES does not know LIMIT 1",
-		"SHOW NODES; DROP TABLE x":  "42601 this is ramd's console, which has no DROP",
-		"ADD NODE 3 '10.0.0.3'":     "42601 write ADD NODE number 'host' port, or REMOVE NODE number",
+		"SHOW NODES LIMIT 1":        "42601 SHOW NODES does not support LIMIT 1",
+		"SHOW NODES; DROP TABLE x":  "42601 ramd's console does not support DROP",
+		"ADD NODE 3 '10.0.0.3'":     "42601 expected ADD NODE number 'host' port, or REMOVE NODE number",
 		"REMOVE NODE 3":             "22023 the spec has no node 3",
 		"ADD NODE 2 'x' 5432":       "55000 the spec has another node 2: b, with host = \"10.0.0.2\" and ports.postgres = 5432",
-		"'":                         "42601 this is ramd's console, which has no '",
+		"'":                         "42601 ramd's console does not support '",
 		"SET client_encoding = 'ä'": "22023 invalid value for client_encoding",
 	} {
 		for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeSimpleProtocol, pgx.QueryExecModeExec} {
@@ -273,7 +273,7 @@ func TestNodesComeAndGo(t *testing.T) {
 		t.Errorf("applied is %+v", applied)
 	}
 	applied = api.ApplyRequest{}
-	if got := ask(t, conn, "ADD NODE 2 '10.0.0.2' 5432", pgx.QueryExecModeExec); got != "4 <nil> the spec has this node already" || applied.Spec != nil {
+	if got := ask(t, conn, "ADD NODE 2 '10.0.0.2' 5432", pgx.QueryExecModeExec); got != "4 <nil> the node is already in the spec" || applied.Spec != nil {
 		t.Errorf("a node that is there: %s, %+v", got, applied)
 	}
 	more := connect(t, serve(t, two{applied: &applied, destroys: "all backups"}), "")

@@ -42,7 +42,7 @@ func serveNetwork(t *testing.T, ip string) (host, port string) {
 			Encrypt: credentials.EncryptForClient,
 			Cluster: func(_ context.Context, _ net.Conn, token string) (console.Cluster, error) {
 				if token != "good" {
-					return nil, &api.Error{Status: http.StatusUnauthorized, Message: "missing or wrong token"}
+					return nil, &api.Error{Status: http.StatusUnauthorized, Message: "missing or invalid token"}
 				}
 				return two{}, nil
 			},

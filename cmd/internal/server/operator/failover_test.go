@@ -59,7 +59,7 @@ func TestASwitchoverThatIsGivenUpChangesNothing(t *testing.T) {
 	b := &Backend{Store: statestore.Store{FSM: fsm}, Leader: preparingLeader{fixedLeader{w.Observed()}, func() {}, &held, "a transaction runs"}}
 	_, err := b.Failover(t.Context(), state.KindSwitchover, api.FailoverRequest{})
 	var refusal *api.Error
-	if !held || !errors.As(err, &refusal) || refusal.Status != http.StatusConflict || !strings.Contains(refusal.Error(), "nothing has changed, and clients go on: a transaction runs") {
+	if !held || !errors.As(err, &refusal) || refusal.Status != http.StatusConflict || !strings.Contains(refusal.Error(), "nothing has changed, and clients have resumed: a transaction runs") {
 		t.Errorf("clients held: %t, answer: %v", held, err)
 	}
 }

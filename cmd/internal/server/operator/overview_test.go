@@ -126,7 +126,7 @@ func TestPreviews(t *testing.T) {
 		{api.ActionRestart, "b", "", "Restart PostgreSQL on b of cluster"},
 		{api.ActionRestart, "a", "", "Clients of the primary a are disconnected"},
 		{api.ActionPause, "", "", "it starts no steps, corrects no drift"},
-		{api.ActionResume, "", "No changes", "End the pause?"},
+		{api.ActionResume, "", "No changes", "Resume the cluster?"},
 		{api.ActionSwitchover, "b", "Refused:", ""},
 		{api.ActionBackup, "", "", "Back up nightly on b, in the repository main?"},
 	} {

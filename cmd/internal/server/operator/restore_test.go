@@ -28,7 +28,7 @@ func TestARestoreAcceptsWhatItSays(t *testing.T) {
 		{"a later LSN that nobody archives", state.RecoveryTarget{LSN: 0x300}, archived, "LSN 0/100 to 0/200"},
 		{"WAL that the primary has yet to archive", at(time.Minute), untilNow, ""},
 		{"a later LSN that the primary has yet to archive", state.RecoveryTarget{LSN: 0x300}, untilNow, ""},
-		{"the future", at(-time.Minute), untilNow, "is in the future; what can be restored is LSN 0/100, of about 2026-11-22T11:00:00Z, to the present"},
+		{"the future", at(-time.Minute), untilNow, "is in the future; the recovery range is LSN 0/100 (about 2026-11-22T11:00:00Z) to the present"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			got := unreachable(rule.target, &rule.window, now)

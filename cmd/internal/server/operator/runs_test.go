@@ -31,7 +31,7 @@ func TestStepsOfARunWaitAgainWhenThePlanHasChanged(t *testing.T) {
 	}}
 	answers := state.NodeView{Reachable: true}
 	obs := state.Observed{Nodes: map[string]state.NodeView{"a": answers, "b": answers, "c": answers, "d": {}, "e": answers}}
-	want := map[string]string{"configure/a": "another step: restart PostgreSQL on b; restart PostgreSQL on c", "restart/b": "other settings", "configure/d": "ramd on d to answer"}
+	want := map[string]string{"configure/a": "another step: restart PostgreSQL on b; restart PostgreSQL on c", "restart/b": "other settings", "configure/d": "ramd on node d to respond"}
 	if difference := cmp.Diff(want, waitsOf(run, plan, obs)); difference != "" {
 		t.Error(difference)
 	}
