@@ -79,7 +79,7 @@ func TestLivePage(t *testing.T) {
 	}
 
 	c.KillTree("a")
-	page.Await("the page says that its node is lost", "document.querySelector('#connection').textContent.includes('does not answer')")
+	page.Await("the page says that its node is lost", "document.querySelector('#connection').textContent.includes('is not responding')")
 	s.save("lost", Screen{Width: 1280, Height: 900})
 	page.Await("a standby is the primary", "['b', 'c'].includes(document.querySelector('.node.primary.healthy h2')?.textContent)")
 	s.save("failover", Screen{Width: 1280, Height: 900})
