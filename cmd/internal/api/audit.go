@@ -70,7 +70,8 @@ func auditLog(b Backend, r *http.Request) (AuditAnswer, error) {
 	if text := q.Get("since"); text != "" {
 		since, err := time.Parse(time.RFC3339, text)
 		if err != nil {
-			return AuditAnswer{}, Errorf(http.StatusBadRequest, "since must be an RFC 3339 time, such as 2026-01-31T03:00:00Z, not %q", text)
+			return AuditAnswer{}, Errorf(http.StatusBadRequest,
+				"since must be an RFC 3339 time, such as 2026-01-31T03:00:00Z, not %q", text)
 		}
 		request.Since = since
 	}
@@ -78,7 +79,8 @@ func auditLog(b Backend, r *http.Request) (AuditAnswer, error) {
 		node, at, _ := strings.Cut(text, "=")
 		after, err := time.Parse(time.RFC3339, at)
 		if err != nil {
-			return AuditAnswer{}, Errorf(http.StatusBadRequest, "latest must be a node and a time, such as a=2026-01-31T03:00:00Z, not %q", text)
+			return AuditAnswer{}, Errorf(http.StatusBadRequest,
+				"latest must be a node and a time, such as a=2026-01-31T03:00:00Z, not %q", text)
 		}
 		if request.After == nil {
 			request.After = map[string]time.Time{}

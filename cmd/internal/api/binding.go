@@ -122,7 +122,8 @@ func decodeBody(r *http.Request, in any) error {
 	if sent := r.Header.Get("Content-Type"); sent != "" {
 		if kind, _, err := mime.ParseMediaType(sent); err != nil || kind != "application/json" {
 			_, _ = io.CopyN(io.Discard, r.Body, maxDiscarded)
-			return Errorf(http.StatusUnsupportedMediaType, "the request has the content type %q: send JSON, with the header Content-Type: application/json", sent)
+			return Errorf(http.StatusUnsupportedMediaType,
+				"the request has the content type %q: send JSON, with the header Content-Type: application/json", sent)
 		}
 	}
 	err := error(&http.MaxBytesError{Limit: MaxBody})
@@ -203,7 +204,8 @@ func decision(b Backend, r *http.Request) (DecisionAnswer, error) {
 	}
 	event, err := strconv.ParseUint(text, 10, 64)
 	if err != nil || event == 0 {
-		return DecisionAnswer{}, Errorf(http.StatusBadRequest, "%q is not an event number: use one from ramctrl events -o json, or latest", text)
+		return DecisionAnswer{}, Errorf(http.StatusBadRequest,
+			"%q is not an event number: use one from ramctrl events -o json, or latest", text)
 	}
 	return b.Decision(r.Context(), event)
 }

@@ -33,7 +33,8 @@ func ForwardToLeader(f Forwarder, next http.Handler) http.Handler {
 		case r.Header.Get(ClientHeader) != "":
 			WriteError(w, ErrLeaderLeft)
 		default:
-			WriteError(w, Errorf(http.StatusServiceUnavailable, "the cluster has no leader: a majority of the voters must be up; retry in a few seconds"))
+			WriteError(w, Errorf(http.StatusServiceUnavailable,
+				"the cluster has no leader: a majority of the voters must be up; retry in a few seconds"))
 		}
 	})
 }

@@ -55,14 +55,30 @@ var Routes = []Route{
 	{"GET", "/nodes", Viewer, Leader, read(Backend.Nodes), "List the nodes with their latest reports."},
 	{"GET", "/overview", Viewer, PreferLeader, query(overview, "zone"), "Return the content of the live page."},
 	{"GET", "/preview/{action}", Viewer, Leader, query(preview, "node"), "Preview a switchover, restart, pause, resume or backup."},
-	{"GET", EventsPath, Viewer, Leader, query(events, "after", "limit", "wait"), "List the latest events, or wait for the events after a number; with the header Accept: text/event-stream, stream events."},
+	{
+		"GET", EventsPath, Viewer, Leader, query(events, "after", "limit", "wait"),
+		"List the latest events, wait for new ones, or stream them (Accept: text/event-stream).",
+	},
 	{"GET", "/info", Viewer, ThisNode, read(Backend.Info), "Return the version, process and state of the ramd that receives the request."},
-	{"POST", "/log-level", Operator, ThisNode, body(Backend.SetLogLevel).repeatable(), "Set the log level of one ramd or of all, until it is restarted."},
+	{
+		"POST", "/log-level", Operator, ThisNode, body(Backend.SetLogLevel).repeatable(),
+		"Set the log level of one ramd or of all, until it is restarted.",
+	},
 	{"GET", "/cluster/health", Viewer, PreferLeader, read(clusterHealth), "Check the health of the cluster and list its problems."},
 	{"POST", "/cluster/add-node", Admin, Leader, body(Backend.AddNode), "Add a node to the spec and apply it."},
-	{"POST", "/cluster/remove-node", Admin, Leader, query(removeNode, "node_id").withBody(reflect.TypeFor[RemoveNodeRequest]()), "Remove a node from the spec and apply it."},
-	{"GET", "/replication/status", Viewer, Leader, read(Backend.Replication), "Return the WAL positions of the standbys and the WAL retained by slots."},
-	{"POST", "/replication/stop", Operator, Leader, command(setReplication(true)).repeatable(), "Stop replication to a standby until it is started again."},
+	{
+		"POST", "/cluster/remove-node", Admin, Leader,
+		query(removeNode, "node_id").withBody(reflect.TypeFor[RemoveNodeRequest]()),
+		"Remove a node from the spec and apply it.",
+	},
+	{
+		"GET", "/replication/status", Viewer, Leader, read(Backend.Replication),
+		"Return the WAL positions of the standbys and the WAL retained by slots.",
+	},
+	{
+		"POST", "/replication/stop", Operator, Leader, command(setReplication(true)).repeatable(),
+		"Stop replication to a standby until it is started again.",
+	},
 	{"POST", "/replication/start", Operator, Leader, command(setReplication(false)).repeatable(), "Resume replication to a standby."},
 	{"GET", "/health", Public, ThisNode, read(Backend.RamdHealth), "Check the health of the ramd that receives the request."},
 	{"GET", "/node/health", Public, ThisNode, read(nodeHealth), "Check the health of PostgreSQL on the node that receives the request."},
@@ -71,7 +87,10 @@ var Routes = []Route{
 	{"GET", "/spec", Viewer, PreferLeader, read(Backend.Spec), "Return the current spec."},
 	{"GET", "/history", Viewer, PreferLeader, read(Backend.History), "List the revisions of the spec, without their specs."},
 	{"GET", "/history/{number}", Viewer, PreferLeader, numbered(Backend.Revision), "Return one revision with its spec."},
-	{"GET", "/history/{number}/diff", Viewer, PreferLeader, query(revisionDiff, "from"), "Return the difference between a revision and another one, by default the one before it."},
+	{
+		"GET", "/history/{number}/diff", Viewer, PreferLeader, query(revisionDiff, "from"),
+		"Return the difference between a revision and another one, by default the one before it.",
+	},
 	{"POST", "/plan", Viewer, Leader, body(Backend.Plan).repeatable(), "Return the plan for a spec without applying it."},
 	{"POST", "/apply", Admin, Leader, body(Backend.Apply), "Apply a spec."},
 	{"GET", "/observed", Viewer, Leader, read(Backend.Observed), "Export the inputs of the planner, for offline planning."},
@@ -85,14 +104,26 @@ var Routes = []Route{
 	{"GET", "/drift", Viewer, Leader, read(Backend.Drift), "List the manual changes that are in effect or were recently reverted."},
 	{"GET", "/operations", Viewer, Leader, read(Backend.Operations), "List the operations in progress and the latest finished ones."},
 	{"GET", "/operations/{number}", Viewer, Leader, numbered(Backend.Operation), "Return one operation with its progress."},
-	{"POST", "/operations/cancel", Operator, Leader, body(Backend.CancelOperation), "Cancel an operation; a restore requires the role admin."},
-	{"POST", "/upgrade/minor", Operator, Leader, body(Backend.UpgradeMinor), "Start the operation that makes every server run the installed minor release."},
+	{
+		"POST", "/operations/cancel", Operator, Leader, body(Backend.CancelOperation),
+		"Cancel an operation; a restore requires the role admin.",
+	},
+	{
+		"POST", "/upgrade/minor", Operator, Leader, body(Backend.UpgradeMinor),
+		"Start the operation that makes every server run the installed minor release.",
+	},
 
-	{"GET", "/source", Viewer, Leader, read(Backend.Source), "Return the state of the Git source, and the plan of a commit that is not applied."},
+	{
+		"GET", "/source", Viewer, Leader, read(Backend.Source),
+		"Return the state of the Git source, and the plan of a commit that is not applied.",
+	},
 	{"GET", "/source/commits/{id}", Viewer, Leader, query(commitStatus), "Return whether a commit is applied, pending or has failed."},
 	{"POST", "/source/sync", Operator, Leader, command(Backend.SyncSource).repeatable(), "Start a fetch of the Git source."},
 	{"POST", "/source/suspend", Operator, Leader, command(Backend.SuspendSource).repeatable(), "Stop applying new commits."},
-	{"POST", "/source/resume", Operator, Leader, command(Backend.ResumeSource).repeatable(), "End a suspension of the Git source, and an override."},
+	{
+		"POST", "/source/resume", Operator, Leader, command(Backend.ResumeSource).repeatable(),
+		"End a suspension of the Git source, and an override.",
+	},
 	{"POST", "/source/approve", Admin, Leader, command(Backend.ApproveCommit), "Approve the commit that awaits approval."},
 
 	{"GET", "/runs", Viewer, Leader, read(Backend.Runs), "List the latest runs of plans."},
@@ -103,15 +134,30 @@ var Routes = []Route{
 	{"POST", "/secrets/rotate", Admin, Leader, body(Backend.RotateSecrets), "Rotate the cluster's tokens and passwords."},
 	{"POST", "/clean", Admin, Leader, body(Backend.Clean), "Delete unused files that a node has retained."},
 	{"POST", "/pause", Operator, Leader, command(Backend.Pause).repeatable(), "Pause automatic cluster management."},
-	{"POST", "/resume", Operator, Leader, command(Backend.Resume).repeatable(), "Resume cluster management; the request may have to specify the primary."},
+	{
+		"POST", "/resume", Operator, Leader, command(Backend.Resume).repeatable(),
+		"Resume cluster management; the request may have to specify the primary.",
+	},
 
-	{"POST", "/notify/test", Operator, Leader, body(Backend.TestNotify), "Send a test message to the receivers of the spec's notify blocks."},
+	{
+		"POST", "/notify/test", Operator, Leader, body(Backend.TestNotify),
+		"Send a test message to the receivers of the spec's notify blocks.",
+	},
 
-	{"GET", "/preflight/{cause}", Viewer, Leader, query(preflight, "to", "accept_data_loss", "old_primary_stopped", "at"), "Preview a failover or switchover."},
+	{
+		"GET", "/preflight/{cause}", Viewer, Leader,
+		query(preflight, "to", "accept_data_loss", "old_primary_stopped", "at"), "Preview a failover or switchover.",
+	},
 	{"POST", "/failover", Operator, Leader, body(changePrimary(state.KindFailover)), "Promote a standby when the primary has failed."},
-	{"POST", "/switchover", Operator, Leader, body(changePrimary(state.KindSwitchover)), "Switch over from a healthy primary to a standby, now or at a given time."},
+	{
+		"POST", "/switchover", Operator, Leader, body(changePrimary(state.KindSwitchover)),
+		"Switch over from a healthy primary to a standby, now or at a given time.",
+	},
 	{"POST", "/switchover/cancel", Operator, Leader, body(Backend.CancelSwitchover), "Cancel the scheduled switchover."},
-	{"GET", "/decisions/{event}", Viewer, Leader, query(decision), "Explain the choice of a primary that an event reports, or the latest one."},
+	{
+		"GET", "/decisions/{event}", Viewer, Leader, query(decision),
+		"Explain the choice of a primary that an event reports, or the latest one.",
+	},
 
 	{"GET", "/backups", Viewer, Leader, query(backups, "repository"), "List the backups in one repository or in all."},
 	{"GET", "/backups/{id}", Viewer, Leader, query(backup, "repository"), "Return one backup with its objects and its recovery range."},

@@ -113,7 +113,8 @@ func (l *Limits) Handler(next http.Handler) http.Handler {
 // serveLimited passes a request to next unless its client is over a limit.
 func (l *Limits) serveLimited(w http.ResponseWriter, r *http.Request, c *client, next http.Handler) {
 	if !c.requests.Allow() {
-		l.refuse(w, ByRate, time.Second, api.Errorf(http.StatusTooManyRequests, "your address exceeds %v requests per second (api.rate_limit)", c.requests.Limit()))
+		l.refuse(w, ByRate, time.Second, api.Errorf(http.StatusTooManyRequests,
+			"your address exceeds %v requests per second (api.rate_limit)", c.requests.Limit()))
 		return
 	}
 	if !api.ShowsToken(r) {
@@ -247,5 +248,6 @@ func Warning(ctx context.Context, next *spec.Cluster) string {
 			return "" // that node still accepts the client
 		}
 	}
-	return fmt.Sprintf("api: this spec blocks your own address, %s: after this change, run ramctrl from an allowed address or on a node's host", addr)
+	return fmt.Sprintf("api: this spec blocks your own address, %s: after this change, run ramctrl from an allowed "+
+		"address or on a node's host", addr)
 }

@@ -92,7 +92,8 @@ func (f forPostgres) Apply(ctx context.Context, r api.ApplyRequest) (api.ApplyAn
 	isWithoutKey := func(n api.NodeInfo) bool { return n.Incarnation != "" && n.Report.KeyID == "" }
 	if without := slices.IndexFunc(nodes, isWithoutKey); without >= 0 && !all(r.Spec.Nodes, isKnown) {
 		return api.ApplyAnswer{}, &sqlError{
-			"42501", fmt.Sprintf("superusers in SQL can add nodes only when every host has the cluster's key, and node %s has reported none", nodes[without].Name),
+			"42501", fmt.Sprintf("superusers in SQL can add nodes only when every host has the cluster's key, and "+
+				"node %s has reported none", nodes[without].Name),
 			"See ramctrl keygen, or use ramctrl apply.",
 		}
 	}

@@ -58,7 +58,10 @@ func (s *Server) ServeNetwork(ctx context.Context, l net.Listener, n Network) er
 // check authenticates a client by its token.
 func (n Network) check(ctx context.Context, client *pgproto3.Backend, conn net.Conn) (Cluster, error) {
 	if _, encrypted := conn.(*tls.Conn); !encrypted && !isLoopback(conn.LocalAddr()) {
-		return nil, &sqlError{"28000", "ramd's console accepts only encrypted connections at this address", "Use sslmode=require, or verify-full with ramd's ca.crt."}
+		return nil, &sqlError{
+			"28000", "ramd's console accepts only encrypted connections at this address",
+			"Use sslmode=require, or verify-full with ramd's ca.crt.",
+		}
 	}
 	client.Send(&pgproto3.AuthenticationCleartextPassword{})
 	if client.Flush() != nil || client.SetAuthType(pgproto3.AuthTypeCleartextPassword) != nil {

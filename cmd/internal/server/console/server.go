@@ -130,7 +130,8 @@ func (s *Server) Serve(ctx context.Context, l *net.UnixListener) error {
 		user, err := userOf(conn)
 		switch {
 		case err != nil || !slices.Contains(s.Admins, user) && user != s.Postgres:
-			places, answer = refused, refusal("28000", "this system user may not use ramd's console", "Use root, ramd's own user or that of PostgreSQL.")
+			places, answer = refused, refusal("28000", "this system user may not use ramd's console",
+				"Use root, ramd's own user or that of PostgreSQL.")
 		case len(admitted) == maxSessions:
 			places, answer = refused, refusal("53300", "ramd's console has too many sessions", "Close some, or try again later.")
 		case !slices.Contains(s.Admins, user):

@@ -37,16 +37,19 @@ func (s *Server) authorised(route api.Route, next http.Handler) http.Handler {
 			api.WriteError(w, err)
 			return
 		case errors.Is(err, state.ErrNotFormed):
-			api.WriteError(w, fmt.Errorf("%w: start ramd on every initial node; ramd status on that host shows what it is waiting for", state.ErrNotFormed))
+			api.WriteError(w, fmt.Errorf("%w: start ramd on every initial node; ramd status on that host shows what "+
+				"it is waiting for", state.ErrNotFormed))
 			return
 		case errors.Is(err, access.ErrUnknown):
-			err = api.Errorf(http.StatusUnauthorized, "missing or invalid token: use admin.token in ramd's data directory (ramctrl --token-file)")
+			err = api.Errorf(http.StatusUnauthorized,
+				"missing or invalid token: use admin.token in ramd's data directory (ramctrl --token-file)")
 		case err != nil:
 			err = api.Errorf(http.StatusUnauthorized, "%s", err)
 		case s.InClearText != nil && s.InClearText(r):
 			err = errInClearText(holder)
 		case !holder.Role.Includes(route.Role):
-			err = api.Errorf(http.StatusForbidden, "this needs a token with the role %s, and token %s has the role %s", route.Role, holder.Token, holder.Role)
+			err = api.Errorf(http.StatusForbidden, "this needs a token with the role %s, and token %s has the role %s",
+				route.Role, holder.Token, holder.Role)
 		}
 		if err != nil {
 			s.audit(route, r, cmp.Or(holder.Token, stranger), err)
@@ -63,7 +66,8 @@ func errInClearText(holder access.Holder) error {
 	if holder.Token == access.AdminToken {
 		replace = "ramctrl secrets rotate"
 	}
-	return api.Errorf(http.StatusForbidden, "token %s was sent over the network in clear text: replace it with %s, and use https, with curl --cacert and the ca.crt in ramd's data directory. "+
+	return api.Errorf(http.StatusForbidden, "token %s was sent over the network in clear text: replace it with %s, "+
+		"and use https, with curl --cacert and the ca.crt in ramd's data directory. "+
 		"ramctrl uses https automatically if it has the whole token, including the part after the dot", holder.Token, replace)
 }
 

@@ -50,10 +50,17 @@ var healthChecks = []healthCheck{
 	{"/read-only", LocalState.isPrimaryOrStandby, true, "The node is the primary or a standby."},
 	{"/synchronous /sync /quorum", func(h LocalState) bool { return h.isStandby() && h.Sync }, true, "The node is a synchronous standby."},
 	{"/asynchronous /async", func(h LocalState) bool { return h.isStandby() && !h.Sync }, true, "The node is an asynchronous standby."},
-	{"/read-only-sync /read-only-synchronous /read-only-quorum", func(h LocalState) bool { return h.isPrimary() || h.isStandby() && h.Sync }, true, "The node is the primary or a synchronous standby."},
+	{
+		"/read-only-sync /read-only-synchronous /read-only-quorum",
+		func(h LocalState) bool { return h.isPrimary() || h.isStandby() && h.Sync }, true,
+		"The node is the primary or a synchronous standby.",
+	},
 	{"/standby-leader /standby_leader", func(LocalState) bool { return false }, false, "Never: ram has no standby clusters."},
 	{"/readiness", LocalState.IsReady, true, "PostgreSQL runs, or the node is a witness."},
-	{"/health", LocalState.IsHealthy, false, "PostgreSQL runs, its disk is not full and it has no critical condition, or the node is a witness."},
+	{
+		"/health", LocalState.IsHealthy, false,
+		"PostgreSQL runs, its disk is not full and it has no critical condition, or the node is a witness.",
+	},
 	{"/liveness", func(LocalState) bool { return true }, false, "Always, while ramd is running."},
 }
 

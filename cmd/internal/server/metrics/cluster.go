@@ -24,7 +24,8 @@ func AddCluster(set Set, rec *state.Record, s status.Status) {
 		}
 		peer := set.With("peer", n.Name)
 		peer.Flag("ramd_node_healthy", "1 if a node is healthy.", n.Healthy)
-		peer.Gauge("ramd_node_reported_drift", "Manual changes on a node that the drift policy keeps and reports.", float64(reported[n.Name]))
+		peer.Gauge("ramd_node_reported_drift", "Manual changes on a node that the drift policy keeps and reports.",
+			float64(reported[n.Name]))
 		if n.LagBytes >= 0 {
 			peer.Gauge("ramd_node_lag_bytes", "WAL that a node has not yet received. Absent if unknown.", float64(n.LagBytes))
 		}
@@ -34,7 +35,8 @@ func AddCluster(set Set, rec *state.Record, s status.Status) {
 		peer.Flag("ramd_node_replay_paused", "1 if WAL replay is paused on a standby.", n.ReplayPaused)
 		addConditions(peer, n.Conditions)
 		if n.LastSeen >= 0 {
-			peer.Gauge("ramd_node_last_seen_seconds", "The time since the last report of a node.", (time.Duration(n.LastSeen) * time.Millisecond).Seconds())
+			peer.Gauge("ramd_node_last_seen_seconds", "The time since the last report of a node.",
+				(time.Duration(n.LastSeen) * time.Millisecond).Seconds())
 		}
 	}
 	set.Gauge("ramd_cluster_nodes_total", "Nodes of the cluster, witnesses included.", float64(len(s.Nodes)))
@@ -53,9 +55,11 @@ func AddCluster(set Set, rec *state.Record, s status.Status) {
 	}
 	if last, ok := status.LastFailover(rec); ok {
 		of := set.With("kind", string(last.Kind))
-		of.Gauge("ramd_last_failover_timestamp_seconds", "Unix time at which the latest failover or switchover began.", float64(last.Began.Unix()))
+		of.Gauge("ramd_last_failover_timestamp_seconds",
+			"Unix time at which the latest failover or switchover began.", float64(last.Began.Unix()))
 		if last.Took > 0 {
-			of.Gauge("ramd_last_failover_duration_seconds", "Time from the decision to replace the primary until the new one was seen to accept writes.", last.Took.Seconds())
+			of.Gauge("ramd_last_failover_duration_seconds", "Time from the decision to replace the primary until the "+
+				"new one was seen to accept writes.", last.Took.Seconds())
 		}
 	}
 	for _, r := range s.Notify {
@@ -81,21 +85,24 @@ func addConditions(peer Set, conditions []status.Condition) {
 		}
 	}
 	for _, t := range status.ConditionTypes() {
-		peer.With("condition", string(t)).Gauge("ramd_node_condition", "1 if a node has the condition as a warning, 2 if it is critical, and 0 otherwise.", levels[t])
+		peer.With("condition", string(t)).Gauge("ramd_node_condition",
+			"1 if a node has the condition as a warning, 2 if it is critical, and 0 otherwise.", levels[t])
 	}
 }
 
 // addSource adds the state of the Git source.
 func addSource(set Set, s gitsync.Status) {
 	for _, of := range gitsync.States() {
-		set.With("state", string(of)).Flag("ramd_source_state", "1 for the current state of the Git source, 0 for the others.", s.State == of)
+		set.With("state", string(of)).Flag("ramd_source_state",
+			"1 for the current state of the Git source, 0 for the others.", s.State == of)
 	}
 	if c := s.CommitInfo; c.ID != "" {
 		set.With("commit", c.ID).With("author", c.Author).With("subject", c.Subject).With("signer", c.Signer).
 			Gauge("ramd_source_commit_info", "The applied commit of the Git source. Always 1.", 1)
 	}
 	if !s.FetchedAt.IsZero() {
-		set.Gauge("ramd_source_last_fetch_timestamp_seconds", "Unix time of this leader's last fetch of the Git source.", float64(s.FetchedAt.Unix()))
+		set.Gauge("ramd_source_last_fetch_timestamp_seconds",
+			"Unix time of this leader's last fetch of the Git source.", float64(s.FetchedAt.Unix()))
 	}
 }
 
@@ -111,7 +118,8 @@ func addBackups(set Set, b status.BackupStatus) {
 		verified = b.LastVerified
 	}
 	set.Gauge("ramd_backup_last_timestamp_seconds", "Unix time of the latest backup; 0 if there is none.", float64(last.Unix()))
-	set.Gauge("ramd_backup_last_proof_timestamp_seconds", "Unix time of the latest test restore; 0 if there is none.", float64(verified.Unix()))
+	set.Gauge("ramd_backup_last_proof_timestamp_seconds", "Unix time of the latest test restore; 0 if there is none.",
+		float64(verified.Unix()))
 	set.Gauge("ramd_backups", "Backups in all repositories.", float64(b.Count))
 	set.Flag("ramd_backup_failed", "1 if the latest scheduled backup or verification has failed.", b.Failed != nil)
 }

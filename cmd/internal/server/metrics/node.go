@@ -38,10 +38,12 @@ func (n Node) AddTo(set Set) {
 	set.Gauge("ramd_term", "The current term. It increases with each failover and switchover.", float64(rec.Term))
 	set.Flag("ramd_paused", "1 while the cluster is paused.", rec.Pause != nil)
 	for _, kind := range []state.FailoverKind{state.KindFailover, state.KindSwitchover} {
-		set.With("kind", string(kind)).Counter("ramd_failovers_total", "Changes of the primary since this ramd started, by kind.", float64(n.Failovers[kind]))
+		set.With("kind", string(kind)).Counter("ramd_failovers_total",
+			"Changes of the primary since this ramd started, by kind.", float64(n.Failovers[kind]))
 	}
 	for _, c := range n.Certificates {
-		set.With("use", string(c.Use)).Gauge("ramd_certificate_expiry_timestamp_seconds", "Unix time at which a certificate expires.", float64(c.NotAfter.Unix()))
+		set.With("use", string(c.Use)).Gauge("ramd_certificate_expiry_timestamp_seconds",
+			"Unix time at which a certificate expires.", float64(c.NotAfter.Unix()))
 	}
 	if n.Report != nil {
 		n.addServer(set, *n.Report)
@@ -96,7 +98,8 @@ func addPooler(set Set, p *state.PoolerReport) {
 	const help = "Clients connected to the pooler, active or waiting for a server connection."
 	set.With("state", "active").Gauge("ramd_pooler_clients", help, float64(p.Clients-p.Waiting))
 	set.With("state", "waiting").Gauge("ramd_pooler_clients", help, float64(p.Waiting))
-	set.Gauge("ramd_pooler_longest_wait_seconds", "Longest current wait of a client for a server connection; 0 if none is waiting.", p.LongestWait.Seconds())
+	set.Gauge("ramd_pooler_longest_wait_seconds",
+		"Longest current wait of a client for a server connection; 0 if none is waiting.", p.LongestWait.Seconds())
 	set.Gauge("ramd_pooler_server_connections", "Connections of the pooler to PostgreSQL.", float64(p.Connections))
 }
 

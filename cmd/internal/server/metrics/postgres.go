@@ -30,7 +30,8 @@ func AddStatistics(page *Page, own Set, s pg.Server, statistics []instance.Stati
 	server.Gauge("pg_postmaster_start_time_seconds", "Unix time at which PostgreSQL started.", float64(s.StartedAt.UnixMilli())/1000)
 	server.Flag("pg_replication_is_replica", "1 if PostgreSQL is a standby.", s.Recovery)
 	for _, name := range slices.Sorted(maps.Keys(s.DatabaseSizes)) {
-		server.With("datname", name).Gauge("pg_database_size_bytes", "The size of a database. Absent if PostgreSQL takes too long to read it.", float64(s.DatabaseSizes[name]))
+		server.With("datname", name).Gauge("pg_database_size_bytes",
+			"The size of a database. Absent if PostgreSQL takes too long to read it.", float64(s.DatabaseSizes[name]))
 	}
 	for _, row := range statistics {
 		set := server
@@ -60,5 +61,6 @@ func AddStatistics(page *Page, own Set, s pg.Server, statistics []instance.Stati
 		}
 	}
 	own.Gauge("ramd_postgresql_connections_total", "Sessions in all databases.", connections)
-	own.Counter("ramd_postgresql_queries_total", "Completed transactions in all databases. PostgreSQL does not count individual statements.", transactions)
+	own.Counter("ramd_postgresql_queries_total",
+		"Completed transactions in all databases. PostgreSQL does not count individual statements.", transactions)
 }

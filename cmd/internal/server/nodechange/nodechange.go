@@ -40,7 +40,8 @@ func Add(ctx context.Context, c Cluster, r api.AddNodeRequest) (api.NodesChanged
 		}
 		name, id = nameFrom(r.Hostname), number
 	}
-	return change{by: r.By, message: cmp.Or(r.Message, "add node "+string(r.Node)), edit: func(inForce *spec.Cluster) (*spec.Cluster, string, error) {
+	message := cmp.Or(r.Message, "add node "+string(r.Node))
+	return change{by: r.By, message: message, edit: func(inForce *spec.Cluster) (*spec.Cluster, string, error) {
 		next, err := inForce.AddNode(name, id, host, r.Port)
 		if err != nil {
 			return nil, "", err
@@ -62,7 +63,8 @@ func nameFrom(hostname string) string {
 // Remove removes a node from the spec and applies it. It returns an *api.Error with status 404 for an unknown node, and
 // 409 if the change is rejected.
 func Remove(ctx context.Context, c Cluster, r api.RemoveNodeRequest) (api.NodesChanged, error) {
-	return change{by: r.By, message: cmp.Or(r.Message, "remove node "+string(r.Node)), removes: true, edit: func(inForce *spec.Cluster) (*spec.Cluster, string, error) {
+	message := cmp.Or(r.Message, "remove node "+string(r.Node))
+	return change{by: r.By, message: message, removes: true, edit: func(inForce *spec.Cluster) (*spec.Cluster, string, error) {
 		n, ok := inForce.FindNode(string(r.Node))
 		if !ok {
 			return nil, "", api.Errorf(http.StatusNotFound, "the spec has no node %s", cmp.Or(string(r.Node), `""`))
@@ -118,7 +120,8 @@ func (ch change) try(ctx context.Context, c Cluster) (api.NodesChanged, error) {
 	}
 	for _, step := range planned.Plan.Steps {
 		if step.Destroys != "" && !(ch.removes && step.Node == node) {
-			return none, api.Conflictf(state.CodeDestructive, "this would also destroy %s: use ramctrl plan and ramctrl apply", step.Destroys)
+			return none, api.Conflictf(state.CodeDestructive,
+				"this would also destroy %s: use ramctrl plan and ramctrl apply", step.Destroys)
 		}
 	}
 	answer, err := c.Apply(ctx, api.ApplyRequest{

@@ -49,7 +49,8 @@ func (b *Backend) Plan(ctx context.Context, r api.PlanRequest) (api.PlanAnswer, 
 	desired, _ := b.desired(given)
 	if r.Spec != nil && !api.HolderIn(ctx).Role.Includes(access.Admin) {
 		if text, err := json.Marshal(desired); err != nil || len(text) > maxUntried {
-			return api.PlanAnswer{}, api.Errorf(http.StatusForbidden, "planning a spec of this size needs a token with the role %s", access.Admin)
+			return api.PlanAnswer{}, api.Errorf(http.StatusForbidden,
+				"planning a spec of this size needs a token with the role %s", access.Admin)
 		}
 		return b.answerPlan(b.planUntried(desired, r.Now), desired), nil
 	}
@@ -62,7 +63,8 @@ func (b *Backend) Plan(ctx context.Context, r api.PlanRequest) (api.PlanAnswer, 
 func (b *Backend) answerPlan(plan reconcile.Plan, desired *spec.Cluster) api.PlanAnswer {
 	rec := b.Store.Record()
 	if earlier := earlierRevision(rec.History, desired.Digest()); earlier != 0 {
-		plan.Warnings = append(plan.Warnings, fmt.Sprintf("the spec is that of revision %d, but the current revision is %d: this plan rolls back. "+
+		plan.Warnings = append(plan.Warnings, fmt.Sprintf("the spec is that of revision %d, but the current revision "+
+			"is %d: this plan rolls back. "+
 			"To update a spec file instead, run ramctrl spec pull", earlier, rec.Revision))
 	}
 	plan.Warnings = append(plan.Warnings, status.ProgramWarnings(b.Leader.Observed())...)
@@ -218,9 +220,11 @@ func refuseApply(rec *state.Record, plan reconcile.Plan, r api.ApplyRequest) err
 	case plan.Refused():
 		return api.Conflictf(plan.Blocked[0].Code, "%s", plan.Blocked[0].Reason)
 	case r.Base != nil && *r.Base != plan.Base:
-		return api.Errorf(http.StatusPreconditionFailed, "the plan is stale: it was made for revision %d, but the current revision is %d or a node has changed since; plan again", r.Base.Revision, plan.Base.Revision)
+		return api.Errorf(http.StatusPreconditionFailed, "the plan is stale: it was made for revision %d, but the "+
+			"current revision is %d or a node has changed since; plan again", r.Base.Revision, plan.Base.Revision)
 	case plan.Summary.Destructive && !r.AllowDestroy:
-		return api.Conflictf(state.CodeDestructive, "the plan destroys %s: repeat with --allow-destroy if that is intended", destroyed(plan))
+		return api.Conflictf(state.CodeDestructive,
+			"the plan destroys %s: repeat with --allow-destroy if that is intended", destroyed(plan))
 	}
 	return nil
 }

@@ -175,7 +175,9 @@ func (b *Backend) TakeOver(ctx context.Context, r api.TakeoverRequest) (api.Take
 	}
 	answer = api.TakeoverAnswer{Repository: found.Name, Cluster: owner.Cluster, ClusterID: owner.ClusterID, Since: owner.At, Own: owner.ClusterID == self.ClusterID}
 	if owner.SystemID != self.SystemID {
-		return answer, api.Conflictf(state.CodeWrongCluster, "repository %s belongs to another PostgreSQL cluster (system identifier %s, this cluster has %s): give this cluster a URL of its own", found.Name, owner.SystemID, self.SystemID)
+		return answer, api.Conflictf(state.CodeWrongCluster, "repository %s belongs to another PostgreSQL cluster "+
+			"(system identifier %s, this cluster has %s): give this cluster a URL of its own",
+			found.Name, owner.SystemID, self.SystemID)
 	}
 	if r.DryRun || answer.Own {
 		return answer, nil

@@ -40,7 +40,8 @@ func (b *Backend) statusAndPlan(rec *state.Record, obs state.Observed, raft stat
 	s.Source = b.sourceStatus(rec, plan)
 	if !s.Raft.HasQuorum {
 		s.Converged = false
-		s.Warnings = append(s.Warnings, "no majority of the voters is up: this is the node's last known state, and nothing can be changed until quorum is restored")
+		s.Warnings = append(s.Warnings, "no majority of the voters is up: this is the node's last known state, and "+
+			"nothing can be changed until quorum is restored")
 	}
 	return s, plan
 }
@@ -155,7 +156,8 @@ func eventsAfter(rec *state.Record, after uint64, limit int) []state.Event {
 // manual work.
 func (b *Backend) Pause(ctx context.Context, r api.PauseRequest) error {
 	if rec := b.Store.Record(); rec.Assignments[rec.Primary].MakesWay() { // there would be no primary until the pause ends
-		return api.Conflictf(state.CodeFailoverInProgress, "a standby is about to replace primary %s: pause when ramctrl status shows the new primary, or apply the spec without switchover_to first", rec.Primary)
+		return api.Conflictf(state.CodeFailoverInProgress, "a standby is about to replace primary %s: pause when "+
+			"ramctrl status shows the new primary, or apply the spec without switchover_to first", rec.Primary)
 	}
 	err := b.Store.Propose(ctx, state.Command{
 		At: time.Now().UTC(), By: r.By, Pause: &state.SetPause{Paused: true, Reason: r.Reason},

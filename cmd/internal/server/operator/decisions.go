@@ -67,5 +67,6 @@ func noDecision(rec *state.Record, event uint64) string {
 	for _, d := range rec.Decisions {
 		known = append(known, strconv.FormatUint(d.Event, 10))
 	}
-	return "event " + strconv.FormatUint(event, 10) + " is not about the choice of a primary, or is no longer retained: use one of " + strings.Join(known, ", ")
+	return "event " + strconv.FormatUint(event, 10) + " is not about the choice of a primary, or is no longer " +
+		"retained: use one of " + strings.Join(known, ", ")
 }

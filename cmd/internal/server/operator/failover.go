@@ -69,7 +69,8 @@ func (b *Backend) Failover(ctx context.Context, kind state.FailoverKind, r api.F
 	change := switchover.Start(rec, kind, r.To, r.AcceptLoss)
 	if planned {
 		if whyNot := b.Leader.HoldClients(ctx); whyNot != "" {
-			return api.FailoverAnswer{}, api.Conflictf(state.CodeSwitchoverAborted, "the switchover was aborted, nothing has changed, and clients have resumed: %s", whyNot)
+			return api.FailoverAnswer{}, api.Conflictf(state.CodeSwitchoverAborted,
+				"the switchover was aborted, nothing has changed, and clients have resumed: %s", whyNot)
 		}
 		if ctx.Err() != nil { // the requester disconnected, and some clients have already resumed
 			b.Leader.ResumeClients(context.WithoutCancel(ctx))
@@ -92,7 +93,9 @@ func (b *Backend) Failover(ctx context.Context, kind state.FailoverKind, r api.F
 func (b *Backend) permit(kind state.FailoverKind, r api.FailoverRequest) (*state.Record, failover.Preview, error) {
 	rec := b.Store.Record()
 	if r.Term != nil && *r.Term != rec.Term {
-		return nil, failover.Preview{}, api.Conflictf(state.CodeStateChanged, "the primary has changed in the meantime (from term %d to term %d): check ramctrl status, and repeat the command if it is still needed", *r.Term, rec.Term)
+		return nil, failover.Preview{}, api.Conflictf(state.CodeStateChanged, "the primary has changed in the "+
+			"meantime (from term %d to term %d): check ramctrl status, and repeat the command if it is still needed",
+			*r.Term, rec.Term)
 	}
 	p, err := b.preview(rec, kind, r)
 	if err == nil && p.Refused() {
@@ -116,7 +119,8 @@ func (b *Backend) scheduleSwitchover(ctx context.Context, rec *state.Record, r a
 func (b *Backend) CancelSwitchover(ctx context.Context, r api.CancelSwitchoverRequest) (api.CancelSwitchoverAnswer, error) {
 	scheduled := switchover.Scheduled(b.Store.Record())
 	if scheduled == nil {
-		return api.CancelSwitchoverAnswer{}, api.Errorf(http.StatusConflict, "no switchover is scheduled, so nothing was changed: see ramctrl events")
+		return api.CancelSwitchoverAnswer{}, api.Errorf(http.StatusConflict,
+			"no switchover is scheduled, so nothing was changed: see ramctrl events")
 	}
 	if _, err := b.CancelOperation(ctx, api.CancelOperationRequest{ID: scheduled.ID, By: r.By}); err != nil {
 		return api.CancelSwitchoverAnswer{}, err

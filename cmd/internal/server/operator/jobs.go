@@ -120,7 +120,8 @@ func (b *Backend) VerifyBackup(ctx context.Context, r api.VerifyBackupRequest) (
 		}
 	}
 	if n, known := rec.Spec.Node(job.Node); !known || n.Witness || !obs.Nodes[job.Node].Reachable {
-		return api.JobAnswer{}, api.Conflictf(state.CodeNodeUnreachable, "node %q holds no data, or its ramd is unreachable: choose another node", job.Node)
+		return api.JobAnswer{}, api.Conflictf(state.CodeNodeUnreachable,
+			"node %q holds no data, or its ramd is unreachable: choose another node", job.Node)
 	}
 	return b.beginJob(ctx, job)
 }
@@ -168,7 +169,8 @@ func (b *Backend) RestorePoint(ctx context.Context, r api.RestorePointRequest) (
 	}
 	rec := b.Store.Record()
 	if rec.Spec == nil || rec.Spec.Archive == nil {
-		return api.JobAnswer{}, api.Errorf(http.StatusConflict, "a restore point requires archived WAL: add archive { repository = \"...\" } to the spec")
+		return api.JobAnswer{}, api.Errorf(http.StatusConflict,
+			"a restore point requires archived WAL: add archive { repository = \"...\" } to the spec")
 	}
 	return b.beginJob(ctx, state.Job{
 		Kind: state.JobRestorePoint, Repository: rec.Spec.Archive.Repository, Name: r.Name, Node: rec.Primary, By: r.By, Attempt: 1,
@@ -192,7 +194,8 @@ func (b *Backend) CancelJob(ctx context.Context, r api.CancelJobRequest) (api.Jo
 func refuseJob(rec *state.Record) error {
 	switch {
 	case rec.Job != nil:
-		return api.Conflictf(state.CodeJobInProgress, "job %d (%s) is in progress: wait for it to finish, or run ramctrl backup cancel", rec.Job.ID, rec.Job.Title())
+		return api.Conflictf(state.CodeJobInProgress, "job %d (%s) is in progress: wait for it to finish, or run "+
+			"ramctrl backup cancel", rec.Job.ID, rec.Job.Title())
 	case rec.PlanningBlocker() != nil && !rec.Releasing(): // a release may be stuck for days, with working servers
 		return conflict(rec.PlanningBlocker().Conflict())
 	case rec.SystemID == 0:

@@ -116,7 +116,8 @@ func (b *Backend) chooseBackup(ctx context.Context, rec *state.Record, repositor
 	if target.RestorePoint != "" {
 		point, ok := rec.FindRestorePoint(target.RestorePoint)
 		if !ok {
-			return refuse("no restore point %q was written by ramctrl backup point: for one that was written in SQL give its LSN (--to-lsn)", target.RestorePoint)
+			return refuse("no restore point %q was written by ramctrl backup point: for one that was written in SQL "+
+				"give its LSN (--to-lsn)", target.RestorePoint)
 		}
 		target = state.RecoveryTarget{LSN: point.LSN}
 	}
@@ -130,11 +131,13 @@ func (b *Backend) chooseBackup(ctx context.Context, rec *state.Record, repositor
 		return refuse("%s", err)
 	}
 	if entry.SystemID != rec.SystemID {
-		return refuse("backup %s belongs to another PostgreSQL cluster (system identifier %s, this cluster has %s): create a new cluster with bootstrap { restore { ... } }", entry.ID, entry.SystemID, rec.SystemID)
+		return refuse("backup %s belongs to another PostgreSQL cluster (system identifier %s, this cluster has %s): "+
+			"create a new cluster with bootstrap { restore { ... } }", entry.ID, entry.SystemID, rec.SystemID)
 	}
 	reachable := history.ReachableFrom(entry.Timeline, entry.StopLSN)
 	if timeline != 0 && !reachable {
-		return refuse("backup %s cannot be recovered to %s: the cluster was on another timeline then; specify another backup, or omit it to let ram choose", entry.ID, r.Target)
+		return refuse("backup %s cannot be recovered to %s: the cluster was on another timeline then; specify another "+
+			"backup, or omit it to let ram choose", entry.ID, r.Target)
 	}
 	archive, archives := b.archiveOf(rec, r.Repository) // before the listing, which must include every file in the report
 	found, err := wal.FindRecoveryWindowOn(ctx, repository, entry, timeline)
@@ -250,7 +253,8 @@ func unreachable(t state.RecoveryTarget, window *api.RecoveryRange, now time.Tim
 	possible := fmt.Sprintf("the recovery range is LSN %s to %s, about %s to %s", window.From, window.To,
 		window.Since.UTC().Format(time.RFC3339), window.Until.UTC().Format(time.RFC3339))
 	if window.UntilNow {
-		possible = fmt.Sprintf("the recovery range is LSN %s (about %s) to the present", window.From, window.Since.UTC().Format(time.RFC3339))
+		possible = fmt.Sprintf("the recovery range is LSN %s (about %s) to the present",
+			window.From, window.Since.UTC().Format(time.RFC3339))
 	}
 	if window.Gap != "" {
 		possible += fmt.Sprintf("; WAL file %s is missing after that", window.Gap)

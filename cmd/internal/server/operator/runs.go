@@ -200,7 +200,8 @@ func (b *Backend) restartDuringRelease(ctx context.Context, rec *state.Record, a
 // primary. This avoids stopping its server needlessly.
 func (b *Backend) checkNewCopy(ctx context.Context, rec *state.Record, node string, source *state.RestoreSource) error {
 	if r := b.Leader.Observed().Nodes[node].Report; r.Problem != nil && r.Data == (pg.DataDirectory{}) {
-		return api.Conflictf(state.CodeDataDirUnusable, "ramd on node %s cannot identify its data directory, so it does not replace it: %s", node, r.Problem.Text)
+		return api.Conflictf(state.CodeDataDirUnusable,
+			"ramd on node %s cannot identify its data directory, so it does not replace it: %s", node, r.Problem.Text)
 	}
 	if source == nil {
 		if whyNot := reconcile.NoRoomToClone(rec, b.Leader.Observed(), node); whyNot != "" {
@@ -238,7 +239,8 @@ func nodesFor(rec *state.Record, action state.Trigger, names []string) ([]string
 		case n.Witness:
 			return nil, api.Errorf(http.StatusConflict, "node %s is a witness and has no PostgreSQL", name)
 		case action == state.TriggerReinit && name == rec.Primary:
-			return nil, api.Conflictf(state.CodeSwitchoverRequired, "node %s is the primary and cannot be reinitialised: switch over to another node first", name)
+			return nil, api.Conflictf(state.CodeSwitchoverRequired,
+				"node %s is the primary and cannot be reinitialised: switch over to another node first", name)
 		}
 	}
 	return names, nil

@@ -69,7 +69,8 @@ func (b *Backend) pendingPlan(rec *state.Record, obs state.Observed) *reconcile.
 // CommitStatus implements api.Backend.
 func (b *Backend) CommitStatus(ctx context.Context, commit string) (gitsync.CommitStatus, error) {
 	if !gitsync.ValidID(commit) {
-		return gitsync.CommitStatus{}, api.Errorf(http.StatusBadRequest, "%q is not a commit ID: use at least seven hexadecimal digits", commit)
+		return gitsync.CommitStatus{}, api.Errorf(http.StatusBadRequest,
+			"%q is not a commit ID: use at least seven hexadecimal digits", commit)
 	}
 	rec := b.Store.Record()
 	plan := currentPlan(rec, b.Leader.Observed())

@@ -76,7 +76,8 @@ func (b *Backend) makeToken(ctx context.Context, name, by string, change func(ac
 func (b *Backend) changeTokens(ctx context.Context, name, by string, change access.Change) (access.Tokens, error) {
 	now := time.Now().UTC()
 	if name == access.AdminToken {
-		return nil, api.Errorf(http.StatusConflict, "%s is the built-in token that every ramd needs: use ramctrl secrets rotate to replace it", name)
+		return nil, api.Errorf(http.StatusConflict,
+			"%s is the built-in token that every ramd needs: use ramctrl secrets rotate to replace it", name)
 	}
 	after, err := b.Store.ProposeRecord(ctx, state.Command{At: now, By: by, ChangeTokens: &change})
 	switch {

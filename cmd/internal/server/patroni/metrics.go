@@ -33,7 +33,8 @@ func (f Facts) AddMetrics(page *metrics.Page) {
 	flag("quorum_standby", "1 if commits may wait for this standby.", n.QuorumStandby)
 	number("xlog_received_location", "WAL position received by a standby, in bytes; otherwise 0.", float64(replica.ReceivedLocation))
 	number("xlog_replayed_location", "WAL position replayed by a standby, in bytes; otherwise 0.", float64(replica.ReplayedLocation))
-	number("xlog_replayed_timestamp", "Unix commit time of the last transaction that a standby replayed; 0 for none.", unixSeconds(f.Report.Server.ReplayedAt))
+	number("xlog_replayed_timestamp", "Unix commit time of the last transaction that a standby replayed; 0 for none.",
+		unixSeconds(f.Report.Server.ReplayedAt))
 	flag("xlog_paused", "1 if a standby has paused the replay of WAL.", replica.Paused)
 	flag("postgres_streaming", "1 if a standby receives WAL from another node.", n.ReplicationState == stateStreaming)
 	flag("postgres_in_archive_recovery", "1 if a standby gets its WAL from the archive.", n.ReplicationState == stateInArchiveRecovery)
@@ -44,7 +45,8 @@ func (f Facts) AddMetrics(page *metrics.Page) {
 	number("dcs_last_seen", "Unix time at which this node last had a Raft leader.", float64(n.DCSLastSeen))
 	flag("pending_restart", "1 if a setting needs a restart.", n.PendingRestart)
 	flag("is_paused", "1 while the cluster is paused.", n.Pause)
-	number("postgres_state", "State of PostgreSQL: 4=creating_replica, 5=running, 6=starting, 11=stopping, 12=stopped.", stateNumbers[n.State])
+	number("postgres_state", "State of PostgreSQL: 4=creating_replica, 5=running, 6=starting, 11=stopping, "+
+		"12=stopped.", stateNumbers[n.State])
 	if f.record().Spec != nil {
 		own, _ := f.record().Spec.Node(f.Node)
 		number("failover_priority", "Failover priority among equally advanced standbys; 0 means never promote.", float64(own.Priority))
