@@ -21,8 +21,8 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// hosts is a transport to several ramds, by host:port. It notes which ones received requests.
-// A host whose answer is nil hangs.
+// hosts is a transport to several ramds, by host:port. It records which ones received requests. A host with a nil
+// response hangs.
 type hosts struct {
 	answers map[string]func() (*http.Response, error)
 	asked   []string
@@ -264,7 +264,7 @@ func TestRequestsOverTheNetwork(t *testing.T) {
 	}
 }
 
-// The client tries the next address if a host accepts the connection and never answers.
+// The client tries the next address if a host accepts the connection and never responds.
 func TestClientLeavesAHostThatHangs(t *testing.T) {
 	hang := make(chan struct{})
 	hung := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-hang }))

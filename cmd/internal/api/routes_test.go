@@ -115,7 +115,7 @@ func TestRoutesAreComplete(t *testing.T) {
 	}
 }
 
-// A viewer changes nothing and learns no password.
+// A viewer can change nothing and cannot read passwords.
 func TestRolesOfRoutes(t *testing.T) {
 	for _, r := range Routes {
 		changes := r.Method != http.MethodGet && r.Path != "/plan"
@@ -134,7 +134,7 @@ func pathExample(r Route) string {
 	return strings.NewReplacer("{number}", "7", "{event}", "7", "{id}", "latest", "{cause}", "failover", "{action}", "restart").Replace(r.Path)
 }
 
-// A client can send a body without saying how long it is.
+// A client can send a body without Content-Length.
 func TestABodyOfUnknownLengthIsLimited(t *testing.T) {
 	request := httptest.NewRequest(http.MethodPost, Prefix+"/apply", strings.NewReader(strings.Repeat(" ", MaxBody+1)+"{}"))
 	request.ContentLength = -1

@@ -10,7 +10,7 @@ import (
 func TestLoadBalancersThatAskSeldomAreFound(t *testing.T) {
 	for _, test := range []struct {
 		rule string
-		// gaps are the times between the checks, and at last the time since the last one.
+		// gaps are the intervals between the checks, followed by the time since the last one.
 		gaps string
 		want time.Duration
 	}{

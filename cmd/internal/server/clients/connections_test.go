@@ -18,7 +18,7 @@ import (
 
 func TestConnectionThatLosesItsPlace(t *testing.T) {
 	for rule, c := range map[string]struct {
-		open string // the client of each connection; upper case has asked for something, and ! follows a new one
+		open string // the client of each connection; upper case has sent a request, and ! follows a new one
 		want int
 	}{
 		"the oldest":                             {"abc", 0},
@@ -44,7 +44,7 @@ func TestConnectionThatLosesItsPlace(t *testing.T) {
 	}
 }
 
-// A stranger keeps opening connections that say nothing. Whoever asks for something is answered, and keeps the connection.
+// An attacker keeps opening idle connections. A client that sends a request is served and keeps its connection.
 func TestSilentConnectionsKeepNobodyOut(t *testing.T) {
 	rules := spec.NewAPI()
 	rules.MaxConnections = 20

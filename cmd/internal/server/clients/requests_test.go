@@ -36,7 +36,7 @@ func newSite(rules spec.API) *site {
 	return s
 }
 
-// ask returns the answer to a request from an address.
+// ask returns the response to a request from an address.
 func (s *site) ask(from, path, token string) *http.Response {
 	here := context.WithValue(context.Background(), http.LocalAddrContextKey, net.Addr(&net.TCPAddr{IP: net.IPv4(10, 0, 0, 11), Port: 8080}))
 	r := httptest.NewRequestWithContext(here, http.MethodGet, path, nil)
@@ -88,7 +88,7 @@ func TestOnlyAllowedAddressesAreAnswered(t *testing.T) {
 	}
 }
 
-// count returns how many of so many requests at one moment are answered with each status.
+// count sends simultaneous requests and counts the responses by status.
 func (s *site) count(requests int, from, path, token string) map[int]int {
 	statuses := map[int]int{}
 	for range requests {
@@ -129,7 +129,7 @@ func TestTooManyRequestsOfAnAddressAreRefused(t *testing.T) {
 	})
 }
 
-// What ramctrl and monitoring ask for at most: five people follow a failover from one address, with two requests each
+// The peak load from ramctrl and monitoring: five operators follow a failover from one address, with two requests every
 // 50 ms, while others watch.
 func TestDefaultsDoNotLimitHonestClients(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -34,7 +34,7 @@ type two struct {
 	withoutKey bool
 	applied    *api.ApplyRequest // receives what is applied
 	stale      *bool             // if not nil, the first plan is stale, and this is set
-	destroys   string            // what a plan destroys beside the copy of the data that a removed node has
+	destroys   string            // what a plan destroys besides the data directory of a removed node
 }
 
 func (c two) Plan(_ context.Context, r api.PlanRequest) (api.PlanAnswer, error) {
@@ -110,7 +110,7 @@ func (c two) Metrics(context.Context) (string, error) {
 	return "# TYPE ramd_term gauge\nramd_term{cluster=\"shop\",node=\"a b\"} 3\nprocess_cpu_seconds_total 0.5\nramd_odd NaN\n", nil
 }
 
-// serve runs a console that knows this process as an admin, and returns the directory of its socket.
+// serve runs a console for which this process is an admin, and returns the directory of its socket.
 func serve(t *testing.T, c console.Cluster) string {
 	t.Helper()
 	return serveTo(t, console.Server{Cluster: c, Admins: []uint32{me()}, Postgres: me() + 1})

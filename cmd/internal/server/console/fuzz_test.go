@@ -16,7 +16,7 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// clientOf is a connection whose client has sent everything already, and reads every answer.
+// clientOf is a connection whose client has already sent everything, and reads every response.
 type clientOf struct {
 	io.Reader
 	answers bytes.Buffer
@@ -30,8 +30,8 @@ func (c *clientOf) SetDeadline(time.Time) error      { return nil }
 func (c *clientOf) SetReadDeadline(time.Time) error  { return nil }
 func (c *clientOf) SetWriteDeadline(time.Time) error { return nil }
 
-// FuzzSession sends the bytes of a stranger to a session. Whatever comes, ramd goes on, its answers are messages of the
-// protocol, and they are not much longer than what was asked.
+// FuzzSession sends arbitrary bytes to a session. ramd must survive, and its responses must be valid protocol messages
+// that are not much longer than the input.
 func FuzzSession(f *testing.F) {
 	begin, err := (&pgproto3.StartupMessage{ProtocolVersion: pgproto3.ProtocolVersion30, Parameters: map[string]string{"user": "me"}}).Encode(nil)
 	if err != nil {
@@ -63,7 +63,7 @@ func FuzzSession(f *testing.F) {
 	})
 }
 
-// FuzzLogIn sends the bytes of a stranger to the port for other hosts. Without a token nobody gets in.
+// FuzzLogIn sends arbitrary bytes to the TCP port. No login may succeed without a token.
 func FuzzLogIn(f *testing.F) {
 	begin, err := (&pgproto3.StartupMessage{ProtocolVersion: pgproto3.ProtocolVersion30, Parameters: map[string]string{"user": "me"}}).Encode(nil)
 	if err != nil {
@@ -95,7 +95,7 @@ type loopback struct{ clientOf }
 
 func (*loopback) LocalAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)} }
 
-// checkAnswers reads the answers as a client does.
+// checkAnswers reads the responses as a client does.
 func checkAnswers(t *testing.T, answers []byte) {
 	answers = bytes.TrimLeft(answers, "N") // encryption was declined
 	if len(answers) > 0 && answers[0] != 'R' && answers[0] != 'v' && answers[0] != 'E' {
@@ -112,7 +112,7 @@ func checkAnswers(t *testing.T, answers []byte) {
 	}
 }
 
-// nobody is a cluster that does not answer. Only events and HELP have rows.
+// nobody is a cluster that does not respond. Only events and HELP have rows.
 type nobody struct{}
 
 var errNobody = errors.New("nobody is there")

@@ -23,7 +23,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/server/console"
 )
 
-// serveNetwork runs a console on an IP address that knows the token "good", and returns its host and port.
+// serveNetwork runs a console that accepts the token "good" on an IP address, and returns its host and port.
 func serveNetwork(t *testing.T, ip string) (host, port string) {
 	t.Helper()
 	listener, err := transport.Listen(net.JoinHostPort(ip, "0"))
@@ -73,7 +73,7 @@ func TestClientsOfTheNetworkShowAToken(t *testing.T) {
 		code    string // of the error; empty if the client gets in
 	}{
 		{"password=good sslmode=require", ""},
-		{"password=good sslmode=disable", ""}, // nobody else reads what goes over the loopback interface
+		{"password=good sslmode=disable", ""}, // loopback traffic cannot be intercepted
 		{"password=bad sslmode=require", "28P01"},
 		{"password='' passfile=/dev/null sslmode=require", "28P01"},
 	} {
@@ -163,7 +163,7 @@ func TestSessionsDoNotKeepAFailedPortClosed(t *testing.T) {
 	}
 }
 
-// A driver for Java fetches a few rows at a time: Execute has a limit, and the portal goes on where it was.
+// A Java driver fetches a few rows at a time: Execute has a limit, and the portal resumes where it stopped.
 func TestAClientFetchesSomeRowsAtATime(t *testing.T) {
 	host, port := serveNetwork(t, "127.0.0.1")
 	config, err := pgconn.ParseConfig("host=" + host + " port=" + port + " user=ann password=good dbname=ram sslmode=require")

@@ -13,7 +13,7 @@ import (
 	"github.com/ramhq/ram/reconcile/access"
 )
 
-// ask sends a request with a token to a server that carries out everything.
+// ask sends a request with a token to a server whose backend accepts everything.
 func ask(t *testing.T, r api.Route, token string) (called []string, audit []api.AuditEntry, status int, message string) {
 	t.Helper()
 	return askBy(t, "", r, token)
@@ -36,7 +36,7 @@ func askBy(t *testing.T, server string, r api.Route, token string) (called []str
 	return b.called, rest.audit, w.Code, envelope.Message
 }
 
-// inClearText stands for the requests that strangers may have read.
+// inClearText selects the requests that may have been intercepted.
 func inClearText(r *http.Request) bool { return r.URL.Scheme == "http" }
 
 func TestTokensInClearTextAreRefused(t *testing.T) {
@@ -88,7 +88,7 @@ func TestEachRouteAsksForItsRole(t *testing.T) {
 	}
 }
 
-// remover is a backend that notes who removes a node.
+// remover is a backend that records the author of a node's removal.
 type remover struct {
 	methods
 	by string

@@ -57,7 +57,7 @@ func TestHealthChecksMeanWhatTheyMeanInPatroni(t *testing.T) {
 	}
 }
 
-// A load balancer would end all sessions of a primary that it takes for lost.
+// A load balancer would close all sessions of a primary that it considers down.
 func TestAFullDiskIsUnhealthyAndLeavesAPrimaryItsSessions(t *testing.T) {
 	for path, want := range map[string]int{"/health": http.StatusServiceUnavailable, "/primary": http.StatusOK, "/read-only": http.StatusOK, "/readiness": http.StatusOK} {
 		w := httptest.NewRecorder()

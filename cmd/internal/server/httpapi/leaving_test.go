@@ -13,7 +13,7 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// leaving is a node that gives up the leadership during each request.
+// leaving is a node that loses leadership during each request.
 type leaving struct {
 	*recorder
 	leads     bool

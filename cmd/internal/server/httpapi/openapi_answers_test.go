@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/testscripts/openapi"
 )
 
-// Whatever the document describes is sent to the server, in a right way and in several wrong ways.
+// Every documented request is sent to the server, once valid and in several invalid forms.
 func TestAnswersAreAsOpenAPIDescribesThem(t *testing.T) {
 	r := &recorder{}
 	metrics := func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Content-Type", "text/plain") }
@@ -61,7 +61,8 @@ func TestAnswersAreAsOpenAPIDescribesThem(t *testing.T) {
 		}
 		url += map[bool]string{true: "&", false: "?"}[strings.Contains(url, "?")] + "no_such_parameter=1"
 		if described.Security != nil {
-			// What needs no token is for load balancers, monitors, Prometheus and programs written for Patroni, which may send parameters of their own.
+			// Unauthenticated endpoints are for load balancers, monitors, Prometheus and Patroni clients, which may
+			// send their own parameters.
 			want("an unknown parameter", ask(described.Method, "", ""), http.StatusOK, http.StatusServiceUnavailable)
 			continue
 		}

@@ -69,7 +69,7 @@ var parameters = map[string]object{
 	"repository":          {{"description", "The name of a repository in the spec. It may be omitted if there is only one."}, {"schema", object{{"type", "string"}}}, {"example", "main"}},
 }
 
-// openAPIDocument returns the description of all that ramd answers at its API port.
+// openAPIDocument describes every endpoint on ramd's API port.
 func openAPIDocument(t *testing.T) object {
 	w := &schemaWriter{t: t, comments: map[string]map[string]string{}, known: map[string]reflect.Type{}}
 	var paths, tags, responses object
@@ -134,7 +134,7 @@ func openAPIDocument(t *testing.T) object {
 	}
 }
 
-// envelopes returns the schemas of what is around the data of an answer, and of an answer without data.
+// envelopes returns the schemas of the success and error envelopes.
 func (w *schemaWriter) envelopes() object {
 	properties, required := w.fields(reflect.TypeFor[api.Envelope]())
 	withData := object{{"type", "object"}, {"required", required}, {"properties", properties}}
@@ -145,7 +145,7 @@ func (w *schemaWriter) envelopes() object {
 	}
 }
 
-// withoutToken describes a request that everybody may make, and whose answer has no envelope.
+// withoutToken describes an unauthenticated request whose response has no envelope.
 func withoutToken(id, topic, summary, mediaType string, schema object, errors ...int) object {
 	answer := object{{"description", "The request succeeded."}, {"content", object{{mediaType, object{{"schema", schema}}}}}}
 	return object{
@@ -218,7 +218,7 @@ func (w *schemaWriter) operation(r api.Route, method, path string) object {
 		list = append(list, w.parameter(found[1], "path"))
 	}
 	for _, name := range r.Query {
-		if !hasBody { // otherwise the body says it
+		if !hasBody { // otherwise it is in the body
 			list = append(list, w.parameter(name, "query"))
 		}
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/server/page"
 )
 
-// askPage sends a request without a token. It has come in clear text from another host if clear is set.
+// askPage sends a request without a token, as if in clear text from another host if clear is set.
 func askPage(clear bool, method, path string, header http.Header) *httptest.ResponseRecorder {
 	server := &Server{
 		Backend: &methods{}, Access: &recorder{}, Forward: &recorder{}, Audit: &recorder{},
@@ -73,10 +73,10 @@ func TestThePageMayLoadNothingFromElsewhere(t *testing.T) {
 	}
 }
 
-// references are what a file of the page loads: attributes of HTML, and modules.
+// references matches the resources that a file of the page loads through HTML attributes and module imports.
 var references = regexp.MustCompile(`(?:src|href)="([^"]*)"|from "\./([^"]*)"`)
 
-// outside is what would lead to another site, or would be code or style within the page.
+// outside matches references to other sites, and inline code or styles.
 var outside = regexp.MustCompile(`https?://[^$]|@import|\burl\(|innerHTML|eval\(|<style|\sstyle=|\son[a-z]+=|<script[^>]*>[^<]`)
 
 func TestFilesOfThePage(t *testing.T) {
@@ -120,7 +120,7 @@ func TestFilesOfThePage(t *testing.T) {
 	}
 }
 
-// The page of one node asks another when its own is lost. No other site can read an answer.
+// The page of one node switches to another when its own fails. No other site can read a response.
 func TestOnlyPagesOfNodesMayReadAnswers(t *testing.T) {
 	for origin, may := range map[string]bool{"https://10.0.0.12:8080": true, "http://10.0.0.12:8080": true, "https://10.0.0.12": false, "https://example.com": false, "null": false} {
 		asked := http.Header{"Origin": {origin}, "Access-Control-Request-Method": {"GET"}, "Authorization": {"Bearer viewer"}}
@@ -136,7 +136,7 @@ func TestOnlyPagesOfNodesMayReadAnswers(t *testing.T) {
 	}
 }
 
-// A browser asks first whether it may send the token. When the answer comes, it is too late to refuse it.
+// The CORS preflight must fail: once the token has been sent, it is too late to reject it.
 func TestNoPageMaySendATokenInClearText(t *testing.T) {
 	asked := http.Header{"Origin": {"http://10.0.0.12:8080"}, "Access-Control-Request-Method": {"GET"}, "Access-Control-Request-Headers": {"authorization"}}
 	w := askPage(true, http.MethodOptions, api.Prefix+"/status", asked)

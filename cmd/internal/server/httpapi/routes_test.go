@@ -77,7 +77,7 @@ func TestAuditSaysWhatWasDone(t *testing.T) {
 	}
 }
 
-// A client such as curl reads the answer when it has sent everything.
+// A client such as curl reads the response only after it has sent the whole body.
 func TestTheReasonArrivesWhenABodyIsRefused(t *testing.T) {
 	_, server, _ := serve(t)
 	conn, err := net.Dial("tcp", server.Listener.Addr().String())

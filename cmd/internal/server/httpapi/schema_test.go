@@ -22,7 +22,7 @@ type schemaWriter struct {
 	known      map[string]reflect.Type
 }
 
-// of returns the schema of a type. What a nil pointer, slice or map stands for is the matter of the field.
+// of returns the schema of a type. Nullability is added for each field; see orNull.
 func (w *schemaWriter) of(t reflect.Type) object {
 	switch {
 	case t == reflect.TypeFor[time.Time]():
@@ -143,7 +143,7 @@ func orNull(t reflect.Type, schema object) object {
 	return schema
 }
 
-// ownPackage is the path of this package, and module that of the whole.
+// ownPackage is the import path of package api, and module that of the module.
 var (
 	ownPackage = reflect.TypeFor[api.Envelope]().PkgPath()
 	module     = strings.TrimSuffix(ownPackage, "/cmd/internal/api")

@@ -49,7 +49,7 @@ func (f *feed) StillLeads() bool { return false }
 
 func (f *feed) Forward(http.ResponseWriter, *http.Request) bool { panic("a stream needs no leader") }
 
-// stream returns what a client has received after 100 seconds, and after how many seconds the answer ended.
+// stream returns the data that a client has received after 100 seconds, and the second at which the response ended.
 func stream(t *testing.T, f *feed, header ...string) (status int, text string, seconds int) {
 	synctest.Test(t, func(t *testing.T) {
 		f.began = time.Now()

@@ -79,7 +79,7 @@ func TestRequestsAreCountedByRoute(t *testing.T) {
 		`ramd_api_requests_total{code="404",method="GET",node="a",path="/api/v1/jobs/{number}"} 1`,
 		`ramd_api_requests_total{code="503",method="GET",node="a",path="/primary"} 1`,
 		`ramd_api_requests_total{code="404",method="other",node="a",path="other"} 2`,
-		`ramd_api_errors_total{node="a"} 1`, // a failed health check is an answer
+		`ramd_api_errors_total{node="a"} 1`, // a failed health check is not an API error
 		`ramd_api_request_duration_seconds_bucket{node="a",le="+Inf"} 6`,
 		`ramd_api_request_duration_seconds_count{node="a"} 6`,
 		`ramd_raft_commit_duration_seconds_bucket{node="a",le="0.001"} 0`,
@@ -98,7 +98,7 @@ func decision(event uint64, at time.Time, kind state.FailoverKind, chosen string
 	}
 }
 
-// The record keeps the latest decisions only, and a ramd that was restarted begins with zero.
+// The cluster state retains only the latest decisions, and a restarted ramd counts from zero.
 func TestFailoversAreCountedOnce(t *testing.T) {
 	start := time.Now()
 	f := NewFailovers(start)

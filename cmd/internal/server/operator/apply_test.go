@@ -33,7 +33,7 @@ func (l fixedLeader) ReadyToDecide() bool                 { return true }
 func (l fixedLeader) Observed() state.Observed            { return l.obs }
 func (l fixedLeader) Plan(_ *spec.Cluster) reconcile.Plan { return reconcile.Plan{} }
 
-// everybody shows a token whose secret is the name of its role.
+// everybody accepts any token whose secret is the name of its role.
 type everybody struct{ *Backend }
 
 func (everybody) HolderOf(secret string) (access.Holder, error) {
@@ -56,7 +56,8 @@ func (everybody) AuditLog(context.Context, api.AuditRequest) (api.AuditAnswer, e
 	return api.AuditAnswer{}, nil
 }
 
-// A spec can name programs and libraries. Who may not apply it must not have them started by a plan.
+// A spec can name executables and libraries. A client that may not apply it must not be able to run them through a
+// plan.
 func TestOnlyAnAdminsPlanIsTriedOnTheHosts(t *testing.T) {
 	w := reconciletest.SettledWorld(t, "a b c")
 	fsm := statestore.NewFSM()

@@ -18,7 +18,7 @@ import (
 	"github.com/ramhq/ram/reconcile/reconciletest"
 )
 
-// leading returns the backend of a Raft leader without followers. Its nodes are as they are when nobody has changed anything.
+// leading returns the backend of a Raft leader without followers. Its nodes have converged.
 func leading(t *testing.T, spec string) *Backend {
 	t.Helper()
 	w := reconciletest.SettledWorld(t, spec)

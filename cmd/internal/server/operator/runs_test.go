@@ -37,7 +37,7 @@ func TestStepsOfARunWaitAgainWhenThePlanHasChanged(t *testing.T) {
 	}
 }
 
-// A request that is kept could start the former primary when its host returns, after an operator has promoted another server.
+// A stored request could start the old primary when its host returns, after an operator has promoted another server.
 func TestNoRequestIsKeptDuringARelease(t *testing.T) {
 	w := reconciletest.SettledWorld(t, "a b c")
 	rec, releasing := *w.Record, *w.Record.Spec

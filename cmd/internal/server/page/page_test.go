@@ -32,11 +32,11 @@ func open(t *testing.T) *browser.Page {
 	return browser.Open(t, program)
 }
 
-// ramd answers the page as the ramd of node a does. The page shows as its verdict how often it has looked.
+// ramd serves the page as the ramd of node a does. The verdict is the number of polls.
 type ramd struct {
 	other  string // host:port of node b
 	events chan state.Event
-	fail   func(http.ResponseWriter, *http.Request) // answers the second look; nil for nothing unusual
+	fail   func(http.ResponseWriter, *http.Request) // handles the second poll; nil for a normal response
 }
 
 func (d *ramd) start(t *testing.T) *httptest.Server {
@@ -88,7 +88,7 @@ func logIn(p *browser.Page, url string) {
 	p.Await("the page shows the cluster", "Number(document.querySelector('#verdict').textContent) >= 1")
 }
 
-// The node of the page does not answer one request, and the next node is lost: it answers nothing, and refuses no connection.
+// The page's node drops one request, and the next node hangs: it accepts connections but never responds.
 func TestThePageStaysWithTheNodeThatAnswers(t *testing.T) {
 	lost, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -143,7 +143,7 @@ func TestHistoryHasEachNewPrimary(t *testing.T) {
 	}
 	facts := patroni.Facts{Record: &state.Record{Decisions: []state.DecisionRecord{
 		decision(state.KindFailover, "a", "b"),
-		decision(state.KindSwitchover, "b", "b"), // it was given up, and b goes on
+		decision(state.KindSwitchover, "b", "b"), // aborted, so b stays the primary
 	}}}
 	want := `[[3,33554472,"failover: it has the most WAL","2026-01-31T03:00:00Z","b"]]`
 	if diff := cmp.Diff(want, reconciletest.JSON(t, facts.History())); diff != "" {
@@ -154,7 +154,7 @@ func TestHistoryHasEachNewPrimary(t *testing.T) {
 	}
 }
 
-// Anybody can read it, and parameters of extensions may have passwords in them.
+// The endpoint is unauthenticated, and parameters of extensions may contain passwords.
 func TestConfigTellsStrangersNoMoreThanItMay(t *testing.T) {
 	w := reconciletest.SettledWorld(t, "a b c")
 	c := *w.Record.Spec
