@@ -55,7 +55,7 @@ func TestDecisionOfAnEvent(t *testing.T) {
 }
 
 func TestWithoutADecisionTheErrorNamesTheEventsThatHaveOne(t *testing.T) {
-	if got := noDecision(twoFailovers(), 15); !strings.HasSuffix(got, "name one of 12, 23") {
+	if got := noDecision(twoFailovers(), 15); !strings.HasSuffix(got, "use one of 12, 23") {
 		t.Error(got)
 	}
 	if _, found := decisionOf(&state.Record{}, 0); found {

@@ -22,8 +22,8 @@ func (b *Backend) RotateSecrets(ctx context.Context, r api.RotateSecretsRequest)
 	}
 	if leaving := reconcile.RemovedNodes(rec, b.Leader.Observed()); len(leaving) > 0 {
 		return api.RotationStarted{}, api.Errorf(http.StatusConflict, "%s has not left the cluster yet, and would "+
-			"receive the new tokens and passwords: retry when ramctrl nodes no longer lists it", strings.Join(leaving,
-			", "))
+			"receive the new tokens and passwords: retry when ramctrl nodes no longer lists it",
+			strings.Join(leaving, ", "))
 	}
 	next := state.Secrets{AdminToken: peer.NewSecret(), PeerToken: peer.NewSecret(), Superuser: peer.NewSecret(), Replication: peer.NewSecret()}
 	authority, err := transport.AuthorityOf(next.PeerToken)

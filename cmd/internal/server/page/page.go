@@ -74,6 +74,6 @@ func policy(nodes []string) string {
 	// The grammar of the policy has no IPv6 addresses.
 	nodes = slices.DeleteFunc(slices.Clone(nodes), func(addr string) bool { return strings.ContainsAny(addr, "[]; ,") })
 	return "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src " +
-		"" + strings.Join(append([]string{"'self'"}, nodes...), " ") +
+		strings.Join(append([]string{"'self'"}, nodes...), " ") +
 		"; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
 }

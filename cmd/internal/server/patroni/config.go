@@ -32,8 +32,7 @@ type PostgresConfig struct {
 // publicParameters are the settings that unauthenticated clients may read. Patroni also sets them itself. Other
 // settings can contain commands, addresses and passwords.
 var publicParameters = append([]string{
-	"hot_standby", "max_replication_slots", "track_commit_timestamp", "wal_level",
-	"wal_log_hints",
+	"hot_standby", "max_replication_slots", "track_commit_timestamp", "wal_level", "wal_log_hints",
 }, pgconf.HotStandbyMinimums...)
 
 // Config returns the current spec in Patroni's terms, or false if none has been applied.

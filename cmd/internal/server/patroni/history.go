@@ -22,8 +22,8 @@ func (f Facts) History() []Switch {
 		}
 		chosen := d.Input.Nodes[i]
 		history = append(history, Switch{
-			chosen.Timeline, uint64(chosen.LSN), fmt.Sprintf("%s: %s",
-				d.Input.Kind, d.Decision.Reason), d.At.UTC().Format(time.RFC3339Nano), chosen.Node,
+			chosen.Timeline, uint64(chosen.LSN), fmt.Sprintf("%s: %s", d.Input.Kind, d.Decision.Reason),
+			d.At.UTC().Format(time.RFC3339Nano), chosen.Node,
 		})
 	}
 	return history
