@@ -320,8 +320,8 @@ func (d *serverPlanner) planLogicalSlots(n spec.Node, view state.NodeView, targe
 	}
 	d.out.addStep(Step{
 		ID: state.StepSlots.ID(n.Name), Kind: state.StepSlots, Node: n.Name,
-		Summary: fmt.Sprintf("create %s on %s: %s", state.Count(len(names), "logical slot"), n.Name, strings.Join(names, ", ")),
-		Reason:  "the spec declares them, and every primary has them",
+		Summary: fmt.Sprintf("create %s on node %s: %s", state.Count(len(names), "logical slot"), n.Name, strings.Join(names, ", ")),
+		Reason:  "they are declared in the spec and missing on the primary",
 		After:   d.out.planned(state.StepConfigure.ID(n.Name), state.StepRestart.ID(n.Name)),
 	})
 	if problem := view.Report.SlotProblem; problem != "" {

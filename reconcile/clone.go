@@ -42,7 +42,7 @@ func (d *dataPlanner) planStandby(n spec.Node) {
 	}
 	if d.isPutThere(n, view, current) {
 		if reason := d.unusableCopy(view.Report.Data); reason != "" {
-			d.planClone(n, view, current, "the copy of the data that somebody has put there cannot be used: "+reason)
+			d.planClone(n, view, current, "its pre-seeded data directory cannot be used: "+reason)
 			return
 		}
 		d.planUseOfCopy(n, view, current)
@@ -86,7 +86,7 @@ func (d *dataPlanner) cloneReason(n spec.Node, view state.NodeView, current stat
 	case d.rec.PredatesRestore(data):
 		return state.DataPredateRestore
 	case d.rec.Requests[n.Name].Reinit:
-		return "an operator requested a new copy"
+		return "an operator requested a re-clone"
 	case data.State == pg.DirUnknown:
 		return "" // the error may be transient
 	case data.Rewinding:
@@ -94,9 +94,9 @@ func (d *dataPlanner) cloneReason(n spec.Node, view state.NodeView, current stat
 	case view.Reachable && view.Report.Problem != nil && view.Report.Problem.Impossible:
 		return "its data cannot be used: " + view.Report.Problem.Text
 	case damagedAgain(view, current):
-		return fmt.Sprintf("its WAL is damaged after %s, also after it was received again", view.Report.Server.ReplayLSN)
+		return fmt.Sprintf("its WAL is damaged after %s, even after it was received again", view.Report.Server.ReplayLSN)
 	case !current.StopReceiver && MissingWAL(n.Name, view, d.obs.Nodes[d.primary.Name]) && !d.canCatchUpFromArchive(view):
-		return fmt.Sprintf("it can no longer replicate from %s: the WAL that it needs was removed, or its history has diverged", d.primary.Name)
+		return fmt.Sprintf("it can no longer replicate from node %s: the WAL that it needs was removed, or its history has diverged", d.primary.Name)
 	}
 	return ""
 }
@@ -148,7 +148,7 @@ func (d *cluster) canCatchUpFromArchive(v state.NodeView) bool {
 func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.Assignment, reason string) {
 	s := Step{
 		ID: state.StepClone.ID(n.Name), Kind: state.StepClone, Node: n.Name,
-		Summary: fmt.Sprintf("clone %s from %s", n.Name, d.primary.Name),
+		Summary: fmt.Sprintf("clone node %s from node %s", n.Name, d.primary.Name),
 		Reason:  reason,
 		From:    d.primary.Name,
 		Bytes:   d.obs.Nodes[d.primary.Name].Report.Server.Size,
@@ -156,7 +156,7 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 	s.After = d.out.planned(state.StepJoin.ID(n.Name), state.StepInit.ID(d.primary.Name), state.StepAdopt.ID(d.primary.Name), state.StepStart.ID(d.primary.Name))
 	data := view.Report.Data
 	if !d.isMember(n.Name) && (d.rec.SystemID != 0 || state.ExistingData(d.desired) != nil) {
-		s.Details = []string{fmt.Sprintf("if a standby of this cluster runs on %s, or a copy of its data is there, ram uses that instead when the node has joined", n.Name)}
+		s.Details = []string{fmt.Sprintf("if node %s already has a running standby or a pre-seeded data directory when it joins, ram uses that instead", n.Name)}
 	}
 	if len(d.cloneSteps) >= MaxClones {
 		s.After = append(s.After, d.cloneSteps[len(d.cloneSteps)-MaxClones])
@@ -177,14 +177,14 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 	switch {
 	case len(s.After) > 0:
 	case !view.Reachable:
-		s.WaitingFor = fmt.Sprintf("ramd on %s to answer", n.Name)
+		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond", n.Name)
 	case data.State == pg.DirUnknown && data.Generation == 0 && view.Report.Problem == nil:
 		// An agent inspects the data directory before its first report, unless its node was
 		// a witness when ramd was started.
-		s.WaitingFor = fmt.Sprintf("ramd on %s to be restarted with this spec", n.Name)
+		s.WaitingFor = fmt.Sprintf("ramd on node %s to be restarted with this spec", n.Name)
 		d.out.block(state.CodeRamdRestartRequired, n.Name, "ramd on node %s was started when the node was a witness: restart ramd there with this spec", n.Name)
 	case !d.readyToClone(n.Name):
-		s.WaitingFor = fmt.Sprintf("replication slot %s on %s", pg.SlotName(n.Name), d.primary.Name)
+		s.WaitingFor = fmt.Sprintf("replication slot %s on node %s", pg.SlotName(n.Name), d.primary.Name)
 	case current.Generation > data.Generation && current.Equal(a):
 	default:
 		a.Serial = d.nextSerial(n.Name)
@@ -204,7 +204,7 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 	if later := d.settingsNeedingRestart(a.Settings, target.Settings); len(later) > 0 {
 		d.restarts.addAfterClones(Step{
 			ID: state.StepRestart.ID(n.Name), Kind: state.StepRestart, Node: n.Name,
-			Summary: fmt.Sprintf("restart PostgreSQL on %s", n.Name),
+			Summary: fmt.Sprintf("restart PostgreSQL on node %s", n.Name),
 			Reason:  strings.Join(later, ", "),
 			After:   []string{s.ID}, elective: true,
 		})
@@ -231,7 +231,7 @@ func (d *dataPlanner) setCopySource(n spec.Node, view state.NodeView, current st
 	if a.Restore != nil {
 		d.raiseForReplay(a, view, current)
 		s.From = "repository " + a.Restore.Repository
-		s.Summary = fmt.Sprintf("rebuild %s from backup %s of repository %s", n.Name, a.Restore.Backup, a.Restore.Repository)
+		s.Summary = fmt.Sprintf("rebuild node %s from backup %s of repository %s", n.Name, a.Restore.Backup, a.Restore.Repository)
 	}
 }
 
@@ -268,5 +268,5 @@ func NoRoomToClone(rec *state.Record, obs state.Observed, node string) string {
 	if !known || size <= free {
 		return ""
 	}
-	return fmt.Sprintf("node %s has no room for a new copy beside the present one: it needs %s, and %s are free: free some space first", node, size.Human(), free.Human())
+	return fmt.Sprintf("node %s has no room for a clone beside its current data directory: it needs %s, and %s are free: free some space first", node, size.Human(), free.Human())
 }

@@ -22,7 +22,7 @@ func (d *serverPlanner) planConfigure(n spec.Node, view state.NodeView, current,
 	next := d.restarts.assignableNow(n, inWindow)
 	s := Step{
 		ID: id, Kind: state.StepConfigure, Node: n.Name,
-		Summary: fmt.Sprintf("write and load the configuration of %s", n.Name),
+		Summary: fmt.Sprintf("write and reload the configuration of node %s", n.Name),
 	}
 	r := view.Report
 	applied := isConfigured(view, current)
@@ -35,7 +35,7 @@ func (d *serverPlanner) planConfigure(n spec.Node, view state.NodeView, current,
 	switch {
 	case !current.Equal(next) && view.Reachable && !d.primaryTakesWrites() && changesUpstream(current, next):
 		s.Reason = d.describeChanges(current, next)
-		s.WaitingFor = fmt.Sprintf("%s to accept writes", d.primary.Name)
+		s.WaitingFor = fmt.Sprintf("node %s to accept writes", d.primary.Name)
 	case !current.Equal(next):
 		s.Reason = d.describeChanges(current, next)
 		next.Serial = current.Serial + 1
@@ -48,12 +48,12 @@ func (d *serverPlanner) planConfigure(n spec.Node, view state.NodeView, current,
 		return
 	case !applied && r.Serial == current.Serial && len(r.Drift) > 0:
 		d.out.addDrift(n, r.Drift)
-		s.Reason = "changed by hand: " + state.DescribeDrift(r.Drift)
+		s.Reason = "changed manually: " + state.DescribeDrift(r.Drift)
 	case !applied:
 		s.Reason = inProgress
 	case len(drift) > 0:
 		d.out.addDrift(n, drift)
-		s.Reason = "changed by hand: " + state.DescribeDrift(drift)
+		s.Reason = "changed manually: " + state.DescribeDrift(drift)
 		s.change = operation.Reissue(n.Name, current)
 		s.change.Assignments[0].Reverts = drift
 	case d.rec.Requests[n.Name].Reload:
@@ -67,7 +67,7 @@ func (d *serverPlanner) planConfigure(n spec.Node, view state.NodeView, current,
 		s.Reason = d.describeChanges(current, target)
 		replay := d.awaitsReplay(n, target)
 		if replay {
-			s.WaitingFor = cmp.Or(d.rec.AwaitedReplication(n.Name), fmt.Sprintf("%s to replay the WAL in which %s lowered these settings", n.Name, d.primary.Name))
+			s.WaitingFor = cmp.Or(d.rec.AwaitedReplication(n.Name), fmt.Sprintf("standby %s to replay the WAL in which primary %s lowered these settings", n.Name, d.primary.Name))
 		} else if d.awaitsSlots(current, target) {
 			s.WaitingFor = "all logical replication slots to be dropped"
 		}
@@ -76,7 +76,7 @@ func (d *serverPlanner) planConfigure(n spec.Node, view state.NodeView, current,
 		return
 	}
 	if !view.Reachable {
-		s.WaitingFor = fmt.Sprintf("ramd on %s to answer", n.Name)
+		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond", n.Name)
 		s.change = nil
 	}
 	d.out.addStep(s)

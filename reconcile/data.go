@@ -62,14 +62,14 @@ func (d *dataPlanner) planInit() {
 	}
 	s := Step{
 		ID: state.StepInit.ID(name), Kind: state.StepInit, Node: name,
-		Summary: fmt.Sprintf("initialise PostgreSQL %d on %s and start it as primary", d.desired.Postgres.Version, name),
+		Summary: fmt.Sprintf("initialize PostgreSQL %d on node %s and start it as primary", d.desired.Postgres.Version, name),
 		Reason:  "the cluster has no data yet",
 		After:   d.out.planned(state.StepJoin.ID(name)),
 	}
 	source := state.BootstrapSource(d.desired)
 	if source != nil {
 		s.Kind, s.From = state.StepRestore, "repository "+source.Repository
-		s.Summary = fmt.Sprintf("restore %s from backup %s of repository %s to %s and start it as primary", name, source.Backup, source.Repository, source.Target)
+		s.Summary = fmt.Sprintf("restore node %s from backup %s of repository %s to %s and start it as primary", name, source.Backup, source.Repository, source.Target)
 		if source.IfExists {
 			s.Summary += "; initialize it if the repository has no backup"
 		}
@@ -77,11 +77,11 @@ func (d *dataPlanner) planInit() {
 	switch {
 	case !d.isMember(name):
 	case !view.Reachable:
-		s.WaitingFor = fmt.Sprintf("ramd on %s to answer", name)
+		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond", name)
 	case current.Role == state.RolePrimary:
 		s.change = d.continueInit(view, current, source)
 	case view.Report.Data.State == "":
-		s.WaitingFor = fmt.Sprintf("ramd on %s to inspect its data directory", name)
+		s.WaitingFor = fmt.Sprintf("ramd on node %s to inspect its data directory", name)
 	default:
 		a := d.targets.targetAssignment(d.primary)
 		a.Term, a.Generation, a.Serial = d.rec.Term+1, 1, d.nextSerial(name)
@@ -146,7 +146,7 @@ func (d *serverPlanner) planExisting(n spec.Node) {
 		return
 	}
 	if n.Name == d.primary.Name && view.Reported && view.Report.Data.State == pg.DirAbsent {
-		d.out.block(state.CodeDataDirUnusable, n.Name, "the data directory of the primary %s is gone: put it back, or make another node the primary (ramctrl failover)", n.Name)
+		d.out.block(state.CodeDataDirUnusable, n.Name, "the data directory of the primary %s is missing: restore it, or make another node the primary (ramctrl failover)", n.Name)
 		return
 	}
 	if n.Name == d.primary.Name && current.Server.DataDir != n.DataDir {
@@ -173,7 +173,7 @@ func (d *serverPlanner) planExisting(n spec.Node) {
 // nodes have a moment to report.
 func (d *serverPlanner) blockUnreachable(n spec.Node, view state.NodeView) {
 	if view.Reported {
-		d.out.block(state.CodeNodeUnreachable, n.Name, "ramd on node %s does not answer: check that the host is up and ramd is running", n.Name)
+		d.out.block(state.CodeNodeUnreachable, n.Name, "ramd on node %s is unreachable: check that the host is up and ramd is running", n.Name)
 		return
 	}
 	if view.SinceReport >= state.FirstReportLimit {
@@ -194,14 +194,14 @@ func (d *serverPlanner) planStart(n spec.Node, view state.NodeView, current stat
 	if promotedByHand || current.Role == state.RoleStandby && current.Upstream != nil && serverState == pg.ServerStopped && state.NeedsRewind(current, r.Data) {
 		d.out.addStep(Step{
 			ID: state.StepRewind.ID(n.Name), Kind: state.StepRewind, Node: n.Name, From: d.primary.Name,
-			Summary: fmt.Sprintf("rewind %s to follow %s", n.Name, d.primary.Name),
-			Reason:  fmt.Sprintf("it has run as a primary and may have writes that %s does not have", d.primary.Name),
+			Summary: fmt.Sprintf("rewind node %s to follow primary %s", n.Name, d.primary.Name),
+			Reason:  fmt.Sprintf("it has run as a primary and may have writes that node %s does not have", d.primary.Name),
 		})
 		return
 	}
 	d.out.addStep(Step{
 		ID: state.StepStart.ID(n.Name), Kind: state.StepStart, Node: n.Name,
-		Summary: fmt.Sprintf("start PostgreSQL on %s", n.Name),
+		Summary: fmt.Sprintf("start PostgreSQL on node %s", n.Name),
 		Reason:  fmt.Sprintf("it is %s", serverState),
 	})
 }
@@ -217,7 +217,7 @@ func (d *serverPlanner) planFollow(n spec.Node, view state.NodeView, current sta
 	}
 	d.out.addStep(Step{
 		ID: state.StepFollow.ID(n.Name), Kind: state.StepFollow, Node: n.Name,
-		Summary: fmt.Sprintf("have %s stream from %s", n.Name, d.primary.Name),
+		Summary: fmt.Sprintf("connect standby %s to primary %s", n.Name, d.primary.Name),
 		Reason:  "it receives no WAL",
 	})
 }
@@ -230,8 +230,8 @@ func (d *serverPlanner) planCatchUp(n spec.Node, view state.NodeView, current st
 	}
 	d.out.addStep(Step{
 		ID: state.StepFollow.ID(n.Name), Kind: state.StepFollow, Node: n.Name,
-		Summary: fmt.Sprintf("have %s catch up with %s", n.Name, d.primary.Name),
-		Reason:  "it may lack commits that it has acknowledged, so it does not count in a failover yet",
+		Summary: fmt.Sprintf("let standby %s catch up with primary %s", n.Name, d.primary.Name),
+		Reason:  "it may lack commits that it has acknowledged, so it is not eligible for failover yet",
 	})
 }
 

@@ -18,7 +18,7 @@ func (d *serverPlanner) describeChanges(from, to state.Assignment) string {
 		parts = append(parts, strings.Join(names, ", "))
 	}
 	if from.TLSCAFile != to.TLSCAFile {
-		parts = append(parts, "certificates of another authority")
+		parts = append(parts, "certificates from a different CA")
 	}
 	if from.TLS != to.TLS {
 		parts = append(parts, to.TLS.DescribeChange(from.TLS))
@@ -36,10 +36,10 @@ func (d *serverPlanner) describeChanges(from, to state.Assignment) string {
 		parts = append(parts, slotChanges(from.Slots, to.Slots))
 	}
 	if from.Upstream != nil && to.Upstream != nil && *from.Upstream != *to.Upstream {
-		parts = append(parts, "upstream "+to.Upstream.Node)
+		parts = append(parts, "upstream node "+to.Upstream.Node)
 	}
 	if from.FollowsAsBefore() && !to.FollowsAsBefore() {
-		parts = append(parts, "replication role and slot of ram")
+		parts = append(parts, "ram's replication role and slot")
 	}
 	if to.CatchingUp && !from.CatchingUp {
 		parts = append(parts, "its WAL is damaged and must be received again")

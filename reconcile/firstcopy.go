@@ -28,7 +28,7 @@ func (d *dataPlanner) awaitsApply(n spec.Node) bool {
 	if !slices.Contains(d.rec.AwaitingApply, n.Name) || d.obs.HostChecks != nil || d.obs.Nodes[n.Name].Report.Data.State == pg.DirCluster {
 		return false
 	}
-	d.out.block(state.CodeApplyRequired, n.Name, "node %s has no data yet, because something else was in the place of its data directory; that is gone: run ramctrl apply to set the node up", n.Name)
+	d.out.block(state.CodeApplyRequired, n.Name, "node %s has no data yet, because its data directory was occupied; it is now free: run ramctrl apply to set up the node", n.Name)
 	return true
 }
 
@@ -48,15 +48,15 @@ func (d *cluster) inTheWay(n spec.Node) string {
 	switch reason := d.unusableCopy(data); {
 	case reason == "", d.isOutsideStandby(d.obs.Nodes[n.Name].Report):
 	case reason == noMarker && state.ExistingData(d.desired) != nil:
-		return fmt.Sprintf("%s on node %s is of a standby that ramd did not make, and that does not replicate from a node of this cluster now: start it as you did before, with host and port of %s in primary_conninfo as the spec has them, and ram takes it over without a copy; or move it away, and run ramctrl apply", state.DataDirName(n), n.Name, d.rec.Primary)
+		return fmt.Sprintf("%s on node %s belongs to a standby that ramd did not create and that is not replicating from this cluster: to have it adopted without cloning, start it as before, with the spec's host and port of node %s in primary_conninfo; or move it away, and run ramctrl apply", state.DataDirName(n), n.Name, d.rec.Primary)
 	default:
-		return fmt.Sprintf("%s on node %s holds a copy of this cluster's data that ramd did not make and cannot use, because %s: move it away, and run ramctrl apply", state.DataDirName(n), n.Name, reason)
+		return fmt.Sprintf("%s on node %s holds a copy of this cluster's data that ramd did not create and cannot use, because %s: move it away, and run ramctrl apply", state.DataDirName(n), n.Name, reason)
 	}
 	return ""
 }
 
 // noMarker is why a directory cannot be used that neither ramd nor a copy of ramd's server has made.
-const noMarker = "it has neither ram.json nor backup_label, without which nobody knows whether it is complete"
+const noMarker = "it has neither ram.json nor backup_label, so it may be incomplete"
 
 // unusableCopy returns the reason why a node cannot replicate with a copy of the data that somebody has made, or an empty string. Such a
 // copy is never rewound, because it may have writes that its owner wants. The agent finds out whether that of a primary has some.
@@ -64,11 +64,11 @@ func (d *cluster) unusableCopy(data pg.DataDirectory) string {
 	primary := d.obs.Nodes[d.rec.Primary].Report.Server
 	switch {
 	case data.Version != d.major():
-		return fmt.Sprintf("it is of PostgreSQL %d", data.Version)
+		return fmt.Sprintf("it was created by PostgreSQL %d", data.Version)
 	case primary.Timeline != 0 && data.Timeline > primary.Timeline:
-		return fmt.Sprintf("it is on timeline %d, which the primary does not know", data.Timeline)
+		return fmt.Sprintf("it is on timeline %d, which is not in the primary's history", data.Timeline)
 	case data.Timeline < primary.Timeline && primary.SwitchPoint != 0 && data.Checkpoint > primary.SwitchPoint:
-		return fmt.Sprintf("its latest checkpoint is at %s on timeline %d, which the primary has left at %s", data.Checkpoint, data.Timeline, primary.SwitchPoint)
+		return fmt.Sprintf("its latest checkpoint is at %s on timeline %d, which the primary left at %s", data.Checkpoint, data.Timeline, primary.SwitchPoint)
 	case d.rec.PredatesRestore(data):
 		return state.DataPredateRestore
 	case data.Generation == 0 && !data.BackupLabel:
@@ -76,7 +76,7 @@ func (d *cluster) unusableCopy(data pg.DataDirectory) string {
 	case data.Rewinding:
 		return "it is not complete"
 	case data.NextWAL != 0 && data.NextWAL < primary.OldestWAL && d.desired.Archive == nil:
-		return fmt.Sprintf("%s has removed the WAL from %s to %s, which it needs", d.rec.Primary, data.NextWAL, primary.OldestWAL)
+		return fmt.Sprintf("primary %s has removed the WAL from %s to %s, which it needs", d.rec.Primary, data.NextWAL, primary.OldestWAL)
 	}
 	return ""
 }
@@ -119,8 +119,8 @@ func (d *dataPlanner) isAdopting(view state.NodeView, current state.Assignment) 
 func (d *dataPlanner) planLateAdoption(n spec.Node, view state.NodeView, current state.Assignment) {
 	s := Step{
 		ID: state.StepAdopt.ID(n.Name), Kind: state.StepAdopt, Node: n.Name,
-		Summary: fmt.Sprintf("take over PostgreSQL on %s: restart it in place, as a standby", n.Name),
-		Reason:  "it replicates from this cluster already",
+		Summary: fmt.Sprintf("adopt PostgreSQL on node %s: restart it in place, as a standby", n.Name),
+		Reason:  "it already replicates from this cluster",
 		After:   d.out.planned(state.StepStart.ID(d.primary.Name)),
 	}
 	a := d.restarts.nextAssignment(n, d.targets.targetAssignment(n))
@@ -145,8 +145,8 @@ func (d *dataPlanner) planUseOfCopy(n spec.Node, view state.NodeView, current st
 	data := view.Report.Data
 	s := Step{
 		ID: state.StepStart.ID(n.Name), Kind: state.StepStart, Node: n.Name,
-		Summary: fmt.Sprintf("start PostgreSQL on %s with the copy of the data that is there", n.Name),
-		Reason:  "somebody has put a copy of this cluster's data there",
+		Summary: fmt.Sprintf("start PostgreSQL on node %s with its pre-seeded data directory", n.Name),
+		Reason:  "it already has a copy of this cluster's data",
 		Details: d.describeCopy(data),
 		After:   d.out.planned(state.StepStart.ID(d.primary.Name)),
 	}
@@ -154,7 +154,7 @@ func (d *dataPlanner) planUseOfCopy(n spec.Node, view state.NodeView, current st
 	a.Generation, a.CatchingUp, a.Rewind = max(1, data.Generation, current.Generation), true, false
 	d.addFirstAssignment(s, a)
 	if p := view.Report.Problem; view.Reachable && p != nil && p.Impossible {
-		d.out.block(p.Code, n.Name, "node %s: %s: move it away, and ram makes a new one, or have ram replace it (ramctrl reinit %s)", n.Name, p.Text, n.Name)
+		d.out.block(p.Code, n.Name, "node %s: %s: move it away so that ram clones the node, or run ramctrl reinit %s to replace it", n.Name, p.Text, n.Name)
 	} else if view.Reachable && p != nil {
 		d.out.block(p.Code, n.Name, "node %s: %s", n.Name, p.Text)
 	}
@@ -167,9 +167,9 @@ func (d *dataPlanner) addFirstAssignment(s Step, a state.Assignment) {
 	switch {
 	case len(s.After) > 0:
 	case !view.Reachable:
-		s.WaitingFor = fmt.Sprintf("ramd on %s to answer", s.Node)
+		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond", s.Node)
 	case !d.readyToClone(s.Node):
-		s.WaitingFor = fmt.Sprintf("replication slot %s on %s", pg.SlotName(s.Node), d.primary.Name)
+		s.WaitingFor = fmt.Sprintf("replication slot %s on node %s", pg.SlotName(s.Node), d.primary.Name)
 	case current.Role == "":
 		a.Serial = d.nextSerial(s.Node)
 		s.change = &state.StateChange{Assignments: []state.NodeAssignment{{Node: s.Node, Assignment: a}}}
@@ -183,13 +183,13 @@ func (d *dataPlanner) addFirstAssignment(s Step, a state.Assignment) {
 func (d *dataPlanner) describeCopy(data pg.DataDirectory) (details []string) {
 	primary := d.obs.Nodes[d.primary.Name].Report.Server
 	if primary.LSN > data.Checkpoint && data.Checkpoint != 0 {
-		details = append(details, fmt.Sprintf("nothing is copied: its latest checkpoint is %s of WAL behind %s", data.Checkpoint.Behind(primary.LSN).Human(), d.primary.Name))
+		details = append(details, fmt.Sprintf("nothing is copied: its latest checkpoint is %s of WAL behind primary %s", data.Checkpoint.Behind(primary.LSN).Human(), d.primary.Name))
 	}
 	if data.NextWAL != 0 && data.NextWAL < primary.OldestWAL {
-		details = append(details, fmt.Sprintf("%s has removed the WAL from %s to %s, which it gets from repository %s", d.primary.Name, data.NextWAL, primary.OldestWAL, d.desired.Archive.Repository))
+		details = append(details, fmt.Sprintf("primary %s has removed the WAL from %s to %s, which the standby fetches from repository %s", d.primary.Name, data.NextWAL, primary.OldestWAL, d.desired.Archive.Repository))
 	}
 	if data.WasPrimary() {
-		details = append(details, fmt.Sprintf("it is a copy of a primary: ramd first compares its WAL with that of %s, and leaves it alone if it has writes of its own", d.primary.Name))
+		details = append(details, fmt.Sprintf("it is a copy of a primary: ramd first compares its WAL with that of node %s, and leaves it untouched if it has writes of its own", d.primary.Name))
 	}
 	return details
 }

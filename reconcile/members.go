@@ -32,7 +32,7 @@ func (d *memberPlanner) planMembers() {
 				ID: state.StepJoin.ID(n.Name), Kind: state.StepJoin, Node: n.Name,
 				Summary:    fmt.Sprintf("node %s joins the cluster", n.Name),
 				Reason:     "it is in the spec and not a member yet",
-				WaitingFor: fmt.Sprintf("ramd on %s to join when this spec is in force (start it there: ramd start --node %s)", n.Host, n.Name) + d.addressConflict(n),
+				WaitingFor: fmt.Sprintf("ramd on host %s to join once this spec is applied (start it there: ramd start --node %s)", n.Host, n.Name) + d.addressConflict(n),
 			})
 		}
 	}
@@ -67,7 +67,7 @@ func (d *memberPlanner) planVote(node string, raft map[string]state.RaftMember, 
 		d.awaitQuorumWithout(node, &s)
 	case !d.obs.Nodes[node].Reachable:
 		// A voter that does not answer makes the majority harder to reach.
-		s.WaitingFor, s.change = fmt.Sprintf("ramd on %s to answer", node), nil
+		s.WaitingFor, s.change = fmt.Sprintf("ramd on node %s to respond", node), nil
 	default:
 		d.voterChanges = append(d.voterChanges, s.ID)
 	}
@@ -97,7 +97,7 @@ func (d *memberPlanner) awaitQuorumWithout(node string, s *Step) {
 	}
 	s.After = append(s.After, d.out.planned(d.voterChanges...)...)
 	if 2*reachable <= remaining {
-		s.WaitingFor, s.change = fmt.Sprintf("a majority of the voters other than %s to answer", node), nil
+		s.WaitingFor, s.change = fmt.Sprintf("a majority of the voters other than node %s to respond", node), nil
 	}
 	if s.change != nil && s.WaitingFor == "" && len(s.After) == 0 {
 		d.voterChanges = append(d.voterChanges, s.ID)
@@ -134,7 +134,7 @@ func (d *memberPlanner) planMoves() (reachable, admitted *spec.Cluster) {
 			for _, earlier := range moving {
 				s.After = append(s.After, d.out.planned(state.StepMove.ID(earlier.Name))...)
 			}
-			s.WaitingFor = fmt.Sprintf("ramd on %s to be restarted with this spec, so that it listens there", n.Name)
+			s.WaitingFor = fmt.Sprintf("ramd on node %s to be restarted with this spec, so that it listens there", n.Name)
 		}
 		moving = append(moving, n)
 		d.out.addStep(s)

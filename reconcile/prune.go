@@ -28,9 +28,9 @@ func (d *builder) planPrune() {
 		switch {
 		case d.rec.Job != nil && d.rec.Job.Kind == state.JobPrune && d.rec.Job.Schedule == b.Name:
 		case d.rec.Job != nil:
-			s.WaitingFor = fmt.Sprintf("job %d (%s) to end", d.rec.Job.ID, d.rec.Job.Title())
+			s.WaitingFor = fmt.Sprintf("job %d (%s) to finish", d.rec.Job.ID, d.rec.Job.Title())
 		case !d.obs.Nodes[d.primary.Name].Reachable:
-			s.WaitingFor = fmt.Sprintf("ramd on %s to answer", d.primary.Name)
+			s.WaitingFor = fmt.Sprintf("ramd on node %s to respond", d.primary.Name)
 		default:
 			s.change = &state.StateChange{BeginJob: &state.BeginJob{Job: state.Job{
 				Kind: state.JobPrune, Schedule: b.Name, Name: b.Name, Repository: b.Repository, Delete: expired,

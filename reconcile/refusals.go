@@ -35,7 +35,7 @@ func Refusals(rec *state.Record, desired *spec.Cluster) []Obstacle {
 	}
 	if before := rec.Spec; before != nil {
 		if before.Postgres.Version != desired.Postgres.Version && rec.SystemID != 0 {
-			refuse(state.CodeUnsupportedChange, "", "postgres.version cannot change from %d to %d: this version of ram does no major upgrades; keep %d", before.Postgres.Version, desired.Postgres.Version, before.Postgres.Version)
+			refuse(state.CodeUnsupportedChange, "", "postgres.version cannot change from %d to %d: this version of ram does not support major upgrades; keep %d", before.Postgres.Version, desired.Postgres.Version, before.Postgres.Version)
 		}
 		if before.Postgres.User != desired.Postgres.User && rec.SystemID != 0 {
 			refuse(state.CodeUnsupportedChange, "", "postgres.user cannot change from %q to %q, because the data directories belong to %[1]q", before.Postgres.User, desired.Postgres.User)
@@ -181,7 +181,7 @@ func (d *reviewer) refusedByHosts() (refused []Obstacle) {
 	for _, n := range d.nodes {
 		check := d.obs.HostChecks[n.Name]
 		if check.Unchecked != "" {
-			add(n.Name, "what the spec asks for was not tried there: "+check.Unchecked, false)
+			add(n.Name, "host checks were skipped: "+check.Unchecked, false)
 		}
 		for _, f := range check.Findings {
 			add(n.Name, f.Text, !n.Witness && hasNoData(d.rec, n.Name) || d.changes(f))
@@ -256,7 +256,7 @@ func (d *reviewer) placeRefused(n spec.Node, check state.HostCheck) Obstacle {
 	if check.Data.State != pg.DirAbsent || check.FreeSpace == 0 || check.FreeSpace >= size {
 		return Obstacle{}
 	}
-	return Obstacle{Code: state.CodeInsufficientSpace, Node: n.Name, Refused: true, Reason: fmt.Sprintf("node %s has %s of free space at %s, and a copy of the data needs %s: make room, or choose another data_dir",
+	return Obstacle{Code: state.CodeInsufficientSpace, Node: n.Name, Refused: true, Reason: fmt.Sprintf("node %s has %s of free space at %s, and a clone needs %s: free some space, or choose another data_dir",
 		n.Name, check.FreeSpace.Human(), check.DataDir, size.Human())}
 }
 
@@ -289,13 +289,13 @@ func (d *reviewer) addWarnings() {
 		warn("failover.detect: Raft's election timeout changes only after each ramd is restarted with this spec")
 	}
 	if d.desired.Bootstrap != nil && !reflect.DeepEqual(before.Bootstrap, d.desired.Bootstrap) && d.rec.SystemID != 0 {
-		warn("bootstrap has no effect, because this cluster already has data: to go back to a backup, use ramctrl backup restore")
+		warn("bootstrap has no effect, because this cluster already has data: to restore a backup, use ramctrl backup restore")
 	}
 	for _, r := range d.desired.Repositories {
 		i := slices.IndexFunc(before.Repositories, func(old spec.Repository) bool { return old.Name == r.Name && old.URL == r.URL })
 		stored := slices.ContainsFunc(d.rec.Catalogs[r.Name].Backups, state.CatalogBackup.Useful)
 		if i >= 0 && stored && before.Repositories[i].Encryption == nil && r.Encryption != nil {
-			warn("nothing is restored any more from the backups that repository %s has now, because they were made without a key: take a new one with ramctrl backup create", r.Name)
+			warn("the existing backups in repository %s can no longer be restored, because they are not encrypted: take a new one with ramctrl backup create", r.Name)
 		}
 	}
 	was := map[string]spec.Node{}
@@ -325,7 +325,7 @@ func (d *reviewer) endsArchiving(n spec.Node) string {
 	if known.Normalize(d.desired.Parameter(n, "archive_mode")) == "off" || d.archivesByOther(n) {
 		return ""
 	}
-	return "PostgreSQL archives its WAL, and would not with this spec, which leaves a gap: write archive_mode and archive_command into parameters as they are now, or an archive block; archive_mode = \"off\" ends it"
+	return "this spec would stop WAL archiving and leave a gap in the archive: add the current archive_mode and archive_command to parameters, add an archive block, or set archive_mode = \"off\" to stop archiving"
 }
 
 // noRoomForSlots returns why the primary cannot get one more replication slot for each standby, or an empty string. When ram takes
@@ -340,7 +340,7 @@ func (d *cluster) noRoomForSlots(primary spec.Node) string {
 		}
 	}
 	if limit := d.settingValue(pgconf.SettingsFor(d.desired, primary)[name], name); int64(have+standbys) > limit {
-		return fmt.Sprintf("PostgreSQL on %s has %s, and needs %d more for a moment, which %s = %d does not allow: raise it to %d in parameters, and apply the spec",
+		return fmt.Sprintf("PostgreSQL on node %s has %s, and temporarily needs %d more, which %s = %d does not allow: raise it to %d in parameters, and apply the spec",
 			primary.Name, state.Count(have, "replication slot"), standbys, name, limit, have+standbys)
 	}
 	return ""

@@ -48,13 +48,13 @@ func rejectedSettings(r state.Report, current state.Assignment) *state.RejectedS
 // to do. The restarts that come later wait for it, so that the other nodes keep the settings with
 // which they run.
 func (d *restartPlanner) planRejected(n spec.Node, s Step, rejected state.RejectedSettings) {
-	what, kept := "its settings", "it keeps running with the settings that it has"
+	what, kept := "its settings", "it keeps running with its current settings"
 	if len(rejected.Names) > 0 {
 		what = strings.Join(rejected.Names, ", ")
 		kept = "it keeps the last working " + what
 	}
 	s.Reason = what
-	s.WaitingFor = fmt.Sprintf("other settings, or ramctrl restart %s", n.Name)
+	s.WaitingFor = fmt.Sprintf("corrected settings, or ramctrl restart %s", n.Name)
 	d.out.block(state.CodeSettingsRejected, n.Name, "node %s: %s; %s: change the spec, or repair the host and then run ramctrl restart %s", n.Name, rejected.Reason, kept, n.Name)
 	d.out.plan.Blocked[len(d.out.plan.Blocked)-1].StartFails = true
 	d.out.addStep(s)

@@ -23,15 +23,15 @@ func (d *reviewer) refusedRelease() []Obstacle {
 	if given := d.rec.ToRelease(); len(given) > 0 {
 		released := slices.DeleteFunc(slices.Clone(given), func(name string) bool { return d.obs.Nodes[name].Report.ReleasedTo == "" })
 		if len(released) == 0 {
-			return refuse("ram has begun to release PostgreSQL on %s, and cannot go back from there: if ramctrl status shows what prevents it, correct that, and run ramctrl release again", strings.Join(given, ", "))
+			return refuse("ram has begun to release PostgreSQL on %s, which cannot be rolled back: fix any blocker that ramctrl status shows, and run ramctrl release again", strings.Join(given, ", "))
 		}
-		return refuse("PostgreSQL on %s is no longer ram's, so the spec has no effect any more: to have ram take the servers over again, stop ramd on all nodes, and begin with ramctrl import and new directories for ramd. KEEP the old ones as long as a data directory of PostgreSQL is in them, as it is by default", strings.Join(released, ", "))
+		return refuse("PostgreSQL on %s is no longer managed by ram, so the spec has no effect: to adopt the servers again, stop ramd on all nodes, and start over with ramctrl import and new directories for ramd. KEEP the old ones as long as they contain a PostgreSQL data directory, as they do by default", strings.Join(released, ", "))
 	}
 	if d.desired.ReleaseTo == "" {
 		return nil
 	}
 	if adopt.Pending(d.rec, d.desired) {
-		return refuse("ram has not taken over the primary yet, which runs as before: complete that with ramctrl apply (ramctrl status says what prevents it), and then release the servers")
+		return refuse("ram has not adopted the primary yet: complete the adoption with ramctrl apply (ramctrl status shows any blocker), and then release the servers")
 	}
 	if d.rec.SystemID == 0 || d.rec.Primary == "" || d.rec.Failover != nil {
 		return refuse("the cluster has no primary: see ramctrl status")
@@ -41,19 +41,19 @@ func (d *reviewer) refusedRelease() []Obstacle {
 	inForce := *d.rec.Spec
 	inForce.ReleaseTo = ""
 	if unchanged.Digest() != inForce.Digest() {
-		return refuse("release_to cannot come with other changes of the spec: apply those first")
+		return refuse("release_to cannot be combined with other changes to the spec: apply those first")
 	}
 	before := d.obs
 	before.HostChecks = nil
 	now := Diff(&inForce, withSpec(d.rec, &inForce), before)
 	switch {
 	case len(now.Blocked) > 0:
-		return refuse("the cluster has to be in order first: %s", now.Blocked[0].Reason)
+		return refuse("the cluster must be healthy first: %s", now.Blocked[0].Reason)
 	case len(now.Steps) > 0:
-		return refuse("the cluster has to match its spec first, and this is left to do: %s. Try again when ramctrl status says converged", now.Steps[0].Summary)
+		return refuse("the cluster must match its spec first, and this step remains: %s. Retry when ramctrl status shows converged", now.Steps[0].Summary)
 	}
 	if a, b, found := sharedSocket(d.desired); found {
-		return refuse("without ram, PostgreSQL on %s and on %s would need the same Unix socket, since they share a machine and a port: "+
+		return refuse("without ram, PostgreSQL on node %s and on node %s would need the same Unix socket, since they share a machine and a port: "+
 			"first apply a spec in which each node has its own ports.postgres, or its own unix_socket_directories in parameters", a, b)
 	}
 	if primary, _ := d.desired.Node(d.rec.Primary); d.rec.Spec.ReleaseTo == "" && d.noRoomForSlots(primary) != "" {
@@ -90,12 +90,12 @@ func withSpec(rec *state.Record, c *spec.Cluster) *state.Record {
 
 // releasedEvent returns the event that a server is no longer ram's. Its reason says what is left to do on the host.
 func releasedEvent(node, to string) state.Event {
-	e := state.Event{Kind: state.EventMember, Severity: state.Info, Node: node, Planned: true, Message: fmt.Sprintf("PostgreSQL on node %s is no longer ram's", node)}
+	e := state.Event{Kind: state.EventMember, Severity: state.Info, Node: node, Planned: true, Message: fmt.Sprintf("PostgreSQL on node %s is no longer managed by ram", node)}
 	switch {
 	case strings.HasSuffix(to, ".service"):
-		e.Reason = fmt.Sprintf("it runs as %s, which starts it at boot if start.conf does not say otherwise", to)
+		e.Reason = fmt.Sprintf("it runs as %s, which starts it at boot unless start.conf disables that", to)
 	case strings.HasSuffix(to, ".yml"):
-		e.Reason = fmt.Sprintf("Patroni takes it over with %s; until then nothing starts it at boot", to)
+		e.Reason = fmt.Sprintf("Patroni can adopt it with %s; until then nothing starts it at boot", to)
 	default:
 		e.Reason = fmt.Sprintf("it was started with %s, and nothing does so at boot: set up a service", to)
 	}

@@ -100,12 +100,12 @@ func (d *memberPlanner) planRetire(name string) {
 	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
 	s := Step{
 		ID: state.StepRetire.ID(name), Kind: state.StepRetire, Node: name,
-		Summary: fmt.Sprintf("stop PostgreSQL on %s and rename its data directory", name),
+		Summary: fmt.Sprintf("stop PostgreSQL on node %s and rename its data directory", name),
 		Reason:  "it is no longer in the spec",
 		After:   d.syncStepOf(name),
 	}
 	if !view.Reported || view.Report.Data.State == pg.DirCluster {
-		s.Destroys = fmt.Sprintf("the copy of the data on %s (the renamed directory stays on the host)", name)
+		s.Destroys = fmt.Sprintf("the data on node %s (the renamed directory stays on the host)", name)
 	}
 	s.After = append(s.After, d.copiesBeforeRetiring(name)...)
 	switch {
@@ -118,7 +118,7 @@ func (d *memberPlanner) planRetire(name string) {
 		current.Role = state.RoleRetired
 		s.change = &state.StateChange{Assignments: []state.NodeAssignment{{Node: name, Assignment: current}}}
 	case !view.Reachable:
-		s.WaitingFor = fmt.Sprintf("ramd on %s to answer; after %s of silence the node is removed without it", name, RemovalTimeout)
+		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond; after %s without a report, the node is removed anyway", name, RemovalTimeout)
 	}
 	d.out.addStep(s)
 }
@@ -160,9 +160,9 @@ func (d *memberPlanner) planLeave(name string) {
 	}
 	switch {
 	case d.notAdopted(name):
-		s.Details = []string{fmt.Sprintf("PostgreSQL on %s was not taken over, and stays as it is", name)}
+		s.Details = []string{fmt.Sprintf("PostgreSQL on node %s was not adopted and is left unchanged", name)}
 	case d.rec.Assignments[name].Role != "" && removalTimedOut(d.obs.Nodes[name]):
-		s.Destroys = fmt.Sprintf("the copy of the data on %s: when ramd runs there again, it stops PostgreSQL and renames the data directory", name)
+		s.Destroys = fmt.Sprintf("the data on node %s: when ramd runs there again, it stops PostgreSQL and renames the data directory", name)
 	}
 	if d.inSyncSet(name) && len(s.After) == 0 {
 		s.WaitingFor, s.change = outOfSyncNames(name), nil
@@ -176,7 +176,7 @@ func (d *memberPlanner) planLeave(name string) {
 
 // remains says what a node that leaves the cluster keeps on its host, and which commands put that right.
 func (d *memberPlanner) remains(name string) string {
-	return "it still has the cluster's tokens and passwords, which ramctrl secrets rotate replaces, and its key, for which there is ramctrl keygen --rotate; " + d.remainingFiles(name)
+	return "it still has the cluster's tokens and passwords, which ramctrl secrets rotate replaces, and its key, which ramctrl keygen --rotate replaces; " + d.remainingFiles(name)
 }
 
 func (d *memberPlanner) remainingFiles(name string) string {
@@ -185,13 +185,13 @@ func (d *memberPlanner) remainingFiles(name string) string {
 	case left != nil:
 		return left.Describe(host)
 	case d.rec.Assignments[name].Role != "" && !view.Reachable && !d.notAdopted(name):
-		return fmt.Sprintf("ramd on host %s did not answer: when it runs again, it stops PostgreSQL and renames the data directory; ramd status there says how to remove what is left", host)
+		return fmt.Sprintf("ramd on host %s was unreachable: when it runs again, it stops PostgreSQL and renames the data directory; ramd status there shows how to remove what is left", host)
 	}
-	return fmt.Sprintf("its ramd on host %s waits to be added again: to end it, run ramd stop there", host)
+	return fmt.Sprintf("its ramd on host %s waits to be added again: to stop it, run ramd stop there", host)
 }
 
 func outOfSyncNames(name string) string {
-	return fmt.Sprintf("node %s to be out of %s on the primary", name, pgconf.SyncNamesSetting)
+	return fmt.Sprintf("node %s to be removed from %s on the primary", name, pgconf.SyncNamesSetting)
 }
 
 // syncStepOf returns the ID of the plan's sync step when commits may still wait for the node.

@@ -83,7 +83,7 @@ func (d *restartPlanner) planRestart(n spec.Node, view state.NodeView, current, 
 	r := view.Report
 	s := Step{
 		ID: state.StepRestart.ID(n.Name), Kind: state.StepRestart, Node: n.Name,
-		Summary:    fmt.Sprintf("restart PostgreSQL on %s", n.Name),
+		Summary:    fmt.Sprintf("restart PostgreSQL on node %s", n.Name),
 		Interrupts: d.interruptionBy(n),
 	}
 	needing := d.settingsNeedingRestart(current.Settings, target.Settings)
@@ -109,7 +109,7 @@ func (d *restartPlanner) planRestart(n spec.Node, view state.NodeView, current, 
 	case inRestart, current.Restart > r.StartedSerial:
 		s.Reason, s.elective = inProgress, false
 		if !view.Reachable {
-			s.WaitingFor = fmt.Sprintf("ramd on %s to answer", n.Name)
+			s.WaitingFor = fmt.Sprintf("ramd on node %s to respond", n.Name)
 		}
 	case r.LoadedSerial >= current.Serial && portChanged(current, r):
 		// The port is on the server's command line, which a reload does not change.
@@ -127,7 +127,7 @@ func (d *restartPlanner) planRestart(n spec.Node, view state.NodeView, current, 
 	case len(needing) > 0:
 		s.Reason = strings.Join(needing, ", ")
 		if s.After = d.out.planned(configure); len(s.After) == 0 {
-			s.WaitingFor = fmt.Sprintf("%s to load its configuration", n.Name)
+			s.WaitingFor = fmt.Sprintf("node %s to reload its configuration", n.Name)
 		}
 	case len(pending) > 0:
 		d.out.block(state.CodeRestartIneffective, n.Name, "PostgreSQL on node %s was restarted and still reports settings that need a restart: %s", n.Name, strings.Join(pending, ", "))
@@ -207,7 +207,7 @@ func (d *cluster) interruptionBy(n spec.Node) string {
 		left--
 	}
 	if set.K > 0 && left < set.K {
-		return fmt.Sprintf("commits wait until %s is back", n.Name)
+		return fmt.Sprintf("commits wait until standby %s is back", n.Name)
 	}
 	return ""
 }
@@ -218,5 +218,5 @@ func (d *cluster) endedTransaction(node string) []string {
 	if t.PID == 0 || t.Age < failover.LongTransaction {
 		return nil
 	}
-	return []string{fmt.Sprintf("rolls back what is open: the oldest transaction is that of user %s (pid %d), for %s; let it finish first", t.User, t.PID, t.Age.Truncate(time.Second))}
+	return []string{fmt.Sprintf("rolls back open transactions: the oldest, of user %s (pid %d), has been open for %s; let it finish first", t.User, t.PID, t.Age.Truncate(time.Second))}
 }

@@ -52,7 +52,7 @@ func (d *restartPlanner) scheduleRestart(n spec.Node, s *Step) {
 		return
 	}
 	if !d.obs.Nodes[n.Name].Reachable {
-		s.WaitingFor, s.change = fmt.Sprintf("ramd on %s to answer", n.Name), nil
+		s.WaitingFor, s.change = fmt.Sprintf("ramd on node %s to respond", n.Name), nil
 		return
 	}
 	other := d.anotherRestarting(n.Name)
@@ -69,7 +69,7 @@ func (d *restartPlanner) scheduleRestart(n spec.Node, s *Step) {
 		d.held[other] = append(d.held[other], s.ID)
 		s.WaitingFor, s.change = fmt.Sprintf("node %s to be healthy, because only one server may be down at a time", other), nil
 	case n.Name == d.primary.Name && !d.out.isPreview() && d.obs.Postponed.Waits(d.obs.Now): // a new spec is tried at once
-		s.WaitingFor, s.change = fmt.Sprintf("%s, when it is tried again, because %s", d.obs.Postponed.Until.UTC().Format(time.RFC3339), d.obs.Postponed.Reason), nil
+		s.WaitingFor, s.change = fmt.Sprintf("the retry at %s, because %s", d.obs.Postponed.Until.UTC().Format(time.RFC3339), d.obs.Postponed.Reason), nil
 	case len(s.After) == 0 && !(s.elective && d.out.closedWindow() != nil):
 		d.restartsNow = append(d.restartsNow, s.ID)
 	}

@@ -188,9 +188,9 @@ func isConfigured(view state.NodeView, current state.Assignment) bool {
 func whyIncomplete(s state.RunStep, obs state.Observed, p Plan) string {
 	switch {
 	case s.Node != "" && !obs.Nodes[s.Node].Reachable:
-		return fmt.Sprintf("node %s does not answer; what is left to do is planned again when it does", s.Node)
+		return fmt.Sprintf("node %s is unreachable; the remaining work is planned again when it is back", s.Node)
 	case len(p.Blocked) > 0:
-		return "the plan is blocked; what is left to do is planned again when that is resolved"
+		return "the plan is blocked; the remaining work is planned again when the blocker is resolved"
 	}
 	return ""
 }

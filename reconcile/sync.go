@@ -36,7 +36,7 @@ func (d *syncPlanner) planSync() {
 	current := d.rec.Assignments[primary]
 	s := Step{
 		ID: state.StepSync.ID(primary), Kind: state.StepSync, Node: primary,
-		Summary: "have " + describeSyncSet(full),
+		Summary: "make " + describeSyncSet(full),
 		Reason:  fmt.Sprintf("replication mode %s", d.desired.Replication.Mode),
 	}
 	newest := sets.Target()
@@ -52,7 +52,7 @@ func (d *syncPlanner) planSync() {
 			taken.SyncStandbys = 0
 			current.Adoption = &taken
 		}
-		s.Summary = "have " + describeSyncSet(next)
+		s.Summary = "make " + describeSyncSet(next)
 		s.change = &state.StateChange{Sync: &next, Assignments: []state.NodeAssignment{{Node: primary, Assignment: current}}}
 	case !sets.InForceAlone():
 	default:
@@ -72,7 +72,7 @@ func (d *syncPlanner) whySyncWaits(full, next state.SyncSet, after []string) str
 			return fmt.Sprintf("node %s to stream", name)
 		}
 	}
-	return fmt.Sprintf("PostgreSQL on %s to run", d.primary.Name)
+	return fmt.Sprintf("PostgreSQL on node %s to run", d.primary.Name)
 }
 
 // fullSyncSet returns the sync set for the time when all standbys stream whose replication nobody has stopped.
@@ -228,7 +228,7 @@ func describeSyncSet(s state.SyncSet) string {
 	if s.K == 0 {
 		return "commits wait for no standby"
 	}
-	return fmt.Sprintf("commits wait for any %d of %s", s.K, strings.Join(s.Members, ", "))
+	return fmt.Sprintf("commits wait for any %d of the standbys %s", s.K, strings.Join(s.Members, ", "))
 }
 
 // WhyReplicationGoesOn returns why an operator may not stop the replication to a node, or an empty string. Commits must not wait
@@ -238,10 +238,10 @@ func WhyReplicationGoesOn(rec *state.Record, obs state.Observed, node string) st
 		return op.Conflict().Error()
 	}
 	if rec.Failover != nil || rec.Primary == "" {
-		return "the cluster has no primary at present: try again when ramctrl status shows one"
+		return "the cluster has no primary at present: retry when ramctrl status shows one"
 	}
 	if node == rec.Primary {
-		return fmt.Sprintf("node %s is the primary, which replicates from nobody", node)
+		return fmt.Sprintf("node %s is the primary, which has no upstream", node)
 	}
 	if n, _ := rec.Spec.Node(node); n.Witness {
 		return fmt.Sprintf("node %s is a witness, which has no data", node)
@@ -260,6 +260,6 @@ func WhyReplicationGoesOn(rec *state.Record, obs state.Observed, node string) st
 	if left >= r.SyncStandbys {
 		return ""
 	}
-	return fmt.Sprintf("commits would wait for ever: replication.sync_standbys is %d, and without node %s there would be %s. Have another standby stream first, or allow that with on_standby_loss = \"degrade\" in the spec",
+	return fmt.Sprintf("commits would wait forever: replication.sync_standbys is %d, and without node %s there would be %s. Wait until another standby streams, or allow fewer with on_standby_loss = \"degrade\" in the spec",
 		r.SyncStandbys, node, state.Count(left, "standby"))
 }

@@ -38,7 +38,7 @@ type Host interface {
 }
 
 // ErrImpossible marks an error of Host.Execute that another attempt cannot solve.
-var ErrImpossible = errors.New("trying again does not help")
+var ErrImpossible = errors.New("retrying will not help")
 
 // ErrNoConnection marks an error of Host.Probe that shows neither a working server nor one that hangs.
 var ErrNoConnection = errors.New("no connection to the local PostgreSQL")

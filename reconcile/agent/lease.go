@@ -117,7 +117,7 @@ func (a *Agent) renewLease(ctx context.Context) {
 		return
 	}
 	if err := a.cfg.Host.RenewLease(ctx, term, until); err != nil && ctx.Err() == nil {
-		a.cfg.Logger.Debug().Err(err).Uint64("term", term).Msg("the lease could not be passed to the guard of PostgreSQL; the next heartbeat tries again")
+		a.cfg.Logger.Debug().Err(err).Uint64("term", term).Msg("could not pass the lease to the guard; retrying at the next heartbeat")
 	}
 }
 

@@ -24,7 +24,7 @@ func (a *Agent) probeLoop(ctx context.Context) error {
 				a.recordAnswer()
 			}
 			if hangs && ctx.Err() == nil {
-				a.cfg.Logger.Warn().Err(err).Msg("the local PostgreSQL does not answer a new session, or cannot write; if this lasts, another node takes over")
+				a.cfg.Logger.Warn().Err(err).Msg("the local PostgreSQL does not respond to a new session, or cannot write; if this persists, a failover begins")
 			}
 			a.recordProbe(!hangs)
 		} else {

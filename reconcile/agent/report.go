@@ -32,7 +32,7 @@ func (a *Agent) reportLoop(ctx context.Context) error {
 		case ctx.Err() != nil:
 			return nil
 		case err != nil:
-			a.cfg.Logger.Debug().Err(err).Msg("no leader accepted the report of this node; it will be sent again")
+			a.cfg.Logger.Debug().Err(err).Msg("no leader accepted the report of this node; retrying")
 			select {
 			case <-ctx.Done():
 				return nil

@@ -264,7 +264,7 @@ func (a *Agent) execute(ctx context.Context, assignment state.Assignment, action
 	if ctx.Err() != nil {
 		return false
 	}
-	log.Warn().Err(err).Msg("an action on the local PostgreSQL failed; it will be tried again")
+	log.Warn().Err(err).Msg("an action on the local PostgreSQL failed; retrying")
 	a.recordFailure(action, err)
 	return false
 }

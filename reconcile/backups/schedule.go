@@ -66,7 +66,7 @@ func jobEnd(rec *state.Record, obs state.Observed) *state.EndJob {
 	case !v.Reachable && v.SinceReport > nodeTimeout && job.Cancelled != "":
 		return &state.EndJob{ID: job.ID, State: state.JobCancelled}
 	case !v.Reachable && v.SinceReport > nodeTimeout:
-		return &state.EndJob{ID: job.ID, State: state.JobFailed, Error: fmt.Sprintf("node %s has not answered for %s", job.Node, nodeTimeout)}
+		return &state.EndJob{ID: job.ID, State: state.JobFailed, Error: fmt.Sprintf("node %s has been unreachable for %s", job.Node, nodeTimeout)}
 	}
 	return nil
 }
@@ -167,7 +167,7 @@ func SourceNode(rec *state.Record, obs state.Observed, from string) (node, note 
 		fallthrough
 	case spec.FromPrimary:
 		if !primary.Running() || primary.Report.Server.Recovery {
-			return "", "", fmt.Errorf("no backup can be taken: no standby is streaming, and the primary does not run")
+			return "", "", fmt.Errorf("no backup can be taken: no standby is streaming, and the primary is not running")
 		}
 		return rec.Primary, note, nil
 	}
@@ -179,7 +179,7 @@ func SourceNode(rec *state.Record, obs state.Observed, from string) (node, note 
 	}
 	v := obs.Nodes[from]
 	if !v.Running() || from != rec.Primary && !v.StreamingFrom(rec.Assignments[from].Upstream) {
-		return "", "", fmt.Errorf("no backup can be taken from node %s: it does not run, or does not stream from the primary", from)
+		return "", "", fmt.Errorf("no backup can be taken from node %s: it is not running, or not streaming from the primary", from)
 	}
 	return from, "", nil
 }

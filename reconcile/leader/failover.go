@@ -73,14 +73,14 @@ func (l *leadership) restartPrimary(ctx context.Context, change *state.StateChan
 	if !l.limiter.try(changeKey(step, *change), time.Now()) {
 		return
 	}
-	l.cfg.Logger.Warn().Str("node", node).Msg("PostgreSQL on the primary has ended; starting it again")
+	l.cfg.Logger.Warn().Str("node", node).Msg("PostgreSQL on the primary has exited; restarting it")
 	l.commitDecision(ctx, state.Command{BeginStep: &state.BeginStep{Step: step, Change: *change}}, change.Assignments)
 }
 
 // logWaitingFor logs what a failover is waiting for, when that has changed.
 func (l *leadership) logWaitingFor(reason string) {
 	if reason != "" && reason != l.waitingFor {
-		l.cfg.Logger.Warn().Str("waiting_for", reason).Msg("the cluster has no working primary, and no other node can take over yet")
+		l.cfg.Logger.Warn().Str("waiting_for", reason).Msg("the cluster has no working primary, and no standby can be promoted yet")
 	}
 	l.waitingFor = reason
 }
@@ -151,7 +151,7 @@ func (l *leadership) leavePrimaryHost(ctx context.Context) {
 	}
 	l.cfg.Logger.Info().Str("to", candidates[0]).Msg("transferring the Raft leadership, because the primary runs on this host")
 	if err := l.cfg.Group.TransferLeadership(ctx, candidates[0]); err != nil && ctx.Err() == nil {
-		l.cfg.Logger.Warn().Err(err).Str("to", candidates[0]).Msg("the Raft leadership could not be transferred; it will be tried again")
+		l.cfg.Logger.Warn().Err(err).Str("to", candidates[0]).Msg("could not transfer the Raft leadership; retrying")
 	}
 }
 

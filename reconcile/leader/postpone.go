@@ -44,15 +44,15 @@ func (l *leadership) postpone(ctx context.Context, rec *state.Record, reason str
 	}
 	next := &postponement{state.Postponed{At: now, Until: now.Add(pause), Reason: reason}, rec.Revision, rec.Term}
 	l.postponed.Store(next)
-	l.cfg.Logger.Warn().Str("primary", rec.Primary).Str("reason", reason).Time("again", next.Until).Msg("a planned change of the primary was given up, and clients go on")
+	l.cfg.Logger.Warn().Str("primary", rec.Primary).Str("reason", reason).Time("again", next.Until).Msg("a planned change of the primary was aborted; resuming clients")
 	if before != nil {
 		return
 	}
 	err := l.propose(ctx, state.Command{Progress: &state.Progress{Events: []state.Event{{
 		Kind: state.EventScheduled, Severity: state.Warning, Node: rec.Primary, Reason: reason, Planned: true,
-		Message: "a planned change of the primary was given up, and is tried again from time to time",
+		Message: "a planned change of the primary was aborted and will be retried periodically",
 	}}}})
 	if err != nil {
-		l.logError(ctx, "recording that a planned change was given up", err)
+		l.logError(ctx, "recording that a planned change was aborted", err)
 	}
 }

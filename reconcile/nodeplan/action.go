@@ -159,9 +159,9 @@ func NextAction(a state.Assignment, host HostState) Action {
 		return adjustServer(a, host)
 	case pg.ServerUnresponsive:
 		if !host.Server.Guarded {
-			return Action{Kind: ActStop, Step: state.StepStart, Reason: "PostgreSQL does not answer, and it was not started by ramd's guard"}
+			return Action{Kind: ActStop, Step: state.StepStart, Reason: "PostgreSQL does not respond, and it was not started by ramd's guard"}
 		}
-		return Action{Kind: ActFail, Step: state.StepStart, Reason: "PostgreSQL accepts connections but does not answer: check its log and the host's disk"}
+		return Action{Kind: ActFail, Step: state.StepStart, Reason: "PostgreSQL accepts connections but does not respond: check its log and the host's disk"}
 	case pg.ServerStarting:
 		if a.Role == state.RoleStandby && !a.Detached() && !a.StopReceiver && host.mustWrite(a) {
 			// It may need WAL from its new upstream to become consistent.
@@ -182,11 +182,11 @@ func foreignData(a state.Assignment, host HostState) string {
 	case host.Data.State == pg.DirCluster && a.SystemID != 0 && host.Data.SystemID != a.SystemID:
 		return fmt.Sprintf("the data directory belongs to another PostgreSQL cluster (system identifier %s, this cluster has %s): move it away", host.Data.SystemID, a.SystemID)
 	case host.Data.State == pg.DirCluster && a.Adoption != nil && host.Data.SystemID != a.Adoption.SystemID:
-		return fmt.Sprintf("the data directory has the system identifier %s, and the spec says that it exists with %s: choose another data_dir, or correct bootstrap.existing", host.Data.SystemID, a.Adoption.SystemID)
+		return fmt.Sprintf("the data directory has the system identifier %s, but the spec expects %s: choose another data_dir, or correct bootstrap.existing", host.Data.SystemID, a.Adoption.SystemID)
 	case host.Data.State == pg.DirCluster && a.SystemID == 0 && a.Adoption == nil && host.Data.Generation != a.Generation:
 		return fmt.Sprintf("the data directory already holds a PostgreSQL cluster (system identifier %s): move it away, or choose another data_dir", host.Data.SystemID)
 	case host.Data.State == pg.DirCluster && a.Server.Version != 0 && host.Data.Version != a.Server.Version:
-		return fmt.Sprintf("the data directory is of PostgreSQL %d, but the spec says %d: move it away, or correct postgres.version", host.Data.Version, a.Server.Version)
+		return fmt.Sprintf("the data directory was created by PostgreSQL %d, but the spec has version %d: move it away, or correct postgres.version", host.Data.Version, a.Server.Version)
 	}
 	return ""
 }
@@ -210,17 +210,17 @@ func provideData(a state.Assignment, host HostState) Action {
 	}
 	if a.Role == state.RolePrimary {
 		if a.SystemID != 0 {
-			return Action{Kind: ActFail, Reason: "the data directory of the primary is gone: put it back, or make another node the primary (ramctrl failover)"}
+			return Action{Kind: ActFail, Reason: "the data directory of the primary is missing: restore it, or make another node the primary (ramctrl failover)"}
 		}
 		if host.Server.State != pg.ServerStopped {
-			return Action{Kind: ActStop, Step: state.StepInit, Reason: "the spec wants the first data directory at another place"}
+			return Action{Kind: ActStop, Step: state.StepInit, Reason: "data_dir changed before the cluster was initialized"}
 		}
 		return Action{Kind: ActInit, Step: state.StepInit, Reason: "the cluster has no data yet"}
 	}
 	if host.Server.State != pg.ServerStopped {
-		return Action{Kind: ActStop, Step: state.StepClone, Reason: "its data is replaced by a new copy"}
+		return Action{Kind: ActStop, Step: state.StepClone, Reason: "its data is replaced by a new clone"}
 	}
-	return Action{Kind: ActClone, Step: state.StepClone, Reason: "the node needs a new copy of the data"}
+	return Action{Kind: ActClone, Step: state.StepClone, Reason: "the node must be cloned"}
 }
 
 // startServer returns the next action towards a running server, when it is stopped.
@@ -237,17 +237,17 @@ func startServer(a state.Assignment, host HostState) Action {
 		// leader decides whether it may start again (S4).
 		return Action{}
 	case a.Role == state.RoleStandby && host.Data.Rewinding:
-		return Action{Kind: ActFail, Step: state.StepRewind, Reason: "pg_rewind was interrupted, which leaves the data unusable: ramd makes a new copy"}
+		return Action{Kind: ActFail, Step: state.StepRewind, Reason: "pg_rewind was interrupted, which leaves the data unusable: ramd re-clones the node"}
 	case a.Role == state.RoleStandby && a.Upstream != nil && host.NoSpace != "":
 		// PostgreSQL would end at the first WAL that needs space, and pg_rewind would leave the data
 		// unusable. During a failover the node is needed all the same.
-		return Action{Kind: ActFail, Step: state.StepStart, Reason: "no space is left on " + host.NoSpace + ": free some, and PostgreSQL starts by itself"}
+		return Action{Kind: ActFail, Step: state.StepStart, Reason: "no space is left on " + host.NoSpace + ": free some, and PostgreSQL starts automatically"}
 	case a.Role == state.RoleStandby && state.NeedsRewind(a, host.Data) && a.Upstream == nil:
 		return Action{} // there is no new primary yet from which it could replicate
 	case a.Role == state.RoleStandby && state.NeedsRewind(a, host.Data) && host.PromotedByHand != nil:
 		return Action{Kind: ActFail, Step: state.StepRewind, Reason: state.DescribePromotedByHand(a.Node, a.Upstream.Node, *host.PromotedByHand)}
 	case a.Role == state.RoleStandby && state.NeedsRewind(a, host.Data):
-		return Action{Kind: ActRewind, Step: state.StepRewind, Reason: "its data may have writes that " + a.Upstream.Node + " does not have"}
+		return Action{Kind: ActRewind, Step: state.StepRewind, Reason: "its data may have writes that node " + a.Upstream.Node + " does not have"}
 	case host.mustWrite(a) || len(host.Drift) > 0 || a.Role == state.RoleStandby && !host.Data.Standby:
 		return Action{Kind: ActWrite, Step: state.StepConfigure, Reason: "the server is about to start"}
 	}
@@ -267,9 +267,9 @@ func adjustServer(a state.Assignment, host HostState) Action {
 		return Action{Kind: ActStop, Step: state.StepStart, Reason: "the server was not started by ramd's guard"}
 	case host.Manager && !a.FollowsAsBefore() && !a.Detached() && !awaitsPromotion(a, host) && !connectsToNext(a, host):
 		// From here on standbys have other names, without which Patroni would end synchronous replication.
-		return Action{Kind: ActEndManager, Step: state.StepAdopt, Reason: "the cluster belongs to ram now"}
+		return Action{Kind: ActEndManager, Step: state.StepAdopt, Reason: "the cluster is now managed by ram"}
 	case a.Rewind && host.Data.RewoundForTerm != a.Term:
-		return Action{Kind: ActStop, Step: state.StepRewind, Reason: "it has received WAL that " + a.Upstream.Node + " does not have"}
+		return Action{Kind: ActStop, Step: state.StepRewind, Reason: "it has received WAL that node " + a.Upstream.Node + " does not have"}
 	case awaitsPromotion(a, host) && a.MissesPromoteLSN(host.Server):
 		return Action{Kind: ActFail, Step: state.StepFailover, Reason: fmt.Sprintf(
 			"WAL replay ends at %s, but the node was chosen at %s: its WAL is damaged, so it is not promoted",
@@ -298,13 +298,13 @@ func adjustServer(a state.Assignment, host HostState) Action {
 		// After the restart the server no longer reports how much it had acknowledged, so CatchingUp comes first.
 		return Action{Kind: ActStop, Step: state.StepStart, Reason: "its WAL is damaged, and is received again after a restart"}
 	case host.HasReplacedCopy && (a.Role == state.RolePrimary || host.Server.Receiver.Streaming()):
-		return Action{Kind: ActDeleteReplaced, Step: state.StepClone, Reason: "the new copy works, so the old one is no longer needed"}
+		return Action{Kind: ActDeleteReplaced, Step: state.StepClone, Reason: "the new data directory works, so the old one is no longer needed"}
 	}
 	if action := dropUndeclared(a, host); action.Kind != ActNone {
 		return action
 	}
 	if host.ManagerReturns && !a.FollowsAsBefore() && !a.Detached() {
-		return Action{Kind: ActEndManager, Step: state.StepAdopt, Reason: "what managed the server before has ended, and may come back at the next boot"}
+		return Action{Kind: ActEndManager, Step: state.StepAdopt, Reason: "the server's previous manager has exited, but may start again at the next boot"}
 	}
 	return Action{}
 }
@@ -321,11 +321,11 @@ func adjustUnseen(a state.Assignment, host HostState) Action {
 	case !host.Server.Guarded:
 		return Action{Kind: ActStop, Step: state.StepStart, Reason: "the server was not started by ramd's guard"}
 	case host.mustWrite(a) || len(host.Drift) > 0:
-		return Action{Kind: ActWrite, Step: state.StepConfigure, Reason: "the server refuses ramd's queries, and its configuration files are not as assigned"}
+		return Action{Kind: ActWrite, Step: state.StepConfigure, Reason: "the server rejects ramd's queries, and its configuration files are not as assigned"}
 	case host.StartedSerial != 0 && host.StartedSerial < a.Restart:
 		return Action{Kind: ActStop, Step: state.StepRestart, Reason: "the server has to be restarted"}
 	}
-	return Action{Kind: ActReload, Step: state.StepConfigure, Reason: "the server refuses ramd's queries: " + host.Refusal}
+	return Action{Kind: ActReload, Step: state.StepConfigure, Reason: "the server rejects ramd's queries: " + host.Refusal}
 }
 
 // connectsToNext reports whether a standby has yet to be told of the new primary. Commits may wait for it.

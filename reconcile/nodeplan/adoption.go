@@ -28,11 +28,11 @@ func adopt(a state.Assignment, host HostState) (next Action, begun bool) {
 	stopped := host.Server.State == pg.ServerStopped
 	switch {
 	case host.Data.State != pg.DirCluster:
-		return fail("the data that the spec says exist are gone: put them back, or correct data_dir")
+		return fail("the data directory that bootstrap.existing describes is missing: restore it, or correct data_dir")
 	case host.AdoptionFailed != "" && !host.GivenBack:
 		return Action{Kind: ActGiveBack, Step: state.StepAdopt, Reason: host.AdoptionFailed}, false
 	case host.AdoptionFailed != "" && stopped:
-		return fail("PostgreSQL has its former configuration, and does not run: start it as you did before. It did not start with the configuration of the spec: " + host.AdoptionFailed)
+		return fail("PostgreSQL has its previous configuration and is not running: start it as you did before. It did not start with the configuration of the spec: " + host.AdoptionFailed)
 	case host.AdoptionFailed != "":
 		return fail("PostgreSQL runs as it did before, because it did not start with the configuration of the spec: " + host.AdoptionFailed + "; correct that, and run ramctrl apply")
 	}
@@ -43,15 +43,15 @@ func adopt(a state.Assignment, host HostState) (next Action, begun bool) {
 	case host.Data.Generation >= a.Generation:
 		return Action{}, true
 	case stopped:
-		return fail("PostgreSQL does not run: start it as you did before, because ramd has to log in to take it over")
+		return fail("PostgreSQL is not running: start it as you did before, because ramd must log in to adopt it")
 	case host.Refusal != "":
 		return fail("ramd cannot log in to the running PostgreSQL: " + host.Refusal)
 	case host.Server.State == pg.ServerUnresponsive:
-		return fail("PostgreSQL does not answer ramd, which has to log in to take it over: check its log")
+		return fail("PostgreSQL does not respond to ramd, which must log in to adopt it: check its log")
 	case host.Server.State != pg.ServerRunning:
 		return Action{}, false // it starts or stops
 	}
-	return Action{Kind: ActAdopt, Step: state.StepAdopt, Reason: "the spec says that this server exists, and it was not started by ramd"}, false
+	return Action{Kind: ActAdopt, Step: state.StepAdopt, Reason: "the spec has bootstrap.existing, and ramd did not start this server"}, false
 }
 
 // OtherRole returns why a server that is taken over must stay as it is: somebody has promoted it, or made it a standby, since the
@@ -60,9 +60,9 @@ func OtherRole(a state.Assignment, host HostState) string {
 	answers := host.Server.State == pg.ServerRunning && host.Refusal == ""
 	switch {
 	case a.Role == state.RoleStandby && (!host.Data.Standby || answers && !host.Server.Recovery):
-		return fmt.Sprintf("PostgreSQL is a primary now, and ram was to take it over as a standby of %s: ram leaves it alone. Decide which of the two has the right data, and remove the other node from the spec", upstreamName(a))
+		return fmt.Sprintf("PostgreSQL is a primary now, but was to be adopted as a standby of %s: ram leaves it untouched. Decide which of the two has the right data, and remove the other node from the spec", upstreamName(a))
 	case a.Role == state.RolePrimary && (host.Data.Standby || answers && host.Server.Recovery):
-		return "PostgreSQL is a standby now, and ram was to take it over as the primary: ram leaves it alone. Make it the primary again, as you did before"
+		return "PostgreSQL is a standby now, but was to be adopted as the primary: ram leaves it untouched. Make it the primary again, as you did before"
 	}
 	return ""
 }

@@ -17,5 +17,5 @@ func useCopy(a state.Assignment) Action {
 	if !a.CatchingUp || a.Detached() {
 		return Action{}
 	}
-	return Action{Kind: ActUseCopy, Step: state.StepStart, Reason: "somebody has copied the data of this cluster there"}
+	return Action{Kind: ActUseCopy, Step: state.StepStart, Reason: "the data directory is pre-seeded with this cluster's data"}
 }

@@ -12,13 +12,13 @@ func release(a state.Assignment, host HostState) Action {
 	case host.ReleasedTo != "", host.Server.State == pg.ServerStarting, host.Server.State == pg.ServerStopping:
 		return Action{}
 	case host.Data.State != pg.DirCluster:
-		return Action{Kind: ActFail, Step: state.StepRelease, Reason: "the data directory is gone: put it back"}
+		return Action{Kind: ActFail, Step: state.StepRelease, Reason: "the data directory is missing: restore it"}
 	case host.ReleaseFailed != "" && host.Server.State == pg.ServerRunning:
-		return Action{Kind: ActFail, Step: state.StepRelease, Reason: "PostgreSQL runs under ramd as before, because it did not start without: " + host.ReleaseFailed + "; correct that, and run ramctrl release again"}
+		return Action{Kind: ActFail, Step: state.StepRelease, Reason: "PostgreSQL is still managed by ramd, because it failed to start on its own: " + host.ReleaseFailed + "; correct that, and run ramctrl release again"}
 	case host.Server.State == pg.ServerStopped && !host.ReleasePrepared:
 		return startServer(a, host)
 	case host.Server.State == pg.ServerStopped && a.Role == state.RolePrimary && !a.MayStart(host.UsedStartPermit):
 		return Action{} // an operator may have promoted another server, which only the leader knows
 	}
-	return Action{Kind: ActRelease, Step: state.StepRelease, Reason: "the server is no longer ram's"}
+	return Action{Kind: ActRelease, Step: state.StepRelease, Reason: "the server is being released"}
 }

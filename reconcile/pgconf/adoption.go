@@ -59,12 +59,12 @@ func AroundServer(a state.Assignment, found pg.ExistingServer) (lines []string) 
 		lines = append(lines, "pg_hba.conf loses rules that the spec does not have in hba: "+strings.Join(lost, "; "))
 	}
 	if added := addedRules(a, found.HBA); len(added) > 0 {
-		lines = append(lines, "pg_hba.conf gets rules for ram's own roles, and these for others: "+strings.Join(added, "; "))
+		lines = append(lines, "pg_hba.conf gains rules for ram's own roles, and these for other roles: "+strings.Join(added, "; "))
 	}
 	if found.NextLog != "" && a.Settings["logging_collector"] != "on" {
-		line := "the log goes on in " + found.NextLog + ", which only root can read"
+		line := "the log continues in " + found.NextLog + ", which only root can read"
 		if found.Log != "" {
-			line += ", and no more in " + found.Log
+			line += ", instead of " + found.Log
 		}
 		lines = append(lines, line)
 	}
@@ -72,9 +72,9 @@ func AroundServer(a state.Assignment, found pg.ExistingServer) (lines []string) 
 		lines = append(lines, "archive_command loses the environment variables "+strings.Join(lost, ", ")+": set those that it needs in the command itself")
 	}
 	if found.StartConf != "" {
-		lines = append(lines, "writes disabled into "+found.StartConf+": from then on ram starts PostgreSQL at boot, and nobody else")
+		lines = append(lines, "writes disabled into "+found.StartConf+": from then on only ram starts PostgreSQL at boot")
 	}
-	return append(lines, "adds a Unix socket for ramd to the present ones")
+	return append(lines, "adds a Unix socket for ramd to the existing ones")
 }
 
 // usualVariables matches the environment variables that ram gives a server too, and those that shells, sudo, systemd and Debian's tools

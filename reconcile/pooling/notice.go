@@ -14,9 +14,9 @@ func ClientsNotice(c *spec.Cluster) string {
 	if c == nil || c.Pooler == nil {
 		return ""
 	}
-	late := "are ended"
+	late := "are terminated"
 	if c.Pooler.HoldTimeoutAction == spec.HoldGiveUp {
-		late = "go on, and the change is given up"
+		late = "continue, and the change is aborted"
 	}
 	notice := fmt.Sprintf("clients of the poolers wait, usually for less than a second, and at most for %s; transactions that take longer than %s %s",
 		2*c.Pooler.HoldTimeout.Std(), c.Pooler.HoldTimeout, late)
@@ -24,7 +24,7 @@ func ClientsNotice(c *spec.Cluster) string {
 		notice = "new clients of the poolers wait, usually for less than a second; those in a session are disconnected"
 	}
 	if c.Pooler.ReadPort != 0 && c.Pooler.Hook == nil {
-		notice += fmt.Sprintf("; those of port %d that read at a standby go on", c.Pooler.ReadPort)
+		notice += fmt.Sprintf("; those on port %d that read from a standby are not affected", c.Pooler.ReadPort)
 	}
 	return notice
 }
@@ -35,7 +35,7 @@ func Warnings(before, after *spec.Cluster, tooOld []string) (warnings []string) 
 	was, will := ownPooler(before), ownPooler(after)
 	for i, port := range ports(was) {
 		if port != 0 && port != ports(will)[i] {
-			warnings = append(warnings, fmt.Sprintf("pooler: the connections to port %d end, and it no longer leads where it did: give its clients another address first", port))
+			warnings = append(warnings, fmt.Sprintf("pooler: connections to port %d are closed, and the port is no longer served as before: give its clients another address first", port))
 		}
 	}
 	if tooMany := whyTooManyConnections(after); tooMany != "" && tooMany != whyTooManyConnections(before) {
@@ -45,10 +45,10 @@ func Warnings(before, after *spec.Cluster, tooOld []string) (warnings []string) 
 		return warnings
 	}
 	if will.Mode == spec.PoolSessions {
-		return append(warnings, `pooler: in session mode, a switchover or a restart of the primary ends the sessions of clients, and only new ones wait: with mode = "transaction" all wait`)
+		return append(warnings, `pooler: in session mode, a switchover or a restart of the primary disconnects existing clients, and only new ones wait: with mode = "transaction" all wait`)
 	}
-	warnings = append(warnings, `pooler: in transaction mode, clients cannot use what lasts longer than a transaction (SET, LISTEN, advisory locks of a session, temporary tables), `+
-		`and get no error if they try: connect those that need it to PostgreSQL itself`)
+	warnings = append(warnings, `pooler: in transaction mode, clients cannot use session state (SET, LISTEN, session-level advisory locks, temporary tables), `+
+		`and get no error if they try: connect those that need it directly to PostgreSQL`)
 	if len(tooOld) > 0 {
 		warnings = append(warnings, fmt.Sprintf("pooler: prepared statements fail with the PgBouncer on %s: turn them off in the drivers, or install version 1.21 or later", strings.Join(tooOld, ", ")))
 	}

@@ -33,11 +33,11 @@ func WhyGiveUp(p spec.Pooler, primary string, open []OpenTransaction) string {
 	for _, t := range open[:min(len(open), maxNamed)] {
 		named = append(named, t.describe(primary))
 	}
-	reason := fmt.Sprintf("transactions of clients did not end within hold_timeout (%s): %s", p.HoldTimeout, strings.Join(named, "; "))
+	reason := fmt.Sprintf("client transactions did not finish within hold_timeout (%s): %s", p.HoldTimeout, strings.Join(named, "; "))
 	if more := len(open) - maxNamed; more > 0 {
 		reason += fmt.Sprintf("; and %d more", more)
 	}
-	return reason + "; let them end, or end them with pg_terminate_backend(pid)"
+	return reason + "; let them finish, or terminate them with pg_terminate_backend(pid)"
 }
 
 func (t OpenTransaction) describe(primary string) string {

@@ -17,10 +17,10 @@ const Name state.OperationKind = "adopt"
 
 var (
 	adoptStandbys = state.Phase{
-		Name: "adopt-standbys", Summary: "taking over the standbys", Planning: true, Disruption: state.DisruptsStandby,
+		Name: "adopt-standbys", Summary: "adopting the standbys", Planning: true, Disruption: state.DisruptsStandby,
 	}
 	adoptPrimary = state.Phase{
-		Name: "adopt-primary", Summary: "taking over the primary", Planning: true, Disruption: state.DisruptsWrites,
+		Name: "adopt-primary", Summary: "adopting the primary", Planning: true, Disruption: state.DisruptsWrites,
 	}
 )
 
@@ -31,7 +31,7 @@ func implied(in operation.Input) string {
 	if !Pending(in.Record, in.Spec) {
 		return ""
 	}
-	return "take over the running servers with system identifier " + in.Spec.Bootstrap.Existing.SystemIdentifier
+	return "adopt the running servers with system identifier " + in.Spec.Bootstrap.Existing.SystemIdentifier
 }
 
 // planner holds the input and the result of one call of next.

@@ -106,7 +106,7 @@ func planSwitchover(in operation.Input, p params, ready bool, r *operation.Resul
 	rec := in.Record
 	s := operation.Step{
 		ID: string(state.StepSwitchover), Kind: state.StepSwitchover, Node: rec.Primary,
-		Summary: "begin a switchover from " + rec.Primary, Reason: "it runs an old release of PostgreSQL",
+		Summary: "begin a switchover from node " + rec.Primary, Reason: "it runs an old release of PostgreSQL",
 		Interrupts: "writes stop until there is a new primary",
 	}
 	defer func() { r.Add(s) }()

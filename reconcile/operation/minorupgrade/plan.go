@@ -77,12 +77,12 @@ func PlanOf(rec *state.Record, obs state.Observed) Plan {
 func unknownRelease(node string, view state.NodeView) string {
 	switch programs := view.Report.Server.Programs; {
 	case !view.Reachable: // its server may run an old release, which could not follow a newer primary
-		return fmt.Sprintf("the ramd of node %s does not answer: start it, or remove the node from the spec", node)
+		return fmt.Sprintf("ramd on node %s is unreachable: start it, or remove the node from the spec", node)
 	case !view.Running():
 	case programs == nil:
 		return fmt.Sprintf("node %s has not reported its installed release of PostgreSQL: retry in a moment", node)
 	case programs.Installed == "":
-		return fmt.Sprintf("the programs of PostgreSQL on node %s were removed: install them again", node)
+		return fmt.Sprintf("the PostgreSQL binaries on node %s were removed: reinstall them", node)
 	}
 	return ""
 }

@@ -77,7 +77,7 @@ func (d *planner) planRelease() {
 		return
 	}
 	if d.in.Preview && d.desired.Replication.WhenShort == spec.WhenShortDegrade && d.rec.Sync.Target().K > 0 {
-		d.Warnings = append(d.Warnings, `replication.on_standby_loss = "degrade" ends with the release: if too few standbys replicate afterwards, commits wait until somebody changes synchronous_standby_names`)
+		d.Warnings = append(d.Warnings, `replication.on_standby_loss = "degrade" ends with the release: if too few standbys replicate afterwards, commits wait until synchronous_standby_names is changed manually`)
 	}
 	var standbys []spec.Node
 	for _, n := range spec.NodesByID(d.desired.Nodes) {
@@ -105,7 +105,7 @@ func (d *planner) planRelease() {
 	switch {
 	case d.obs.Nodes[d.primary.Name].Report.ReleasedTo != "":
 	case promoted != "":
-		d.Block(d.primary.Name, "PostgreSQL on %s is a primary now, so that on %s stays as it is: make one of them a standby of the other", promoted, d.primary.Name)
+		d.Block(d.primary.Name, "PostgreSQL on node %s is a primary now, so node %s is left unchanged: make one of them a standby of the other", promoted, d.primary.Name)
 	default:
 		d.planReleaseOf(d.primary, before, standbys)
 	}
@@ -150,8 +150,8 @@ func (d *planner) planPermanentReplication(standbys []spec.Node) []string {
 	_, first := pgconf.ReleasedNames(d.desired, standbys[0].Name)
 	s := operation.Step{
 		ID: state.StepConfigure.ID(name), Kind: state.StepConfigure, Node: name,
-		Summary: fmt.Sprintf("prepare %s for standbys that are not ram's", name),
-		Reason:  "they need a role and slots that stay",
+		Summary: fmt.Sprintf("prepare primary %s for standbys that ram does not manage", name),
+		Reason:  "they need a role and slots that outlast the release",
 		Details: []string{"adds the role " + state.StandbyRole + ", and a replication slot for each standby: " + first + " and so on"},
 	}
 	if !current.Equal(a) {
@@ -195,8 +195,8 @@ func (d *planner) planReleaseOf(n spec.Node, before []string, standbys []spec.No
 	view, current := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name]
 	s := operation.Step{
 		ID: state.StepRelease.ID(n.Name), Kind: state.StepRelease, Node: n.Name,
-		Summary: fmt.Sprintf("release PostgreSQL on %s: restart it in place, as a %s without ram", n.Name, current.Role),
-		Reason:  "the spec says that ram does not run it any more",
+		Summary: fmt.Sprintf("release PostgreSQL on node %s: restart it in place, as a %s without ram", n.Name, current.Role),
+		Reason:  "the spec sets release_to",
 		After:   before,
 	}
 	if current.Role == state.RolePrimary {
@@ -205,9 +205,9 @@ func (d *planner) planReleaseOf(n spec.Node, before []string, standbys []spec.No
 	}
 	switch {
 	case d.desired.ReleaseTo == spec.ReleaseToPatroni:
-		s.Details = append(s.Details, "writes a configuration for Patroni, which ramctrl names at the end")
+		s.Details = append(s.Details, "writes a configuration for Patroni, whose path ramctrl prints at the end")
 	case state.ExistingData(d.desired) != nil:
-		s.Details = append(s.Details, "gives back the former postgresql.conf; if the former pg_hba.conf or pg_ident.conf had other rules than the spec, it is kept beside the new one as NAME.before-ram")
+		s.Details = append(s.Details, "restores the original postgresql.conf; if the original pg_hba.conf or pg_ident.conf differs from the spec, it is kept beside the new one as NAME.before-ram")
 	}
 	a := current
 	a.Release = &state.Release{Superuser: superuserOf(d.desired), Run: operation.LastApplied(d.rec)}
@@ -219,11 +219,11 @@ func (d *planner) planReleaseOf(n spec.Node, before []string, standbys []spec.No
 	case current.Release == nil && (view.Reachable || lost), again:
 		s.Change = operation.Reissue(n.Name, a)
 	case !view.Reachable:
-		s.WaitingFor = fmt.Sprintf("ramd on %s to answer; the others go on without a standby that is away for %d minutes", n.Name, lostStandbyLimit/time.Minute)
+		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond; the release continues without a standby that is unreachable for %d minutes", n.Name, lostStandbyLimit/time.Minute)
 	case view.Report.ReleasedTo != "":
-		s.WaitingFor = fmt.Sprintf("PostgreSQL on %s to replicate", n.Name)
+		s.WaitingFor = fmt.Sprintf("PostgreSQL on node %s to replicate", n.Name)
 		if promoted := failover.PromotedDuringRelease(d.rec, d.obs); promoted != "" {
-			s.WaitingFor += " from " + promoted
+			s.WaitingFor += " from node " + promoted
 		}
 	}
 	d.Add(s)
@@ -232,7 +232,7 @@ func (d *planner) planReleaseOf(n spec.Node, before []string, standbys []spec.No
 	case r.Problem != nil:
 		d.Block(n.Name, "node %s: %s", n.Name, r.Problem.Text)
 	case r.ReleasedTo != "" && r.Server.State == pg.ServerStopped:
-		d.Block(n.Name, "PostgreSQL on %s has stopped, and is no longer ram's: start it on its host", n.Name)
+		d.Block(n.Name, "PostgreSQL on node %s has stopped, and is no longer managed by ram: start it on its host", n.Name)
 	}
 	return s.ID
 }

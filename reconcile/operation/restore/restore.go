@@ -93,7 +93,7 @@ func Start(rec *state.Record, obs state.Observed, source state.RestoreSource, no
 			pgconf.SetSyncSet(a.Settings, rec.Spec, state.SyncSet{})
 		}
 	}
-	goal := fmt.Sprintf("the cluster on %s from %s to %s", node, source.Backup, source.Target)
+	goal := fmt.Sprintf("the cluster on node %s from %s to %s", node, source.Backup, source.Target)
 	start := operation.Start(Name, restorePrimary, "restore "+goal, p)
 	start.Event = &state.Event{
 		Kind: state.EventRestore, Severity: state.Warning, Node: node, Message: "restoring " + goal,
@@ -118,7 +118,7 @@ func check(rec *state.Record, obs state.Observed, node string) error {
 		return fmt.Errorf("node %q cannot be restored and become the primary: "+
 			"name a node that holds data and has a priority above 0", node)
 	case !obs.Nodes[node].Reachable:
-		return fmt.Errorf("ramd on node %s does not answer: choose another node with --node", node)
+		return fmt.Errorf("ramd on node %s is unreachable: choose another node with --node", node)
 	case role != state.RolePrimary && role != state.RoleStandby:
 		return fmt.Errorf("node %s has no assignment yet: wait until it has joined", node)
 	}
@@ -154,7 +154,7 @@ func planRestore(in operation.Input) (r operation.Result) {
 	view, assigned := in.Observed.Nodes[p.Node], in.Record.Assignments[p.Node]
 	s := operation.Step{
 		ID: state.StepRestore.ID(p.Node), Kind: state.StepRestore, Node: p.Node, From: "repository " + p.Source.Repository,
-		Summary: fmt.Sprintf("restore %s from %s to %s and make it the primary",
+		Summary: fmt.Sprintf("restore node %s from %s to %s and make it the primary",
 			p.Node, p.Source.Backup, p.Source.Target),
 		Reason:     "requested by " + in.Operation.By,
 		Interrupts: "writes stop until the restored server accepts them",
@@ -162,7 +162,7 @@ func planRestore(in operation.Input) (r operation.Result) {
 	restored := view.Report.Data.State == pg.DirCluster && view.Report.Data.Generation >= in.Record.MinGeneration
 	switch {
 	case !view.Reachable:
-		s.WaitingFor = fmt.Sprintf("ramd on %s to answer", p.Node)
+		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond", p.Node)
 	case restored && !view.Report.Server.Recovery && view.HasApplied(assigned):
 		s.Change = complete(in, p, view.Report.Server)
 	case restored && hasExited(view.Report, assigned):
@@ -179,7 +179,7 @@ func planRestore(in operation.Input) (r operation.Result) {
 		if !n.Witness && n.Name != p.Node {
 			r.Add(operation.Step{
 				ID: state.StepClone.ID(n.Name), Kind: state.StepClone, Node: n.Name, From: p.Node, After: []string{s.ID},
-				Summary: fmt.Sprintf("clone %s from %s", n.Name, p.Node), Reason: "the cluster is being restored",
+				Summary: fmt.Sprintf("clone node %s from node %s", n.Name, p.Node), Reason: "the cluster is being restored",
 			})
 		}
 	}
@@ -198,7 +198,7 @@ func complete(in operation.Input, p Params, server pg.Server) *state.StateChange
 		p.Source.Target, p.Node, server.Timeline)
 	u.Event = &state.Event{
 		Kind: state.EventRestore, Severity: state.Info, Node: p.Node,
-		Message: fmt.Sprintf("node %s has been restored and accepts writes; the other nodes are copied from it", p.Node),
+		Message: fmt.Sprintf("node %s has been restored and accepts writes; the other nodes are cloned from it", p.Node),
 		Reason:  "the previous data directory is kept beside the new one",
 	}
 	return &state.StateChange{Operation: u, Restored: &state.Restored{
@@ -211,7 +211,7 @@ func cancel(in operation.Input, by string) (state.StateChange, error) {
 	rec, p := in.Record, operation.Params[Params](in.Operation)
 	switch {
 	case in.Observed.Nodes[p.Node].Report.Data.Generation >= rec.MinGeneration:
-		return state.StateChange{}, fmt.Errorf("the restored data is already in place on %s: "+
+		return state.StateChange{}, fmt.Errorf("the restored data is already in place on node %s: "+
 			"use ramctrl backup restore to go to another point in time; the previous data is kept beside it", p.Node)
 	case p.Previous.Primary == "":
 		return state.StateChange{},

@@ -53,13 +53,13 @@ func next(in operation.Input) (r operation.Result) {
 		r.Update(in.Finish(state.OutcomeFailed, "ramd recover ended the rotation: run ramctrl secrets rotate again"))
 		return r
 	}
-	const reason = "an operator replaces them"
+	const reason = "an operator requested a rotation"
 	steps := []operation.Step{
 		{
 			ID: state.StepSecrets.ID("use"), Kind: state.StepSecrets, Summary: "use the new tokens and passwords", Reason: reason,
 		},
 		{
-			ID: state.StepSecrets.ID("forget"), Kind: state.StepSecrets, Summary: "refuse the old tokens and passwords", Reason: reason,
+			ID: state.StepSecrets.ID("forget"), Kind: state.StepSecrets, Summary: "reject the old tokens and passwords", Reason: reason,
 		},
 	}
 	update := in.Enter(activate)
@@ -69,7 +69,7 @@ func next(in operation.Input) (r operation.Result) {
 		steps, update = steps[1:], in.Finish(state.OutcomeDone, "the cluster has new tokens and passwords")
 		update.Event = &state.Event{
 			Kind: state.EventSecrets, Severity: state.Info,
-			Message: "the cluster has new tokens and passwords, and refuses the old ones",
+			Message: "the cluster has new tokens and passwords, and rejects the old ones",
 		}
 	}
 	if steps[0].WaitingFor = awaited(in); steps[0].WaitingFor == "" {
@@ -86,11 +86,11 @@ func awaited(in operation.Input) string {
 		switch {
 		case !Lags(in.Record, view.Report):
 		case view.Reported && !view.Reachable:
-			return fmt.Sprintf("ramd on %s to answer, or the node to be removed from the spec", name)
+			return fmt.Sprintf("ramd on node %s to respond, or the node to be removed from the spec", name)
 		case stopped != "" && in.In(activate): // a standby receives the new passwords by replication
 			return stopped
 		default:
-			return fmt.Sprintf("node %s to have them", name)
+			return fmt.Sprintf("node %s to receive them", name)
 		}
 	}
 	return ""

@@ -67,7 +67,7 @@ func planScheduled(in operation.Input, p params) (r operation.Result) {
 	case late > Grace:
 		return drop(fmt.Sprintf("the cluster had no leader at that time, nor in the %s after it", Grace))
 	case p.To == "" && rec.Failover == nil && rec.Primary != p.From:
-		return drop(fmt.Sprintf("the primary has changed from %s to %s since", p.From, rec.Primary))
+		return drop(fmt.Sprintf("the primary has since changed from node %s to node %s", p.From, rec.Primary))
 	case late < failover.ReconnectTimeout && failover.AwaitsReconnect(rec, in.Observed):
 		return r
 	}
@@ -83,7 +83,7 @@ func planScheduled(in operation.Input, p params) (r operation.Result) {
 	u.Params = operation.Encode(p)
 	r.Add(operation.Step{
 		ID: state.StepSwitchover.ID("scheduled"), Kind: state.StepSwitchover, Node: rec.Primary,
-		Summary: "begin a switchover from " + rec.Primary, Reason: reason,
+		Summary: "begin a switchover from node " + rec.Primary, Reason: reason,
 		Interrupts: "writes stop until there is a new primary",
 		Change:     &state.StateChange{Operation: u, BeginFailover: begin},
 	})
@@ -104,9 +104,9 @@ func cancel(in operation.Input, by string) (state.StateChange, error) {
 func CheckScheduled(rec *state.Record, to string, at, now time.Time) error {
 	switch refusal := failover.WrongTarget(rec, to); {
 	case !at.After(now):
-		return fmt.Errorf("%s is past: name a time in the future", at.UTC().Format(time.RFC3339))
+		return fmt.Errorf("%s is in the past: specify a time in the future", at.UTC().Format(time.RFC3339))
 	case at.Sub(now) > maxAhead:
-		return fmt.Errorf("%s is more than %d days ahead: name an earlier time",
+		return fmt.Errorf("%s is more than %d days ahead: specify an earlier time",
 			at.UTC().Format(time.RFC3339), maxAhead/(24*time.Hour))
 	case rec.Spec == nil || rec.Primary == "":
 		return errors.New("the cluster has no primary now: schedule the switchover when it has one (ramctrl status)")
@@ -123,7 +123,7 @@ func PreviewScheduled(rec *state.Record, obs state.Observed, to string, at, now 
 	p.At = at
 	var warnings []string
 	for _, refusal := range p.Refusals {
-		warnings = append(warnings, "it would be refused if it began now: "+refusal.Message)
+		warnings = append(warnings, "it would be rejected if it began now: "+refusal.Message)
 	}
 	p.Refusals, p.Warnings = state.Reasons{}, slices.Insert(p.Warnings, 0, warnings...)
 	if before := Scheduled(rec); before != nil {

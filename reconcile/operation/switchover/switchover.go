@@ -119,7 +119,7 @@ func conclude(in operation.Input, p params) *state.OperationUpdate {
 		u = in.Finish(state.OutcomeFailed, fmt.Sprintf("node %s is the primary again: %s; see %s",
 			primary, made.Decision.Reason, explain))
 	case p.To != "" && primary != p.To:
-		u = in.Finish(state.OutcomeFailed, fmt.Sprintf("node %s became the primary instead of %s: %s; see %s",
+		u = in.Finish(state.OutcomeFailed, fmt.Sprintf("node %s became the primary instead of node %s: %s; see %s",
 			primary, p.To, made.Decision.Reason, explain))
 	default:
 		u.Message = fmt.Sprintf("node %s accepts writes as the primary of term %d; %s shows why it was chosen",

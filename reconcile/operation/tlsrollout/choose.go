@@ -93,9 +93,9 @@ func (n node) holdsUp(now, next state.TLSPhase, otherAuthority bool) string {
 	case now == next && !otherAuthority:
 		return ""
 	case !n.Applied:
-		return fmt.Sprintf("PostgreSQL on %s to run with its configuration", n.Name)
+		return fmt.Sprintf("PostgreSQL on node %s to run with its configuration", n.Name)
 	case next == state.TLSVerified && now == state.TLSOffered && !n.Proves:
-		return fmt.Sprintf("PostgreSQL on %s to prove by its certificate who it is", n.Name)
+		return fmt.Sprintf("PostgreSQL on node %s to present a valid certificate", n.Name)
 	}
 	return ""
 }
