@@ -354,7 +354,7 @@ func TestSynchronousPrimaryIsTakenOverWithoutALapse(t *testing.T) {
 }
 
 func TestArchiveOfATakenOverServerGetsNoGap(t *testing.T) {
-	const refused = "which leaves a gap"
+	const refused = "leave a gap in the archive"
 	for _, rule := range []struct {
 		name       string
 		parameters map[string]string
@@ -394,7 +394,7 @@ func TestOnlyOnePrimaryIsTakenOver(t *testing.T) {
 		change func(*adopted)
 		want   string
 	}{
-		{"two servers that take writes are left alone", func(c *adopted) { c.obs.Nodes["b"] = outsideView("a") }, "are both of a primary"},
+		{"two servers that take writes are left alone", func(c *adopted) { c.obs.Nodes["b"] = outsideView("a") }, "both belong to a primary"},
 		{"standbys are left alone while the primary is unknown", func(c *adopted) { c.obs.Nodes["a"] = state.NodeView{} }, "ramd on node a has yet to say"},
 		{"standbys are left alone without their primary", func(c *adopted) { c.obs.Nodes["a"] = outsideView("b") }, "add its node to the spec"},
 	} {

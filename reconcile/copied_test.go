@@ -19,7 +19,7 @@ var copies = map[string]struct {
 	says     string // of a copy that is used, in the details of its step
 	unusable string
 }{
-	"of a standby": {func(*pg.DataDirectory) {}, "32 MB of WAL behind a", ""},
+	"of a standby": {func(*pg.DataDirectory) {}, "32 MB of WAL behind primary a", ""},
 	"a base backup without standby.signal": {func(d *pg.DataDirectory) {
 		d.ControlState, d.Standby, d.BackupLabel = "in production", false, true
 	}, "", ""},
@@ -34,8 +34,8 @@ var copies = map[string]struct {
 
 	"without ram.json":           {func(d *pg.DataDirectory) { d.Generation = 0 }, "", "neither ram.json nor backup_label"},
 	"of another version":         {func(d *pg.DataDirectory) { d.Version = 13 }, "", "of PostgreSQL 13"},
-	"of a later timeline":        {func(d *pg.DataDirectory) { d.Timeline = 9 }, "", "on timeline 9, which the primary does not know"},
-	"beyond the end of timeline": {func(d *pg.DataDirectory) { d.Timeline = 2 }, "", "on timeline 2, which the primary has left at 0/5000000"},
+	"of a later timeline":        {func(d *pg.DataDirectory) { d.Timeline = 9 }, "", "on timeline 9, which is not in the primary's history"},
+	"beyond the end of timeline": {func(d *pg.DataDirectory) { d.Timeline = 2 }, "", "on timeline 2, which the primary left at 0/5000000"},
 	"too old":                    {func(d *pg.DataDirectory) { d.NextWAL = 0x3000000 }, "", "a has removed the WAL from 0/3000000 to 0/6000000"},
 }
 
@@ -161,7 +161,7 @@ func TestTheArchiveMayHaveWhatACopyLacks(t *testing.T) {
 		Node: "d", Data: copied(t, obs.Nodes["b"].Report.Data, "too old"), Server: pg.Server{State: pg.ServerStopped},
 	}}
 	step, used := stepOf(reconcile.Diff(&with, c.rec, obs), "start/d")
-	if !used || !strings.Contains(strings.Join(step.Details, "\n"), "which it gets from repository main") {
+	if !used || !strings.Contains(strings.Join(step.Details, "\n"), "which the standby fetches from repository main") {
 		t.Errorf("%+v", step)
 	}
 }

@@ -28,7 +28,7 @@ func TestIrreversibleChangesNeedApprovalOrWarn(t *testing.T) {
 		"undeclared slots are dropped": {
 			edit: func(c *spec.Cluster) { c.Replication.DropUndeclaredSlots = true }, destroys: "no slot block declares",
 		},
-		"a node is removed":      {edit: func(c *spec.Cluster) { c.Nodes = c.Nodes[:3] }, destroys: "the data on d"},
+		"a node is removed":      {edit: func(c *spec.Cluster) { c.Nodes = c.Nodes[:3] }, destroys: "the data on node d"},
 		"fewer backups are kept": {edit: func(c *spec.Cluster) { c.Backups = backup("main", 1) }, destroys: "keep: two"},
 		"retention applies to another repository": {
 			edit: func(c *spec.Cluster) { c.Backups = backup("other", 2) }, destroys: "keep: one",

@@ -138,7 +138,7 @@ func TestReleaseGoesOnAfterAPromotionByHand(t *testing.T) {
 	c.act()
 	replicating := c.obs.Nodes["c"]
 	c.change("c", disconnected)
-	if plan := reconcile.Diff(c.rec.Spec, c.rec, c.obs); len(plan.Steps) != 1 || plan.Steps[0].WaitingFor != "PostgreSQL on c to replicate from b" {
+	if plan := reconcile.Diff(c.rec.Spec, c.rec, c.obs); len(plan.Steps) != 1 || plan.Steps[0].WaitingFor != "PostgreSQL on node c to replicate from node b" {
 		t.Errorf("%q", sim.PlanLines(plan))
 	}
 	c.obs.Nodes["c"] = replicating

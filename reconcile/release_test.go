@@ -42,7 +42,7 @@ func TestHalfATakeOverIsCompletedBeforeTheRelease(t *testing.T) {
 	next := *c.rec.Spec
 	next.ReleaseTo = spec.ReleaseToService
 	plan := reconcile.Diff(&next, c.rec, c.obs)
-	if !plan.Refused() || !strings.Contains(plan.Blocked[0].Reason, "complete that with ramctrl apply") {
+	if !plan.Refused() || !strings.Contains(plan.Blocked[0].Reason, "complete the adoption with ramctrl apply") {
 		t.Errorf("%q", sim.PlanLines(plan))
 	}
 }

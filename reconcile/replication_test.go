@@ -89,11 +89,11 @@ func TestWhoseReplicationMayBeStopped(t *testing.T) {
 		{"a b c", "", "c", ""},
 		{"a b c", "", "a", "is the primary"},
 		{"a b c w(witness)", "", "w", "is a witness"},
-		{"a b c", "b idle", "c", "commits would wait for ever"},
-		{"a b", "", "b", "commits would wait for ever"},
+		{"a b c", "b idle", "c", "commits would wait forever"},
+		{"a b", "", "b", "commits would wait forever"},
 		{"a b; on_standby_loss=degrade", "", "b", ""},
 		{"a b; async", "", "b", ""},
-		{"a b c; k=2", "", "c", "commits would wait for ever"},
+		{"a b c; k=2", "", "c", "commits would wait forever"},
 	} {
 		w := reconciletest.SettledWorld(t, c.spec)
 		got := reconcile.WhyReplicationGoesOn(w.Record, reconciletest.Observe(t, w, c.seen), c.node)
@@ -110,7 +110,7 @@ func TestAStandbyThatIsAboutToStopIsNotCounted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := reconcile.WhyReplicationGoesOn(rec, reconciletest.Observe(t, w, ""), "c"); !strings.Contains(got, "commits would wait for ever") {
+	if got := reconcile.WhyReplicationGoesOn(rec, reconciletest.Observe(t, w, ""), "c"); !strings.Contains(got, "commits would wait forever") {
 		t.Errorf("the replication to c may be stopped right after that to b: %q", got)
 	}
 }

@@ -119,7 +119,7 @@ func TestThePrimaryGetsTheLogicalSlotsThatItLacks(t *testing.T) {
 	primary.Report.Server.LogicalSlots, primary.Report.SlotProblem = nil, "there is no database app"
 	obs.Nodes["a"] = primary
 	plan := reconcile.Diff(w.Record.Spec, w.Record, obs)
-	if len(plan.Steps) != 1 || plan.Steps[0].Summary != "create 1 logical slot on a: changes" {
+	if len(plan.Steps) != 1 || plan.Steps[0].Summary != "create 1 logical slot on node a: changes" {
 		t.Errorf("%+v", plan.Steps)
 	}
 	if len(plan.Blocked) != 1 || plan.Blocked[0].Reason != "node a: there is no database app" {

@@ -334,7 +334,7 @@ func TestARestartOfThePrimaryWaitsAfterOneWasGivenUp(t *testing.T) {
 		}
 		return len(reconcile.ReadySteps(plan)) == 1, plan.Steps[0].WaitingFor
 	}
-	if begins, waits := ready(time.Second); begins || waits != "2026-11-22T12:00:01Z, when it is tried again, because a transaction runs" {
+	if begins, waits := ready(time.Second); begins || waits != "the retry at 2026-11-22T12:00:01Z, because a transaction runs" {
 		t.Errorf("too early: begins %t, waits for %q", begins, waits)
 	}
 	if begins, waits := ready(0); !begins || waits != "" {

@@ -188,7 +188,7 @@ func TestASuccessionThatHasEndedIsNotRepeated(t *testing.T) {
 func TestPlanSaysHowThePrimaryIsTakenOver(t *testing.T) {
 	for _, rule := range []struct{ name, switchoverTo, nodes, want string }{
 		{"in place, and how to choose the other way", "", "a b c", `switchover_to = "b"`},
-		{"by a switchover", "b", "a b c", "make b the primary"},
+		{"by a switchover", "b", "a b c", "make node b the primary"},
 		{"in place if the standby is the primary already", "a", "a b c", "restart it in place"},
 		{"not by a node without data", "d", "a b c d", "node d has no data of the existing cluster"},
 	} {

@@ -209,7 +209,7 @@ func checkNotSurviving(t *testing.T, c *cluster.Cluster, newSpec string) {
 	}
 
 	plan := c.CtlOK("plan", newSpec)
-	says(t, plan, append(others, "restart PostgreSQL on a")...)
+	says(t, plan, append(others, "restart PostgreSQL on node a")...)
 	if strings.Contains(plan, "cache") {
 		t.Errorf("a restart empties no unlogged table:\n%s", plan)
 	}

@@ -240,7 +240,7 @@ func TestDriftOfServers(t *testing.T) {
 		},
 		{
 			name: "a standby is stopped", do: stop("b"),
-			shows: []string{"start", "PostgreSQL on b"},
+			shows: []string{"start", "PostgreSQL on node b"},
 			event: []string{"b", "start PostgreSQL", "stopped"},
 			after: guarded("b"),
 		},
@@ -250,7 +250,7 @@ func TestDriftOfServers(t *testing.T) {
 				postmaster = c.Postmaster("c")
 				_ = syscall.Kill(postmaster, syscall.SIGKILL)
 			},
-			shows: []string{"start", "PostgreSQL on c"},
+			shows: []string{"start", "PostgreSQL on node c"},
 			event: []string{"c", "start PostgreSQL", "stopped"},
 			after: guarded("c"),
 		},
@@ -279,7 +279,7 @@ func TestDriftOfServers(t *testing.T) {
 				forgetWAL(c)
 			},
 			shows: []string{"ram_b (slot)", "dropped"},
-			event: []string{"clone b", "the WAL that it needs was removed"},
+			event: []string{"clone node b", "the WAL that it needs was removed"},
 			after: func(_ *testing.T, c *cluster.Cluster) {
 				c.Until("the old data directory of b is gone", cluster.Patience, func() bool { return len(asides(c, "b")) == 0 })
 			},
@@ -294,8 +294,8 @@ func TestDriftOfServers(t *testing.T) {
 				startByHand(c, "b")
 				c.Exec("b", "CREATE TABLE only_here (x int)")
 			},
-			shows: []string{"rewind b", "has run as a primary"},
-			event: []string{"rewind b", "has run as a primary"},
+			shows: []string{"rewind node b", "has run as a primary"},
+			event: []string{"rewind node b", "has run as a primary"},
 			after: func(t *testing.T, c *cluster.Cluster) {
 				if got := c.Query("b", "SELECT count(*)::text FROM pg_class WHERE relname = 'only_here'")[0]; got != "0" {
 					t.Errorf("node b still has what was written to it alone")

@@ -58,7 +58,7 @@ func TestNothingIsSetUpWhereSomebodysServerWas(t *testing.T) {
 		c.Start("d")
 		c.Await("it is said", cluster.Blocked("node d", "already holds a PostgreSQL cluster", "run ramctrl apply"))
 		moveAway(t, c, "d")
-		c.Await("it is said", cluster.Blocked("node d", "that is gone: run ramctrl apply"))
+		c.Await("it is said", cluster.Blocked("node d", "it is now free: run ramctrl apply"))
 		staysAway(t, c, "d")
 		c.Apply(four)
 		c.CheckHealthy()
@@ -88,7 +88,7 @@ func TestStandbyMadeByHandIsUsed(t *testing.T) {
 		var plan string
 		c.Until("the plan says so", cluster.Patience, func() bool {
 			plan = c.Ctl("plan", c.SpecFile("d")).Stdout
-			return strings.Contains(plan, "start PostgreSQL on d with the copy of the data that is there") && strings.Contains(plan, "ramd first compares its WAL with that of a")
+			return strings.Contains(plan, "start PostgreSQL on node d with its pre-seeded data directory") && strings.Contains(plan, "ramd first compares its WAL with that of node a")
 		})
 		t.Log(plan)
 		c.CtlOK("resume")

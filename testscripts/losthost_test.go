@@ -25,8 +25,8 @@ func TestRollingRestartGoesOnWithoutALostHost(t *testing.T) {
 	s.Parameters = "max_files_per_process = 900"
 	c.KillTree("b") // whose turn is first: a server restarts too quickly to be caught at it
 	c.Apply(s.String(), "--detach")
-	c.Await("status says at once what the others wait for", cluster.Blocked("node b holds up the restart of c and d and a", "remove it from the spec"))
-	c.AwaitEvent(seq, "done: restart PostgreSQL on a")
+	c.Await("status says at once what the others wait for", cluster.Blocked("node b blocks the restart of node c and node d and node a", "remove it from the spec"))
+	c.AwaitEvent(seq, "done: restart PostgreSQL on node a")
 	if diff := cmp.Diff([]string{"c", "d", "a"}, restarted(before, c.StartedAt("a", "c", "d"))); diff != "" {
 		t.Errorf("servers that restarted without b, in order (-want +got):\n%s", diff)
 	}

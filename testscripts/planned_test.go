@@ -106,7 +106,7 @@ func TestASwitchoverAtATime(t *testing.T) {
 	c.Part("what cannot be planned is refused", func(t *testing.T) {
 		seq := c.LastEvent()
 		for at, why := range map[string]string{
-			time.Now().Add(-time.Minute).Format(time.RFC3339):    "name a time in the future",
+			time.Now().Add(-time.Minute).Format(time.RFC3339):    "specify a time in the future",
 			time.Now().Add(200 * time.Hour).Format(time.RFC3339): "more than 7 days ahead",
 		} {
 			if err := failedWith(c.Ctl("switchover", "--at", at, "--auto-approve"), why); err != nil {

@@ -39,7 +39,7 @@ func changesAreGivenUp(c *cluster.Cluster) func(t *testing.T) {
 		seq := c.LastEvent()
 		restarted := make(chan cluster.Result, 1)
 		go func() { restarted <- c.Ctl("restart", before.Primary, "--auto-approve") }()
-		if e := c.AwaitEvent(seq, "a planned change of the primary was given up"); !strings.Contains(e.Reason, "user app in database shop") {
+		if e := c.AwaitEvent(seq, "a planned change of the primary was aborted"); !strings.Contains(e.Reason, "user app in database shop") {
 			t.Errorf("the event is %+v", e)
 		}
 		if _, err := tx.Exec(t.Context(), "DELETE FROM sales WHERE row = -1"); err != nil {
@@ -49,7 +49,7 @@ func changesAreGivenUp(c *cluster.Cluster) func(t *testing.T) {
 			t.Errorf("the transaction was ended: %v", err)
 		}
 		ended := time.Now()
-		if r := <-restarted; r.Code != 0 || !strings.Contains(r.Stdout+r.Stderr, "when it is tried again") {
+		if r := <-restarted; r.Code != 0 || !strings.Contains(r.Stdout+r.Stderr, "the retry at") {
 			t.Errorf("the restart, %s after the transaction: %s", time.Since(ended), r)
 		}
 		if now := c.AwaitConverged(); now.Term != before.Term {

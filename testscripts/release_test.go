@@ -161,7 +161,7 @@ func TestClusterIsReleasedUnderLoad(t *testing.T) {
 		c.CtlOK("release", "--auto-approve", "--detach")
 		c.Until("ramctrl status has PostgreSQL's reason", cluster.Patience, func() bool {
 			status := c.Ctl("status").Stdout
-			return strings.Contains(status, "did not start without") && strings.Contains(status, "Permission denied")
+			return strings.Contains(status, "failed to start on its own") && strings.Contains(status, "Permission denied")
 		})
 		c.Until("each slot that keeps WAL is in use", cluster.Patience, func() bool {
 			return len(c.Query("a", "SELECT slot_name::text FROM pg_replication_slots WHERE restart_lsn IS NOT NULL AND NOT active")) == 0

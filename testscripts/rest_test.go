@@ -284,10 +284,10 @@ func stopsReplication(t *testing.T, c *cluster.Cluster) {
 	c.Until("commits do not wait for c", cluster.Patience, func() bool {
 		return !strings.Contains(c.Query("a", "SHOW synchronous_standby_names")[0], "c")
 	})
-	if err := set("stop", "b"); err == nil || !strings.Contains(err.Error(), "409 Conflict: commits would wait for ever") {
+	if err := set("stop", "b"); err == nil || !strings.Contains(err.Error(), "409 Conflict: commits would wait forever") {
 		t.Errorf("the replication to the last standby is stopped: %v", err)
 	}
-	if r := c.Ctl("replication", "stop", "b"); r.Code != 1 || !strings.Contains(r.Stderr, "commits would wait for ever") {
+	if r := c.Ctl("replication", "stop", "b"); r.Code != 1 || !strings.Contains(r.Stderr, "commits would wait forever") {
 		t.Errorf("ramctrl stops the replication to the last standby: %s", r)
 	}
 	c.Until("ramctrl replication status says so", cluster.Patience, func() bool {

@@ -56,7 +56,7 @@ func TestDebiansServersAreTakenOverAndReleased(t *testing.T) {
 	c.AwaitFormed()
 
 	plan := c.CtlOK("plan", c.SpecFile("a"))
-	for _, part := range []string{"and no more in " + filepath.Join(c.Dir("a"), "outside", "log"), "writes disabled into " + filepath.Join(etc, "start.conf")} {
+	for _, part := range []string{"instead of " + filepath.Join(c.Dir("a"), "outside", "log"), "writes disabled into " + filepath.Join(etc, "start.conf")} {
 		if !strings.Contains(plan, part) {
 			t.Errorf("the plan does not say %q:\n%s", part, plan)
 		}
@@ -95,7 +95,7 @@ func TestDebiansServersAreTakenOverAndReleased(t *testing.T) {
 	c.CtlOK("release", "--auto-approve", "--detach")
 	c.Until("ramctrl status has the reason why the server is still ram's", cluster.Patience, func() bool {
 		status := c.Ctl("status").Stdout
-		return strings.Contains(status, "did not start without") && strings.Contains(status, `invalid value for parameter "work_mem"`)
+		return strings.Contains(status, "failed to start on its own") && strings.Contains(status, `invalid value for parameter "work_mem"`)
 	})
 	if after := files(etc); !slices.Equal(before[2:], after[2:]) {
 		t.Errorf("after a release that failed, Debian's files are %q, and were %q", after, before)

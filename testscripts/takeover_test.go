@@ -198,7 +198,7 @@ func TestRunningServerIsTakenOver(t *testing.T) {
 	checkGoesOnWithoutRamd(t, c, "a")
 	before := c.Postmaster("a")
 	plan := c.CtlOK("plan", c.SpecFile("a"))
-	for _, part := range []string{"take over PostgreSQL on a", "work_mem", `"7MB" -> "4MB"`, "postgresql.auto.conf", "before-ram", "interrupts: writes"} {
+	for _, part := range []string{"adopt PostgreSQL on node a", "work_mem", `"7MB" -> "4MB"`, "postgresql.auto.conf", "before-ram", "interrupts: writes"} {
 		if !strings.Contains(plan, part) {
 			t.Errorf("%q is not in the plan:\n%s", part, plan)
 		}
@@ -313,7 +313,7 @@ func TestStandbyIsTakenOverAfterItsPrimary(t *testing.T) {
 		conninfo, before := c.SQLOutside("b", "postgres", "SHOW primary_conninfo"), c.Postmaster("b")
 		follow("host=127.0.0.1 port=1")
 		c.Apply(both, "--detach")
-		c.Await("the reason is said", cluster.Blocked("node b", "does not replicate from a node of this cluster"))
+		c.Await("the reason is said", cluster.Blocked("node b", "is not replicating from this cluster"))
 		c.Apply(first)
 		c.AwaitLog("b", "this node waits to be added to the cluster again")
 		c.CheckMark("b")

@@ -83,7 +83,7 @@ func tokensHaveRoles(c *cluster.Cluster) func(t *testing.T) {
 		if r := c.CtlAs(viewer, "status"); r.Code != 0 {
 			t.Errorf("ramctrl does not work with a token that was made: %s", r)
 		}
-		if r := c.CtlAs(viewer, "plan", c.SpecFile(leader)); r.Code != 0 || !strings.Contains(r.String(), "was not tried there: that needs a token with the role admin") {
+		if r := c.CtlAs(viewer, "plan", c.SpecFile(leader)); r.Code != 0 || !strings.Contains(r.String(), "host checks were skipped: that needs a token with the role admin") {
 			t.Errorf("a viewer plans: %s", r)
 		}
 		if r := c.CtlAs(viewer, "reload"); r.Code != 1 || !strings.Contains(r.Stderr, "the role operator") {

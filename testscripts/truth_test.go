@@ -67,7 +67,7 @@ func TestWhatRamSaysIsSo(t *testing.T) {
 		}
 		c.Start("a")
 		c.AwaitConverged()
-		c.AwaitEvent(seq, "a", "done: rewind a")
+		c.AwaitEvent(seq, "a", "done: rewind node a")
 	})
 	c.Part("an old report does not show that a standby runs", func(t *testing.T) {
 		c.KillTree("c")

@@ -200,7 +200,7 @@ func TestEffectsThatNeedApproval(t *testing.T) {
 	for _, c := range []struct{ level, next, effect string }{
 		{spec.ApproveDestructive, base + "; max_connections=200", ""},
 		{spec.ApproveDestructive, "a b c", "destroys replication slot cdc"},
-		{spec.ApproveDestructive, "a b; slot=cdc", "destroys the copy of the data on c"},
+		{spec.ApproveDestructive, "a b; slot=cdc", "destroys the data on node c"},
 		{spec.ApproveDisruptive, base + "; work_mem=8MB", ""},
 		{spec.ApproveDisruptive, base + "; max_connections=200", "restarts PostgreSQL"},
 		{spec.ApproveAll, base + "; work_mem=8MB", "changes the spec"},
@@ -258,7 +258,7 @@ func TestAnApprovalIsBoundToTheCommitAndItsEffects(t *testing.T) {
 	s.approve(3)
 	s.head.Spec.Nodes = s.head.Spec.Nodes[:2] // stands for a plan that has changed since
 	s.fetch()
-	s.want(gitsync.AwaitingApproval, 1, "the data on c")
+	s.want(gitsync.AwaitingApproval, 1, "the data on node c")
 
 	s.push("a b c; slot=cdc; work_mem=8MB") // supersedes the waiting commit
 	s.settle()

@@ -259,7 +259,7 @@ func TestPeopleAreToldOfEachChangeThatIsGivenUp(t *testing.T) {
 			synctest.Wait()
 			told := 0
 			for _, e := range s.Record().Events {
-				if strings.HasPrefix(e.Message, "a planned change of the primary was given up") {
+				if strings.HasPrefix(e.Message, "a planned change of the primary was aborted") {
 					told++
 				}
 			}

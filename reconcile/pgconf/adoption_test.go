@@ -54,9 +54,9 @@ func TestRulesThatAServerLosesWhenItIsTakenOver(t *testing.T) {
 func TestPlanSaysWhoIsLetInAndWhereTheLogIs(t *testing.T) {
 	a := state.Assignment{HBA: []string{"local all all peer map=x", "host all postgres 10.0.0.1/32 scram-sha-256", "host all " + pg.OwnSuperuser + " 10.0.0.1/32 scram-sha-256"}}
 	want := []string{
-		"pg_hba.conf gets rules for ram's own roles, and these for others: host all postgres 10.0.0.1/32 scram-sha-256",
-		"the log goes on in /s/postgresql.log, which only root can read, and no more in /var/log/15.log",
-		"adds a Unix socket for ramd to the present ones",
+		"pg_hba.conf gains rules for ram's own roles, and these for other roles: host all postgres 10.0.0.1/32 scram-sha-256",
+		"the log continues in /s/postgresql.log, which only root can read, instead of /var/log/15.log",
+		"adds a Unix socket for ramd to the existing ones",
 	}
 	found := pg.ExistingServer{HBA: []string{"local all all peer"}, Log: "/var/log/15.log", NextLog: "/s/postgresql.log"}
 	if diff := cmp.Diff(want, pgconf.AroundServer(a, found)); diff != "" {

@@ -25,7 +25,7 @@ func TestAPlanSaysWhatClientsOfPoolersCannotDo(t *testing.T) {
 	}{
 		{"a new cluster with poolers", nil, usual, nil, []string{"LISTEN"}},
 		{"old PgBouncers", none, usual, []string{"a", "c"}, []string{"LISTEN", "prepared statements fail with the PgBouncer on a, c"}},
-		{"session mode has prepared statements", none, sessions, []string{"a"}, []string{"ends the sessions"}},
+		{"session mode has prepared statements", none, sessions, []string{"a"}, []string{"disconnects existing clients"}},
 		{"another mode", sessions, usual, nil, []string{"LISTEN"}},
 		{"it is said once", usual, with(func(p *spec.Pooler) { p.PoolSize = 5 }), []string{"a"}, nil},
 		{"another port", usual, with(func(p *spec.Pooler) { p.Port = 6000 }), nil, []string{"port 6432 end"}},

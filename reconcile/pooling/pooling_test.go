@@ -134,9 +134,9 @@ func TestAPlannedChangeIsGivenUpForTransactionsIfTheSpecSaysSo(t *testing.T) {
 		want string
 	}{
 		{nil, ""},
-		{[]pooling.OpenTransaction{app}, one + "; let them end"},
+		{[]pooling.OpenTransaction{app}, one + "; let them finish"},
 		{[]pooling.OpenTransaction{unknown, app}, "(2s): at the pooler of node c; " + one},
-		{[]pooling.OpenTransaction{app, app, app, app, app}, one + "; and 2 more; let them end"},
+		{[]pooling.OpenTransaction{app, app, app, app, app}, one + "; and 2 more; let them finish"},
 	} {
 		if got := pooling.WhyGiveUp(p, "a", c.open); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
 			t.Errorf("%d transactions: %q does not say %q", len(c.open), got, c.want)

@@ -58,7 +58,7 @@ func TestLivePage(t *testing.T) {
 	page.Await("the backup is there", "document.querySelector('#backups').textContent.includes('nightly, ')")
 
 	s.act("Restart c", "Restart PostgreSQL on c of cluster")
-	page.Await("the restart is an event", "document.querySelector('#events').textContent.includes('done: restart PostgreSQL on c')")
+	page.Await("the restart is an event", "document.querySelector('#events').textContent.includes('done: restart PostgreSQL on node c')")
 	c.AwaitConverged()
 
 	s.act("Pause", "it starts no steps, corrects no drift")

@@ -48,12 +48,12 @@ func TestPlan(t *testing.T) {
 		{"standbys come first", "a:15.17/15.18 b:15.17/15.18 c:15.17/15.18", "standbys [b c], then a"},
 		{"only old ones restart", "a:15.17/15.18 b:15.18/15.18 c:15.17/15.18", "standbys [c], then a"},
 		{"the primary may be done", "a:15.18/15.18 b:15.17/15.18", "standbys [b]"},
-		{"a lost standby may run anything", "a:15.17/15.18 b:15.17/15.18 c", "standbys [b], then a; the ramd of node c does not answer: start it, or remove the node from the spec"},
+		{"a lost standby may run anything", "a:15.17/15.18 b:15.17/15.18 c", "standbys [b], then a; ramd on node c is unreachable: start it, or remove the node from the spec"},
 		{"a single server restarts in place", "a:15.17/15.18", "standbys [], then a in place"},
-		{"a lost standby may take over later", "a:15.17/15.18 b", "standbys [], then a; the ramd of node b does not answer: start it, or remove the node from the spec"},
+		{"a lost standby may take over later", "a:15.17/15.18 b", "standbys [], then a; ramd on node b is unreachable: start it, or remove the node from the spec"},
 		{"every host has the same release", "a:15.17/15.18 b:15.17/15.17", "standbys [], then a; different releases of PostgreSQL are installed: 15.17 on b, 15.18 on a; install the same one on every host first"},
 		{"distributions may differ", "a:15.17/15.18 b:15.17/15.18_(Debian)", "standbys [b], then a"},
-		{"programs that were removed do not start", "a:15.17/15.18 b:15.17/", "standbys [], then a; the programs of PostgreSQL on node b were removed: install them again"},
+		{"programs that were removed do not start", "a:15.17/15.18 b:15.17/", "standbys [], then a; the PostgreSQL binaries on node b were removed: reinstall them"},
 		{"every ramd says what is installed", "a:15.17/15.18 b:", "standbys [], then a; node b has not reported its installed release of PostgreSQL: retry in a moment"},
 	} {
 		u := minorupgrade.PlanOf(servers(t, c.servers))

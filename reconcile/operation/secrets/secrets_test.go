@@ -28,27 +28,27 @@ func TestSecretsAreReplacedWhenAllNodesAreReady(t *testing.T) {
 			"the new ones wait until every node accepts them", accepting,
 			map[string]uint64{"a": 4, "b": 4, "c": 3},
 			"",
-			"secrets/use [node c to have them]: an operator replaces them\nsecrets/forget < secrets/use: an operator replaces them", 0,
+			"secrets/use [node c to receive them]: an operator requested a rotation\nsecrets/forget < secrets/use: an operator requested a rotation", 0,
 		},
 		{
 			"also a node that is down", accepting,
 			map[string]uint64{"a": 4, "b": 4, "c": 3},
 			"c silent 1m",
-			"secrets/use [ramd on c to answer, or the node to be removed from the spec]: an operator replaces them\nsecrets/forget < secrets/use: an operator replaces them", 0,
+			"secrets/use [ramd on node c to respond, or the node to be removed from the spec]: an operator requested a rotation\nsecrets/forget < secrets/use: an operator requested a rotation", 0,
 		},
 		{
 			"then they are used", accepting,
 			map[string]uint64{"a": 4, "b": 4, "c": 4},
 			"",
-			"secrets/use !: an operator replaces them\nsecrets/forget < secrets/use: an operator replaces them", 1,
+			"secrets/use !: an operator requested a rotation\nsecrets/forget < secrets/use: an operator requested a rotation", 1,
 		},
 		{
 			"the old ones stay valid while a node uses them", using,
 			map[string]uint64{"a": 5, "b": 4, "c": 5},
 			"",
-			"secrets/forget [node b to have them]: an operator replaces them", 0,
+			"secrets/forget [node b to receive them]: an operator requested a rotation", 0,
 		},
-		{"and no longer", using, map[string]uint64{"a": 5, "b": 5, "c": 5}, "", "secrets/forget !: an operator replaces them", 1},
+		{"and no longer", using, map[string]uint64{"a": 5, "b": 5, "c": 5}, "", "secrets/forget !: an operator requested a rotation", 1},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			rec, obs := *w.Record, reconciletest.Observe(t, w, c.seen)

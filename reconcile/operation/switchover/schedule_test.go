@@ -88,7 +88,7 @@ func TestWhatCannotBeScheduled(t *testing.T) {
 		at      time.Time
 		because string
 	}{
-		{"the past", w.Record, "b", nine, "is past: name a time in the future"},
+		{"the past", w.Record, "b", nine, "is in the past: specify a time in the future"},
 		{"the far future", w.Record, "b", nine.Add(7*24*time.Hour + time.Second), "more than 7 days ahead"},
 		{"a node that does not exist", w.Record, "x", ten, "there is no node"},
 		{"the primary itself", w.Record, "a", ten, "is already the primary"},
@@ -123,7 +123,7 @@ func TestAScheduledSwitchoverBeginsOrIsDropped(t *testing.T) {
 		{name: "a primary that does not respond", seen: "a silent", dropped: "the primary a does not respond, but a switchover needs it"},
 		{name: "the cluster is paused", prepare: reconciletest.PauseRecord, dropped: "the cluster is paused by ann"},
 		{name: "a failover is in progress", prepare: reconciletest.BeginFailover, dropped: "a failover is already in progress"},
-		{name: "another node is the primary", prepare: primaryIsB, dropped: "the primary has changed from a to b since"},
+		{name: "another node is the primary", prepare: primaryIsB, dropped: "the primary has since changed from node a to node b"},
 		{name: "the target is already the primary", to: "b", seen: "a stopped", prepare: primaryIsB, dropped: "node b is already the primary"},
 		{name: "it begins from another primary", to: "c", seen: "a stopped", prepare: primaryIsB},
 	} {
@@ -168,7 +168,7 @@ func primaryIsB(rec *state.Record) {
 func TestThePreviewOfAScheduledSwitchoverWarnsOfPresentProblems(t *testing.T) {
 	w := reconciletest.SettledWorld(t, "a b c")
 	p := switchover.PreviewScheduled(w.Record, reconciletest.Observe(t, w, "b silent"), "b", ten, nine)
-	if p.Refused() || len(p.Warnings) != 1 || !strings.HasPrefix(p.Warnings[0], "it would be refused if it began now: node b cannot become the primary") {
+	if p.Refused() || len(p.Warnings) != 1 || !strings.HasPrefix(p.Warnings[0], "it would be rejected if it began now: node b cannot become the primary") {
 		t.Errorf("%+v", p)
 	}
 	p = switchover.PreviewScheduled(w.Record, reconciletest.Observe(t, w, ""), "x", ten, nine)

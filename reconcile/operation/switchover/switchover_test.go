@@ -24,7 +24,7 @@ func TestOutcomes(t *testing.T) {
 	}{
 		{"the old primary rejoins", state.KindSwitchover, "", state.OutcomeDone, "rejoin", "node c accepts writes as the primary of term 2"},
 		{"the old primary is lost", state.KindFailover, "a", "", "rejoin", "node c accepts writes as the primary of term 2"},
-		{"the target is lost", state.KindSwitchover, "c", state.OutcomeFailed, "", "node b became the primary instead of c"},
+		{"the target is lost", state.KindSwitchover, "c", state.OutcomeFailed, "", "node b became the primary instead of node c"},
 		{"all standbys are lost", state.KindSwitchover, "b c", state.OutcomeFailed, "", "node a is the primary again"},
 	} {
 		w := reconciletest.SettledWorld(t, "a b c v(witness) w(witness)")

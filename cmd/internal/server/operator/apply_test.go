@@ -105,7 +105,7 @@ func TestOnlyAnAdminsPlanIsTriedOnTheHosts(t *testing.T) {
 			}
 			continue
 		}
-		said := strings.Contains(strings.Join(answer.Plan.Warnings, "\n"), "was not tried there: that needs a token with the role admin")
+		said := strings.Contains(strings.Join(answer.Plan.Warnings, "\n"), "host checks were skipped: that needs a token with the role admin")
 		if len(tried) > 0 || !said || len(answer.Plan.Changes) == 0 {
 			t.Errorf("the plan of the role %s tried %q: %+v", role, tried, answer.Plan)
 		}
