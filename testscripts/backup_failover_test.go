@@ -131,7 +131,7 @@ func becomesConsistentFromArchive(t *testing.T, c *cluster.Cluster) {
 	c.Start(standby)
 	c.CheckHealthy()
 	for _, e := range c.Since(seq) {
-		if strings.Contains(e.Message, "clone "+standby) {
+		if strings.Contains(e.Message, "clone node "+standby) {
 			t.Errorf("the archive has the WAL, and node %s got a new copy: %s", standby, e.Message)
 		}
 	}

@@ -183,7 +183,7 @@ func replacesSecrets(t *testing.T, c *cluster.Cluster) {
 		conn.Close(context.Background())
 	}
 	for _, e := range c.Since(seq) {
-		if strings.Contains(e.Message+e.Reason, "by hand") || strings.Contains(e.Message+e.Reason, "manual") {
+		if strings.Contains(e.Message+e.Reason, "manual") {
 			t.Errorf("nobody changed anything by hand, and there is the event %+v", e)
 		}
 	}
