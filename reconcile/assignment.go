@@ -51,13 +51,13 @@ func (d *assigner) targetAssignment(n spec.Node) state.Assignment {
 	d.setTLS(&a, d.tls.Next)
 	d.assignSlots(&a, n, current)
 	if n.Name == d.primary.Name && d.rec.SystemID != 0 {
-		a.Server.DataDir = current.Server.DataDir // only a standby can be cloned to another place
+		a.Server.DataDir = current.Server.DataDir // only a standby can be cloned to a new path
 	}
 	if former := current.Server.DataDir; current.Role != "" && former != a.Server.DataDir {
 		a.MovedFrom = &former
 	}
 	if r := d.obs.Nodes[n.Name].Report; rejectedSettings(r, current) != nil && r.StartedSerial != 0 {
-		a.Restart = min(a.Restart, r.StartedSerial) // the node does not carry out this restart
+		a.Restart = min(a.Restart, r.StartedSerial) // the node skips this restart
 	}
 	if n.Name == d.primary.Name {
 		a.Role, a.StartPermit, a.Timeline, a.PromoteDiverged = state.RolePrimary, current.StartPermit, current.Timeline, current.PromoteDiverged
@@ -91,9 +91,9 @@ func (d *cluster) settingsFor(n spec.Node) map[string]string {
 	return settings
 }
 
-// nextAssignment returns the part of the target assignment that the node may have now. The
-// rest waits: for instance, the primary gets a higher max_connections only after the standbys.
-// A node that gets its first copy of the data has no earlier settings that it would keep.
+// nextAssignment returns the part of the target assignment that the node may have now. The rest is withheld: for
+// instance, the primary gets a higher max_connections only after the standbys. A node that is cloned for the first time
+// has no earlier settings to keep.
 func (d *restartPlanner) nextAssignment(n spec.Node, target state.Assignment) state.Assignment {
 	current := d.rec.Assignments[n.Name]
 	if d.awaitsSlots(current, target) {
@@ -183,8 +183,8 @@ func (d *restartPlanner) primaryPort(followed *state.Upstream) int {
 	return d.primary.Ports.Postgres
 }
 
-// primaryHost returns the address on which the primary accepts connections now. When it moves, that is the
-// former one until its server has been restarted.
+// primaryHost returns the address on which the primary accepts connections now. After a change of address, that is the
+// old one until the server is restarted.
 func (d *restartPlanner) primaryHost() string {
 	if listens := d.obs.Nodes[d.primary.Name].Report.Server.Settings[pgconf.ListenSetting]; listens != "" {
 		return pgconf.ReachableAt(listens, d.primary.Host)
@@ -195,7 +195,7 @@ func (d *restartPlanner) primaryHost() string {
 	return d.primary.Host
 }
 
-// memberSlot is the replication slot through which a node streams, or one of another program, without a node.
+// memberSlot is the replication slot of a node or, if node is empty, of an external consumer.
 type memberSlot struct{ node, slot string }
 
 // collectSlots sets slots and absentSlots.
@@ -222,9 +222,8 @@ func (d *assigner) collectSlots() {
 	slices.SortFunc(d.slots, func(a, b memberSlot) int { return strings.Compare(a.slot, b.slot) })
 }
 
-// slotsFor returns the replication slots that a node has: one for every other member with
-// data, on each node that can become primary. Mostly its current assignment has the same
-// slots; then that list is returned and no new one is made.
+// slotsFor returns the replication slots of a node. Every promotable node has one for each other member with data. If
+// the current assignment has the same slots, as is usual, its slice is returned to avoid an allocation.
 func (d *assigner) slotsFor(n spec.Node) []string {
 	if !n.Promotable() && n.Name != d.primary.Name {
 		return nil
@@ -253,8 +252,8 @@ func (d *assigner) slotsExcept(node string) []string {
 	return names
 }
 
-// assignSlots adds the replication slots to a target assignment: the node's own, and what the spec says of
-// those of other programs.
+// assignSlots adds the replication slots to a target assignment: those for the other nodes, and those that the spec
+// declares for external consumers.
 func (d *assigner) assignSlots(a *state.Assignment, n spec.Node, current state.Assignment) {
 	a.Slots, a.DropUndeclaredSlots = d.slotsFor(n), d.desired.Replication.DropUndeclaredSlots
 	for _, s := range d.desired.Slots {
@@ -290,8 +289,8 @@ func (d *assigner) noLongerDeclared(a, current state.Assignment) []string {
 	return slices.Compact(names)
 }
 
-// formerSlots returns the slots of a node that standbys used before they were taken over, and that nobody needs any more. They are
-// on the node that was the primary then.
+// formerSlots returns the slots on a node that standbys used before their adoption and no longer need. They are on the
+// node that was the primary at that time.
 func (d *assigner) formerSlots(node string) (names []string) {
 	for _, n := range d.nodes {
 		taken, r := d.rec.Assignments[n.Name].Adoption, d.obs.Nodes[n.Name].Report.Server.Receiver
@@ -307,8 +306,8 @@ func (d *assigner) formerSlots(node string) (names []string) {
 	return names
 }
 
-// planLogicalSlots shows the logical slots that the primary lacks. Its agent creates them as soon as the server
-// runs with the settings that they need.
+// planLogicalSlots adds a step for the logical slots that the primary lacks. Its agent creates them as soon as the
+// server runs with the required settings.
 func (d *serverPlanner) planLogicalSlots(n spec.Node, view state.NodeView, target state.Assignment) {
 	missing := target.MissingLogicalSlots(view.Report.Server)
 	if !view.Reachable || len(missing) == 0 {
@@ -329,7 +328,7 @@ func (d *serverPlanner) planLogicalSlots(n spec.Node, view state.NodeView, targe
 	}
 }
 
-// slotsToDrop returns those of an assignment's DropSlots that were not seen to be gone.
+// slotsToDrop returns the DropSlots of an assignment that may still exist.
 func (d *assigner) slotsToDrop(current state.Assignment) []string {
 	view := d.obs.Nodes[current.Node]
 	if !view.HasApplied(current) {
@@ -354,8 +353,8 @@ func (d *cluster) awaitsSlots(current, target state.Assignment) bool {
 	return false
 }
 
-// catchesUpInCascade reports whether a standby that was taken over replicates from another standby, and has yet to reach the WAL that
-// the primary keeps for it. It would need a new copy of the data if it changed to the primary now.
+// catchesUpInCascade reports whether an adopted standby replicates from another standby and has yet to reach the WAL
+// that the primary retains for it. Switching it to the primary now would require a re-clone.
 func (d *assigner) catchesUpInCascade(name string) bool {
 	current, s := d.rec.Assignments[name], d.obs.Nodes[name].Report.Server
 	if !current.FollowsAsBefore() || !s.Receiver.Streaming() || s.Receiver.Host == current.Upstream.Host && s.Receiver.Port == current.Upstream.Port {

@@ -59,8 +59,8 @@ func specChanges(before, after *spec.Cluster) []Change {
 // idAttribute is the number of a node.
 const idAttribute = "id"
 
-// renumberedNodes returns the objects of the nodes that have another ID only because nodes before
-// them in the spec were added or removed. Nobody has changed such a node.
+// renumberedNodes returns the objects of the nodes whose ID changed only because earlier nodes in the spec were added
+// or removed. The plan does not show that as a change.
 func renumberedNodes(before, after *spec.Cluster) map[string]bool {
 	if before == nil {
 		return nil
@@ -73,7 +73,7 @@ func renumberedNodes(before, after *spec.Cluster) map[string]bool {
 			continue
 		}
 		if was[n.Name] < last {
-			return nil // the nodes were put in another order, which the plan has to show
+			return nil // the nodes were reordered, which the plan must show
 		}
 		last = was[n.Name]
 		renumbered[nodeObject+n.Name] = true
@@ -142,10 +142,10 @@ func forces(a Attribute, action Action, before, after *spec.Cluster) string {
 	return "reload"
 }
 
-// attributes has the values of an object by the path of each attribute, such as "ports.api".
+// attributes maps the path of each attribute of an object, such as "ports.api", to its value.
 type attributes map[string]string
 
-// nodeObject begins the names of nodes' objects.
+// nodeObject is the prefix of a node's object name.
 const nodeObject = "node "
 
 // specObjects returns the objects of a spec by the name that plans give them.

@@ -11,15 +11,14 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// MaxClones is how many standbys are cloned at the same time at most.
+// MaxClones is the maximum number of standbys that are cloned concurrently.
 const MaxClones = 4
 
-// archiveFetchTimeout is how long a standby that cannot stream may receive no WAL from the
-// backup repository before it is cloned anew.
+// archiveFetchTimeout is how long a standby that cannot stream may receive no WAL from the backup repository before it
+// is re-cloned.
 const archiveFetchTimeout = time.Minute
 
-// planStandby plans a new copy for a standby that has no usable data, and changes to its server
-// otherwise.
+// planStandby plans a clone for a standby that has no usable data, and changes to its server otherwise.
 func (d *dataPlanner) planStandby(n spec.Node) {
 	view, current := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name]
 	switch {
@@ -55,8 +54,8 @@ func (d *dataPlanner) planStandby(n spec.Node) {
 	d.servers.planExisting(n)
 }
 
-// writtenByHand returns the writes of a standby that somebody has promoted by hand, as long as no operator
-// has given them up. Nothing is planned for such a node.
+// writtenByHand returns the writes of a manually promoted standby, until an operator discards them. Nothing is planned
+// for such a node.
 func (d *dataPlanner) writtenByHand(n spec.Node, view state.NodeView, current state.Assignment) *pg.DivergedWAL {
 	data := view.Report.Data
 	if d.rec.Requests[n.Name].Reinit || data.Generation < current.Generation || d.rec.PredatesRestore(data) {
@@ -65,9 +64,9 @@ func (d *dataPlanner) writtenByHand(n spec.Node, view state.NodeView, current st
 	return view.Report.PromotedByHand
 }
 
-// cloneReason returns the reason why the node needs a new copy of the data, or an empty string
-// when it needs none. Diverged WAL alone is no reason: the agent first tries pg_rewind (state.NeedsRewind), and reports
-// Problem.Impossible if that cannot succeed, for example because WAL is missing.
+// cloneReason returns why the node must be cloned, or an empty string. Diverged WAL alone is not a reason: the agent
+// first tries pg_rewind (state.NeedsRewind), and reports Problem.Impossible if that cannot succeed, for example because
+// WAL is missing.
 func (d *dataPlanner) cloneReason(n spec.Node, view state.NodeView, current state.Assignment) string {
 	data := view.Report.Data
 	switch {
@@ -101,15 +100,16 @@ func (d *dataPlanner) cloneReason(n spec.Node, view state.NodeView, current stat
 	return ""
 }
 
-// MissingWAL reports whether a standby does not stream and cannot stream again: the upstream
-// has removed the WAL that the standby needs next, which a lost slot shows too, or the standby has a
-// timeline that the upstream does not know. A server that was promoted by hand is stopped first.
+// MissingWAL reports whether a standby is not streaming and cannot resume: the upstream has removed the WAL that the
+// standby needs next (which a lost slot also shows), or the standby's timeline is not in the upstream's history. A
+// manually promoted server is stopped first.
 //
-// After a start, a standby replays the WAL on its disk before it streams, which takes hours with recovery_min_apply_delay. Only then
-// is it known which WAL it needs next.
+// After a start, a standby replays its local WAL before it streams, which can take hours with recovery_min_apply_delay.
+// Only then is it known which WAL it needs next.
 //
-// One that is not consistent yet does not tell its timeline, nor whether it has received more WAL than it has replayed. While
-// the primary sends it WAL, nothing is missing. If it has waited for long otherwise, its WAL is taken for missing as well.
+// A standby that is not yet consistent reports neither its timeline nor whether it has received more WAL than it has
+// replayed. While the primary sends it WAL, nothing is missing. Otherwise its WAL also counts as missing after a long
+// wait.
 func MissingWAL(node string, v, upstream state.NodeView) bool {
 	if !v.Reachable || v.Report.Server.Receiver.Streaming() || !upstream.Running() {
 		return false
@@ -143,8 +143,7 @@ func (d *cluster) canCatchUpFromArchive(v state.NodeView) bool {
 	return r.NotStreamingFor < archiveFetchTimeout || r.SinceArchiveFetch > 0 && r.SinceArchiveFetch < archiveFetchTimeout
 }
 
-// planClone plans a new copy of the data for a standby. A restart for settings that the
-// standby can have only later is part of the plan too.
+// planClone plans to clone a standby, followed by a restart if some of its settings must be withheld until later.
 func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.Assignment, reason string) {
 	s := Step{
 		ID: state.StepClone.ID(n.Name), Kind: state.StepClone, Node: n.Name,
@@ -162,7 +161,7 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 		s.After = append(s.After, d.cloneSteps[len(d.cloneSteps)-MaxClones])
 	}
 	if view.Reachable && view.Report.Problem == nil {
-		// A copy that cannot begin, or that fails, does not count towards MaxClones.
+		// A clone that cannot begin, or that fails, does not count towards MaxClones.
 		d.cloneSteps = append(d.cloneSteps, s.ID)
 	}
 	target := d.targets.targetAssignment(n)
@@ -209,24 +208,23 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 			After:   []string{s.ID}, elective: true,
 		})
 	}
-	// The new copy is the remedy for a damaged directory, so that problem does not block the plan.
+	// The clone is the remedy for a damaged directory, so that problem does not block the plan.
 	damaged := data.State == pg.DirUnknown && data.Generation != 0
 	if p := view.Report.Problem; view.Reachable && p != nil && !(damaged && p.Step == "") {
 		d.out.block(p.Code, n.Name, "node %s: %s", n.Name, p.Text)
 	}
 }
 
-// setCopySource sets where a new copy comes from: the primary or, when an operator requested
-// that, a backup.
+// setCopySource sets the source of a clone: the primary or, if an operator requested it, a backup.
 func (d *dataPlanner) setCopySource(n spec.Node, view state.NodeView, current state.Assignment, a *state.Assignment, s *Step) {
 	a.KeepOldCopy = current.KeepOldCopy && view.Report.Data.Generation < d.rec.MinGeneration
 	switch request := d.rec.Requests[n.Name]; {
 	case current.Generation > view.Report.Data.Generation && !copyReplaced(request, current):
-		a.Restore = current.Restore // the copy is in progress
+		a.Restore = current.Restore // the clone is in progress
 	case request.Reinit:
 		a.Restore = request.Restore
 	}
-	// Until the new copy is in place, a failover uses the old one, which may have lost WAL.
+	// Until the clone is in place, a failover uses the old data directory, which may have lost WAL.
 	a.CatchingUp = a.CatchingUp && !view.Report.Data.Copied || a.Restore != nil
 	if a.Restore != nil {
 		d.raiseForReplay(a, view, current)
@@ -235,8 +233,8 @@ func (d *dataPlanner) setCopySource(n spec.Node, view state.NodeView, current st
 	}
 }
 
-// copyReplaced reports whether an operator wants a copy from elsewhere than the one that is in progress. That one may
-// never succeed, for example because the key of the repository is lost.
+// copyReplaced reports whether an operator has requested a different source than that of the clone in progress. That
+// clone may never succeed, for example because the repository's key is lost.
 func copyReplaced(request state.Request, current state.Assignment) bool {
 	if !request.Reinit || request.Restore == nil || current.Restore == nil {
 		return request.Reinit && request.Restore != current.Restore
@@ -244,8 +242,8 @@ func copyReplaced(request state.Request, current state.Assignment) bool {
 	return *request.Restore != *current.Restore
 }
 
-// readyToClone reports whether a standby can be cloned from the primary now. That takes the
-// replication role, and the slot that keeps WAL on the primary until the standby streams.
+// readyToClone reports whether a standby can be cloned from the primary now. That requires the replication role, and
+// the slot that retains WAL on the primary until the standby streams.
 func (d *cluster) readyToClone(node string) bool {
 	view := d.obs.Nodes[d.primary.Name]
 	if d.rec.SystemID == 0 || !view.Running() || view.Report.Server.Recovery || view.Report.AppliedSerial == 0 && view.Report.Serial > 0 {
@@ -256,8 +254,8 @@ func (d *cluster) readyToClone(node string) bool {
 	return found && view.Report.Server.Slots[i].WALStatus != "lost"
 }
 
-// NoRoomToClone returns the reason why the disks of a node have no room for a new copy of the primary's data, or an
-// empty string. The present copy stays until the new one streams.
+// NoRoomToClone returns why a node has too little disk space for a clone of the primary, or an empty string. The
+// current data directory is kept until the clone streams.
 func NoRoomToClone(rec *state.Record, obs state.Observed, node string) string {
 	size, free, known := obs.Nodes[rec.Primary].Report.Server.Size, pg.Bytes(0), false
 	for _, f := range obs.Nodes[node].Report.FileSystems {

@@ -13,9 +13,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// planConfigure plans to write the configuration files and to have PostgreSQL load them,
-// when the assignment changes, when somebody changed a file by hand, or when an operator
-// requested a reload.
+// planConfigure plans to write and reload the configuration files when the assignment changes, a file was edited
+// manually, or an operator requested a reload.
 func (d *serverPlanner) planConfigure(n spec.Node, view state.NodeView, current, target state.Assignment) {
 	id := state.StepConfigure.ID(n.Name)
 	inWindow := d.restarts.nextAssignment(n, target)
@@ -28,8 +27,8 @@ func (d *serverPlanner) planConfigure(n spec.Node, view state.NodeView, current,
 	applied := isConfigured(view, current)
 	drift := slotDrift(current, r)
 	if r.Server.State == pg.ServerRunning {
-		// Before it starts a server the agent writes all files anyway. Those of a new copy
-		// always differ, because they are still the ones of the node that was copied.
+		// The agent writes all files before it starts a server anyway. Those of a fresh clone always differ, because
+		// they are still the source node's.
 		drift = slices.Concat(r.Drift, drift)
 	}
 	switch {
@@ -82,20 +81,19 @@ func (d *serverPlanner) planConfigure(n spec.Node, view state.NodeView, current,
 	d.out.addStep(s)
 }
 
-// changesUpstream reports whether a standby has to replicate from another node than before, or
-// from a node again after it had no upstream.
+// changesUpstream reports whether a standby gets a different upstream, or gets one after having none.
 func changesUpstream(from, to state.Assignment) bool {
 	return to.Upstream != nil && (from.Upstream == nil || from.Upstream.Node != to.Upstream.Node)
 }
 
-// coveredByAnotherStep reports whether the plan has another step that shows what the agent is
-// still doing for its assignment.
+// coveredByAnotherStep reports whether another step of the plan already shows the agent's remaining work on its
+// assignment.
 func (d *serverPlanner) coveredByAnotherStep(n spec.Node, view state.NodeView, current state.Assignment) bool {
 	return d.out.ids[state.StepStart.ID(n.Name)] || d.restartInProgress(n, view, current) ||
 		n.Name == d.primary.Name && d.rec.Sync.Next != nil
 }
 
-// setTLS gives an assignment a phase of TLS, with the lines of pg_hba.conf that belong to it.
+// setTLS sets the TLS phase of an assignment and the matching lines of pg_hba.conf.
 func (d *assigner) setTLS(a *state.Assignment, phase state.TLSPhase) {
 	if d.hba[phase] == nil {
 		d.hba[phase] = state.Intern(pgconf.HBAFor(d.hbaFor, phase), d.rec.Assignments[d.rec.Primary].HBA)
@@ -103,7 +101,7 @@ func (d *assigner) setTLS(a *state.Assignment, phase state.TLSPhase) {
 	a.TLS, a.HBA = phase, d.hba[phase]
 }
 
-// differsInTLS reports whether a node has everything that it gets next, except for the next phase of TLS.
+// differsInTLS reports whether next differs from target only in the TLS phase.
 func (d *assigner) differsInTLS(next, target state.Assignment) bool {
 	d.setTLS(&target, d.tls.Now)
 	if d.tls.KeepsAuthority {

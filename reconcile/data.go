@@ -29,8 +29,8 @@ type serverPlanner struct {
 	restarts *restartPlanner
 }
 
-// planData plans the nodes that hold data: the first primary of a new cluster, the copies that
-// standbys need, and changes to the servers that exist.
+// planData plans the nodes that hold data: the first primary of a new cluster, the clones of standbys, and changes to
+// existing servers.
 func (d *dataPlanner) planData() {
 	if d.rec.SystemID == 0 {
 		d.planInit()
@@ -97,13 +97,13 @@ func (d *dataPlanner) planInit() {
 	}
 }
 
-// continueInit returns the next change while the first data directory is made: a new assignment when the
-// spec has been corrected since, or the system identifier when the server runs. It is nil while the agent works.
+// continueInit returns the next change while the first data directory is being created: a new assignment if the spec
+// has been corrected, or the system identifier once the server runs. It returns nil while the agent is working.
 func (d *dataPlanner) continueInit(view state.NodeView, current state.Assignment, source *state.RestoreSource) *state.StateChange {
 	a := d.targets.targetAssignment(d.primary)
 	a.Restore, a.Adoption = source, nil
 	if a.Server.DataDir != current.Server.DataDir {
-		a.Generation++ // what may be at the former place does not count
+		a.Generation++ // ignore any data at the previous path
 	}
 	data := view.Report.Data
 	switch {
@@ -116,8 +116,7 @@ func (d *dataPlanner) continueInit(view state.NodeView, current state.Assignment
 	return nil
 }
 
-// foreignData says what to do about a data directory that ramd did not make and does not touch
-// (S6).
+// foreignData returns the blocker for a data directory that ramd did not create and must not touch (S6).
 func foreignData(n spec.Node, r state.Report) string {
 	if r.Data.State == pg.DirForeign {
 		return fmt.Sprintf("%s on node %s is not empty and is not a PostgreSQL data directory: empty it, or choose another data_dir, and run ramctrl apply", state.DataDirName(n), n.Name)
@@ -138,7 +137,7 @@ func wrongData(n spec.Node, view state.NodeView, id pg.SystemID) string {
 	return ""
 }
 
-// planExisting plans the changes to a node that has its copy of the data already.
+// planExisting plans the changes to a node that already has a data directory.
 func (d *serverPlanner) planExisting(n spec.Node) {
 	view, current := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name]
 	if reason := wrongData(n, view, d.rec.SystemID); reason != "" {
@@ -169,8 +168,8 @@ func (d *serverPlanner) planExisting(n spec.Node) {
 	d.planLogicalSlots(n, view, target)
 }
 
-// blockUnreachable tells the operator that a node does not answer. After a change of leader
-// nodes have a moment to report.
+// blockUnreachable adds the blocker for an unreachable node. After a change of leader, nodes have
+// state.FirstReportLimit to report.
 func (d *serverPlanner) blockUnreachable(n spec.Node, view state.NodeView) {
 	if view.Reported {
 		d.out.block(state.CodeNodeUnreachable, n.Name, "ramd on node %s is unreachable: check that the host is up and ramd is running", n.Name)
@@ -181,8 +180,8 @@ func (d *serverPlanner) blockUnreachable(n spec.Node, view state.NodeView) {
 	}
 }
 
-// planStart shows a server that should run and does not, or that has just been started and has
-// not applied its assignment yet. The agent starts, or rewinds, such a server by itself.
+// planStart adds a step for a server that should be running and is not, or that has just started and has not applied
+// its assignment yet. The agent starts or rewinds such a server on its own.
 func (d *serverPlanner) planStart(n spec.Node, view state.NodeView, current state.Assignment) {
 	r := view.Report
 	serverState := r.Server.State
@@ -206,8 +205,8 @@ func (d *serverPlanner) planStart(n spec.Node, view state.NodeView, current stat
 	})
 }
 
-// planFollow shows a standby that runs and does not stream. The agent and PostgreSQL connect it
-// by themselves.
+// planFollow adds a step for a standby that is running but not streaming. The agent and PostgreSQL connect it on their
+// own.
 func (d *serverPlanner) planFollow(n spec.Node, view state.NodeView, current state.Assignment) {
 	if n.Name == d.primary.Name || !view.Running() || view.Follows(current) {
 		return
@@ -222,8 +221,8 @@ func (d *serverPlanner) planFollow(n spec.Node, view state.NodeView, current sta
 	})
 }
 
-// planCatchUp shows a standby that streams, but does not count in a failover yet (Assignment.CatchingUp). The cluster
-// has not converged until it does.
+// planCatchUp adds a step for a standby that streams but is not yet eligible for failover (Assignment.CatchingUp). The
+// cluster has not converged until it is.
 func (d *serverPlanner) planCatchUp(n spec.Node, view state.NodeView, current state.Assignment) {
 	if !current.CatchingUp || current.StopReceiver || !view.StreamingFrom(current.Upstream) || d.caughtUp(n.Name) {
 		return

@@ -66,7 +66,7 @@ func (d *reviewer) markMovedRetention() {
 // hasServers reports whether ram manages a server, which may have replication slots.
 func (d *reviewer) hasServers() bool { return d.rec.SystemID != 0 || d.rec.Primary != "" }
 
-// destroyedBackups describes those expired backups that the spec in force would keep. It is empty if there are none.
+// destroyedBackups describes the expired backups that the current spec would keep. It is empty if there are none.
 func (d *cluster) destroyedBackups(b spec.Backup, expired []string) string {
 	kept := d.keptBySpecInForce(b, expired)
 	if len(kept) == 0 {

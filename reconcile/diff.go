@@ -10,11 +10,10 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Diff compares the desired spec with the cluster and returns the plan that closes the
-// gap: the objects that change, and the steps in an order that the safety rules allow.
-// It serves two purposes. With a spec that nobody has accepted yet, it previews a change.
-// With the spec in force, it decides what the leader does next. The order of the nodes in
-// desired and in obs does not change the plan.
+// Diff compares the desired spec with the cluster and returns the plan that reconciles them: the objects that change,
+// and the steps in an order that the safety rules allow. With a spec that has not been accepted yet, the plan is a
+// preview. With the current spec, it determines the leader's next actions. The plan does not depend on the order of the
+// nodes in desired or obs.
 func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 	obs = withCheckedData(rec, obs)
 	c := &cluster{desired: desired, rec: rec, obs: obs, nodes: spec.NodesByID(desired.Nodes)}
@@ -31,7 +30,7 @@ func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 		out.plan.Changes, out.plan.Blocked = []Change{}, refused[:1]
 	case len(refused) > 0:
 		out.plan.Blocked = refused
-	case desired.ReleaseTo != "": // the warnings are about a cluster that ram goes on managing
+	case desired.ReleaseTo != "": // the warnings apply only to a cluster that ram continues to manage
 		planSteps(c, out)
 	default:
 		review.addWarnings()
@@ -113,7 +112,7 @@ func (d *cluster) setDesired(desired *spec.Cluster) {
 	}
 }
 
-// inProgress is the reason of a step at which an agent is working already.
+// inProgress is the reason of a step that an agent is already executing.
 const inProgress = "in progress"
 
 // firstPrimary is primaryNode, except during an adoption that has no primary in the spec yet: then it is the node

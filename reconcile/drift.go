@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// describeChanges names what differs between two assignments, for the reason of a step.
+// describeChanges describes the differences between two assignments, as the reason of a step.
 func (d *serverPlanner) describeChanges(from, to state.Assignment) string {
 	var parts []string
 	if names := pgconf.ChangedSettings(from.Settings, to.Settings, d.major()); len(names) > 0 {
@@ -124,15 +124,15 @@ func (d *cluster) staysAbsent(slot string) bool {
 	return slices.Contains(unusableSlots(current, r), state.SlotDrift(slot, state.SlotDropped))
 }
 
-// hasAllSlots reports whether exactly the wanted slots are there, in the same order and none of
-// them lost. That is nearly always so, and cheap to find out.
+// hasAllSlots reports whether exactly the wanted slots exist, in the same order, and none is lost. It is the fast path
+// for the common case.
 func hasAllSlots(want []string, have []pg.Slot) bool {
 	return slices.EqualFunc(want, have, func(name string, s pg.Slot) bool {
 		return s.Name == name && s.WALStatus != "lost"
 	})
 }
 
-// addDrift adds what somebody changed by hand on a node to the changes of the plan.
+// addDrift adds a node's manual changes to the changes of the plan.
 func (d *builder) addDrift(n spec.Node, drift []state.Drift) {
 	c := Change{Action: ActionUpdate, Object: "node " + n.Name, Drift: true}
 	for _, x := range drift {

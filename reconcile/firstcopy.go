@@ -11,15 +11,14 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// hasNoData reports whether a node has no copy of the cluster's data yet, so that everything about it can
-// still change.
+// hasNoData reports whether a node has none of the cluster's data yet, so that all its attributes can still change.
 func hasNoData(rec *state.Record, node string) bool {
 	return rec.Assignments[node].Role == "" || rec.SystemID == 0
 }
 
-// awaitsApply reports whether a node must not get its first copy of the data, and says why: something
-// else is in the place of its data directory, or was when the spec was applied. Whoever moves that away
-// has not asked for a new server on the same port, so an operator has to apply the spec again.
+// awaitsApply reports whether a node must not get a data directory yet, and adds the blocker: the path is occupied, or
+// was when the spec was applied. Moving those files away is not a request for a new server on the same port, so an
+// operator must apply the spec again.
 func (d *dataPlanner) awaitsApply(n spec.Node) bool {
 	if reason := d.inTheWay(n); reason != "" {
 		d.out.plan.Blocked = append(d.out.plan.Blocked, Obstacle{Code: state.CodeDataDirUnusable, Node: n.Name, Reason: reason, AwaitsApply: true})
@@ -32,8 +31,8 @@ func (d *dataPlanner) awaitsApply(n spec.Node) bool {
 	return true
 }
 
-// inTheWay returns what prevents the first copy of a node's data at its place (S6), and what the operator
-// can do about it. It is empty when the place is free, and when the data there can be used.
+// inTheWay returns why a node's data directory cannot be created at its path (S6), with the remedy. It is empty if the
+// path is free or holds usable data.
 func (d *cluster) inTheWay(n spec.Node) string {
 	data := d.obs.Nodes[n.Name].Report.Data
 	if data.State == "" || data.State == pg.DirAbsent {
@@ -55,11 +54,12 @@ func (d *cluster) inTheWay(n spec.Node) string {
 	return ""
 }
 
-// noMarker is why a directory cannot be used that neither ramd nor a copy of ramd's server has made.
+// noMarker is why a directory is unusable that was neither created by ramd nor copied from one of its servers.
 const noMarker = "it has neither ram.json nor backup_label, so it may be incomplete"
 
-// unusableCopy returns the reason why a node cannot replicate with a copy of the data that somebody has made, or an empty string. Such a
-// copy is never rewound, because it may have writes that its owner wants. The agent finds out whether that of a primary has some.
+// unusableCopy returns why a node cannot replicate with a pre-seeded data directory, or an empty string. Such a
+// directory is never rewound, because it may have writes that its owner needs. If it was copied from a primary, the
+// agent checks for such writes.
 func (d *cluster) unusableCopy(data pg.DataDirectory) string {
 	primary := d.obs.Nodes[d.rec.Primary].Report.Server
 	switch {
@@ -81,8 +81,8 @@ func (d *cluster) unusableCopy(data pg.DataDirectory) string {
 	return ""
 }
 
-// isPutThere reports whether somebody has put another data directory in the place of a standby's. A server may run on it, which its
-// agent stops.
+// isPutThere reports whether a standby's data directory was replaced by a pre-seeded one. If a server is running on it,
+// the agent stops that server.
 func (d *dataPlanner) isPutThere(n spec.Node, view state.NodeView, current state.Assignment) bool {
 	r := view.Report
 	there := !r.Server.Guarded && r.Data.Copied && !r.Data.Rewinding && r.Data.SystemID == d.rec.SystemID
@@ -90,9 +90,9 @@ func (d *dataPlanner) isPutThere(n spec.Node, view state.NodeView, current state
 		!current.ReplacesCopy && !d.rec.Requests[n.Name].Reinit
 }
 
-// isOutsideStandby reports whether a standby runs that somebody else has set up, in a cluster that is ram's already, and that ram can
-// take over where it is. That it replicates from a node of the cluster shows that its data are complete, and that it has no writes of
-// its own.
+// isOutsideStandby reports whether a node of a managed cluster runs an externally created standby that can be adopted
+// in place. Replicating from a node of the cluster shows that its data is complete and that it has no writes of its
+// own.
 func (d *cluster) isOutsideStandby(r state.Report) bool {
 	s, primary := r.Server, d.obs.Nodes[d.rec.Primary].Report.Server
 	isCopy := d.rec.SystemID != 0 && r.Data.SystemID == d.rec.SystemID && r.Data.Version == d.major() && r.Data.Standby
@@ -108,14 +108,14 @@ func (d *cluster) isOutsideStandby(r state.Report) bool {
 	return slices.ContainsFunc(primary.Slots, func(slot pg.Slot) bool { return slot.Active && slot.Name == s.Receiver.Slot })
 }
 
-// isAdopting reports whether a node has yet to restart a server that isOutsideStandby.
+// isAdopting reports whether a node has yet to restart an external standby; see isOutsideStandby.
 func (d *dataPlanner) isAdopting(view state.NodeView, current state.Assignment) bool {
 	data := view.Report.Data
 	return current.Adoption != nil && current.Role == state.RoleStandby && !d.rec.Requests[current.Node].Reinit &&
 		data.SystemID == d.rec.SystemID && data.Generation < current.Generation && !view.Report.Server.Guarded
 }
 
-// planLateAdoption plans to restart a server in place that isOutsideStandby.
+// planLateAdoption plans to restart an external standby in place; see isOutsideStandby.
 func (d *dataPlanner) planLateAdoption(n spec.Node, view state.NodeView, current state.Assignment) {
 	s := Step{
 		ID: state.StepAdopt.ID(n.Name), Kind: state.StepAdopt, Node: n.Name,
@@ -139,8 +139,8 @@ func (d *dataPlanner) planLateAdoption(n spec.Node, view state.NodeView, current
 	}
 }
 
-// planUseOfCopy plans to run a standby with the copy of the data that somebody has put on its host, for example with pg_basebackup or
-// by a snapshot of a disk. It may lack commits that the node has acknowledged before.
+// planUseOfCopy plans to start a standby on a pre-seeded data directory, such as one from pg_basebackup or a disk
+// snapshot. That directory may lack commits that the node has acknowledged before.
 func (d *dataPlanner) planUseOfCopy(n spec.Node, view state.NodeView, current state.Assignment) {
 	data := view.Report.Data
 	s := Step{
@@ -179,7 +179,7 @@ func (d *dataPlanner) addFirstAssignment(s Step, a state.Assignment) {
 	d.out.addStep(s)
 }
 
-// describeCopy says how far a copy of the data is behind, and what has yet to be found out about it.
+// describeCopy describes how far a pre-seeded data directory is behind, and which checks remain.
 func (d *dataPlanner) describeCopy(data pg.DataDirectory) (details []string) {
 	primary := d.obs.Nodes[d.primary.Name].Report.Server
 	if primary.LSN > data.Checkpoint && data.Checkpoint != 0 {

@@ -8,22 +8,21 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// goneAfter is how long there must be no sign of a standby before restarts of other servers go on
-// without it. It is longer than a standby takes to notice that its connection is broken, and to
-// connect again.
+// goneAfter is how long a standby must be absent before other servers are restarted without it. It is longer than a
+// standby takes to detect a broken connection and reconnect.
 const goneAfter = 15 * time.Second
 
-// isGone reports whether a standby's host is lost: its ramd is silent, and the primary has not sent
-// it WAL for as long. While the primary does, only its ramd is down, and the server must still match
-// the primary's settings. That is also so when the primary was restarted just now.
+// isGone reports whether a standby's host is lost: its ramd has not reported, and the primary has not sent it WAL, for
+// goneAfter. While the primary sends it WAL, only its ramd is down, and the server must still match the primary's
+// settings. The same applies just after a restart of the primary.
 func (d *restartPlanner) isGone(name string) bool {
 	view := d.obs.Nodes[name]
 	return name != d.primary.Name && !view.Reachable && view.SinceReport >= goneAfter &&
 		d.obs.Nodes[d.primary.Name].Running() && view.NotSentWALFor >= goneAfter
 }
 
-// enoughStandbysWithout reports whether enough standbys stream while the given node restarts: as
-// many as commits wait for, and at least one that could take over.
+// enoughStandbysWithout reports whether enough standbys stream while the given node restarts: as many as commits wait
+// for, and at least one that can be promoted.
 func (d *restartPlanner) enoughStandbysWithout(node string) bool {
 	left := 0
 	for _, n := range d.nodes {
@@ -34,8 +33,7 @@ func (d *restartPlanner) enoughStandbysWithout(node string) bool {
 	return left >= max(d.rec.Sync.Target().K, 1)
 }
 
-// explainHeldRestarts says which restarts wait for a node that does not answer, and what an
-// operator can do about it.
+// explainHeldRestarts adds a blocker for each unreachable node that delays restarts.
 func (d *restartPlanner) explainHeldRestarts() {
 	for _, n := range d.nodes {
 		if n.Witness || n.Name == d.primary.Name || d.obs.Nodes[n.Name].Reachable {

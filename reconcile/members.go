@@ -48,7 +48,7 @@ func (d *memberPlanner) planMembers() {
 	}
 }
 
-// planVote plans to give a Raft member its vote, or to take it away.
+// planVote plans to make a Raft member a voter or a non-voter.
 func (d *memberPlanner) planVote(node string, raft map[string]state.RaftMember, vote bool) {
 	m, known := raft[node]
 	if !known || m.Voter == vote {
@@ -66,7 +66,7 @@ func (d *memberPlanner) planVote(node string, raft map[string]state.RaftMember, 
 		s.change = &state.StateChange{Nonvoter: node}
 		d.awaitQuorumWithout(node, &s)
 	case !d.obs.Nodes[node].Reachable:
-		// A voter that does not answer makes the majority harder to reach.
+		// An unreachable voter makes a majority harder to reach.
 		s.WaitingFor, s.change = fmt.Sprintf("ramd on node %s to respond", node), nil
 	default:
 		d.voterChanges = append(d.voterChanges, s.ID)
@@ -74,10 +74,9 @@ func (d *memberPlanner) planVote(node string, raft map[string]state.RaftMember, 
 	d.out.addStep(s)
 }
 
-// awaitQuorumWithout makes step s, which takes away the vote of node, wait until the Raft
-// group can do without it. Voters change one at a time, and new voters are added first. A
-// majority of the remaining voters must answer: without one, the Raft group could never
-// change its members again.
+// awaitQuorumWithout makes step s, which removes the vote of node, wait until the Raft group has a quorum without it.
+// Voters change one at a time, and new voters are added first. A majority of the remaining voters must be reachable:
+// otherwise the group could never change its membership again.
 func (d *memberPlanner) awaitQuorumWithout(node string, s *Step) {
 	remaining, reachable := 0, 0
 	voter := false
@@ -109,11 +108,12 @@ func addressOf(n spec.Node) state.RamdAddress {
 	return state.RamdAddress{Host: n.Host, APIPort: n.Ports.API, RaftPort: n.Ports.Raft}
 }
 
-// planMoves plans the members whose addresses change, one after the other. An operator restarts ramd there
-// with the new spec, so that it listens at the new address; then the others are told. Until that has happened,
-// everything else is planned with the address at which the node is reached.
+// planMoves plans changes of members' addresses, one at a time. An operator restarts the node's ramd with the new spec,
+// so that it listens on the new address; then the leader records that address. Until then, everything else is planned
+// with the old address.
 //
-// It returns the spec with those addresses, and a spec whose nodes have all addresses that pg_hba.conf must admit.
+// It returns the spec with the addresses at which the nodes are reachable, and a spec whose nodes have all addresses
+// that pg_hba.conf must admit.
 func (d *memberPlanner) planMoves() (reachable, admitted *spec.Cluster) {
 	nodes := slices.Clone(d.desired.Nodes)
 	var moving []spec.Node // with their new addresses

@@ -10,12 +10,13 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A hot standby refuses to replay WAL when one of its pgconf.HotStandbyMinimums is lower than
-// on the primary. So these settings are raised on the standbys first, and lowered on the
-// primary first. This file says which values a node may have meanwhile.
+// A hot standby cannot replay WAL if one of its pgconf.HotStandbyMinimums is lower than on the primary. These settings
+// are therefore raised on the standbys first, and lowered on the primary first. This file determines the values that a
+// node may have in between.
+//
+// See https://www.postgresql.org/docs/current/hot-standby.html#HOT-STANDBY-ADMIN.
 
-// settingValue returns one of the HotStandbyMinimums as a number. A setting that is not there, or
-// that cannot be read, counts as PostgreSQL's default.
+// settingValue parses one of the HotStandbyMinimums. A missing or invalid value yields PostgreSQL's default.
 func (d *cluster) settingValue(value, name string) int64 {
 	if value == "" {
 		return d.defaultMinimum(name)
@@ -33,8 +34,8 @@ func (d *cluster) settingValue(value, name string) int64 {
 	return n
 }
 
-// defaultMinimum returns PostgreSQL's default of one of the HotStandbyMinimums. The servers report
-// their defaults, which are the same on all nodes. The table is for the time before one has done so.
+// defaultMinimum returns PostgreSQL's default for one of the HotStandbyMinimums. The servers report their defaults,
+// which are the same on all nodes. The built-in table is used until one has reported.
 func (d *cluster) defaultMinimum(name string) int64 {
 	if d.defaults == nil {
 		defaults := pg.DefaultStandbyMinimum(d.major())
@@ -112,9 +113,9 @@ func (d *restartPlanner) raiseToMinimums(n spec.Node, settings map[string]string
 	}
 }
 
-// raiseForReplay gives a standby that is made from a backup the highest values of HotStandbyMinimums that
-// the cluster has had since then: it replays WAL of that time, and would not start with lower ones. They
-// are lowered when it has caught up.
+// raiseForReplay gives a standby that is restored from a backup the highest values of HotStandbyMinimums that the
+// cluster has had since that backup: it replays WAL of that period, and would not start with lower ones. They are
+// lowered once it has caught up.
 func (d *dataPlanner) raiseForReplay(a *state.Assignment, view state.NodeView, current state.Assignment) {
 	inProgress := current.Generation > view.Report.Data.Generation
 	since := d.backupStarted(*a.Restore)
@@ -129,7 +130,7 @@ func (d *dataPlanner) raiseForReplay(a *state.Assignment, view state.NodeView, c
 	}
 }
 
-// backupStarted returns when a backup was begun. It is zero if that is not known.
+// backupStarted returns the start time of a backup, or zero if it is unknown.
 func (d *dataPlanner) backupStarted(source state.RestoreSource) time.Time {
 	var started time.Time
 	for _, b := range d.rec.Catalogs[source.Repository].Backups {
@@ -140,7 +141,8 @@ func (d *dataPlanner) backupStarted(source state.RestoreSource) time.Time {
 	return started
 }
 
-// highestSince returns the highest value that any revision in force since then gives a node.
+// highestSince returns the highest value of a setting on any node, in any revision that was current since the given
+// time.
 func (d *dataPlanner) highestSince(name string, since time.Time) int64 {
 	var highest int64
 	for i, r := range d.rec.History {
@@ -226,8 +228,8 @@ func (d *restartPlanner) hasAtLeast(view state.NodeView, current state.Assignmen
 		d.settingValue(current.Settings[name], name) >= need
 }
 
-// filesUncertain reports whether a server that does not run may have other configuration files than
-// its assignment says, although they show the same serial. pg_rewind copies the primary's files.
+// filesUncertain reports whether the configuration files of a stopped server may differ from its assignment although
+// they have the same serial. pg_rewind copies the primary's files.
 func filesUncertain(view state.NodeView, current state.Assignment) bool {
 	return !view.Running() && (view.Report.Serial != current.Serial || len(view.Report.Drift) > 0)
 }

@@ -26,13 +26,13 @@ type Plan struct {
 	Spec    string   `json:"spec"`
 	Changes []Change `json:"changes"`
 	Steps   []Step   `json:"steps"`
-	// Blocked has what cannot be done now, with reasons for the operator.
+	// Blocked lists the problems that prevent progress, with reasons for the operator.
 	Blocked  []Obstacle `json:"blocked"`
 	Warnings []string   `json:"warnings"`
 	// Window is the maintenance window for which the deferred steps wait; nil if no step is deferred.
 	Window *state.WindowWait `json:"window,omitempty"`
-	// NotSurviving is what does not survive the restart of the primary, if the plan has that. Diff leaves
-	// it out, because the primary has to be asked for it.
+	// NotSurviving lists the state that a planned restart of the primary loses. Diff does not set it, because that
+	// requires a query on the primary.
 	NotSurviving []failover.NotSurviving `json:"does_not_survive,omitempty"`
 	Summary      Summary                 `json:"summary"`
 
@@ -40,8 +40,7 @@ type Plan struct {
 	operationChanges []state.StateChange
 }
 
-// Base identifies what a plan was made from. If that has changed when the plan is to be
-// applied, the plan is refused (S10).
+// Base identifies the inputs of a plan. If they have changed when the plan is applied, it is rejected (S10).
 type Base struct {
 	Revision uint64 `json:"revision"`
 	// Observed is the digest of the plan's steps and of the condition of each node.
@@ -101,9 +100,9 @@ const (
 // Change is one object of the spec, or one node, that changes.
 type Change struct {
 	Action Action `json:"action"`
-	// Object is "cluster", "postgres", "replication", "node b", "backup nightly".
+	// Object names the object, such as "cluster", "postgres", "replication", "node b" or "backup nightly".
 	Object string `json:"object"`
-	// Drift is set when somebody changed the node by hand and the spec is the same.
+	// Drift is set if the node was changed manually and the spec is unchanged.
 	Drift      bool        `json:"drift,omitempty"`
 	Attributes []Attribute `json:"attributes"`
 	// Destroys describes what this change destroys, unless a step of the plan does. It is empty otherwise.
@@ -131,24 +130,22 @@ type Step struct {
 	Node    string         `json:"node,omitempty"`
 	Summary string         `json:"summary"`
 	Reason  string         `json:"reason"`
-	// From is where a new copy of the data comes from, a node or a repository. Bytes is its
-	// size if that is known.
+	// From is the source of a clone or restore: a node or a repository. Bytes is its size, or zero if unknown.
 	From  string   `json:"from,omitempty"`
 	Bytes pg.Bytes `json:"bytes,omitempty"`
-	// Interrupts says how clients notice the step. It is empty when they do not.
+	// Interrupts describes the step's effect on clients. It is empty if there is none.
 	Interrupts string `json:"interrupts,omitempty"`
 	// Disruption is the class of the step's effect on clients.
 	Disruption state.Disruption `json:"disruption,omitempty"`
 	// Deferred is set if the step waits for Plan.Window, or comes after a step that does.
 	Deferred bool `json:"deferred,omitempty"`
-	// Destroys says which data the step destroys. It is empty when it destroys none.
+	// Destroys describes the data that the step destroys. It is empty if there is none.
 	Destroys string `json:"destroys,omitempty"`
-	// Details are what else an operator should know before the step.
+	// Details are additional notes for the operator.
 	Details []string `json:"details,omitempty"`
 	// After has the IDs of the steps that have to be done first.
 	After []string `json:"after,omitempty"`
-	// WaitingFor says what else the step waits for. It completes the sentence "The step waits
-	// for ...".
+	// WaitingFor is any other condition that the step waits for. It completes the sentence "The step waits for ...".
 	WaitingFor string `json:"waiting_for,omitempty"`
 
 	change *state.StateChange
@@ -157,26 +154,25 @@ type Step struct {
 	elective bool
 }
 
-// Change returns the change of the record with which the leader begins the step, or records
-// that it is done. It is nil when the leader has nothing to do: an agent is working on the
-// step, or something has to happen first.
+// Change returns the change to the cluster state with which the leader begins the step or records its completion. It
+// returns nil if the leader has nothing to do, because an agent is executing the step or the step is waiting.
 func (s Step) Change() *state.StateChange { return s.change }
 
-// Obstacle is something that ram cannot do. The reason says what the operator can do about it.
+// Obstacle is a problem that blocks a plan. Reason includes the operator's next action.
 type Obstacle struct {
 	Code   state.Code `json:"code"`
 	Node   string     `json:"node,omitempty"`
 	Reason string     `json:"reason"`
-	// Refused is set when the cluster does not accept the spec because of this.
+	// Refused is set if the spec is rejected because of this problem.
 	Refused bool `json:"refused,omitempty"`
-	// AwaitsApply is set when the node gets no data until an operator applies a spec. What is in the
-	// way belongs to somebody, who does not expect a new server when it is gone.
+	// AwaitsApply is set if the node gets no data until an operator applies a spec. Its data directory is occupied by
+	// other files, and removing those must not start a new server.
 	AwaitsApply bool `json:"awaits_apply,omitempty"`
 	// StartFails is set if PostgreSQL on the node does not start with the settings of the spec.
 	StartFails bool `json:"start_fails,omitempty"`
 }
 
-// Summary counts what is in a plan.
+// Summary has the totals of a plan.
 type Summary struct {
 	Create   int      `json:"create"`
 	Update   int      `json:"update"`
@@ -185,7 +181,7 @@ type Summary struct {
 	Clones   int      `json:"clones"`
 	Bytes    pg.Bytes `json:"bytes"`
 	Restarts int      `json:"restarts"`
-	// WritesInterrupted is set when clients that write will notice the plan.
+	// WritesInterrupted is set if any step interrupts writes.
 	WritesInterrupted bool `json:"writes_interrupted"`
 	// Destructive is set when the operator has to allow the plan with --allow-destroy.
 	Destructive bool `json:"destructive"`

@@ -67,8 +67,7 @@ func repositoryURL(c *spec.Cluster, name string) string {
 	return ""
 }
 
-// keptBySpecInForce returns those of the expired backups that would be kept if the spec did not
-// change.
+// keptBySpecInForce returns the expired backups that the current spec would keep.
 func (d *cluster) keptBySpecInForce(b spec.Backup, expired []string) []string {
 	if d.rec.Spec == nil || d.rec.Spec == d.desired {
 		return nil
@@ -81,7 +80,6 @@ func (d *cluster) keptBySpecInForce(b spec.Backup, expired []string) []string {
 	return slices.DeleteFunc(slices.Clone(expired), func(id string) bool { return slices.Contains(already, id) })
 }
 
-// describeKeep says which backups a retention rule keeps.
 func describeKeep(k spec.Keep) string {
 	text := fmt.Sprintf("the last %d are kept", k.Last)
 	if k.Days > 0 {

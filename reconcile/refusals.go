@@ -69,7 +69,7 @@ func Refusals(rec *state.Record, desired *spec.Cluster) []Obstacle {
 	return refused
 }
 
-// refuseSlots returns the reason why the slots of a spec cannot be those of another one, or an empty string.
+// refuseSlots returns why the slots cannot change from before to after, or an empty string.
 func refuseSlots(before, after []spec.Slot) string {
 	for _, was := range before {
 		for _, is := range after {
@@ -81,9 +81,8 @@ func refuseSlots(before, after []spec.Slot) string {
 	return ""
 }
 
-// keepRemovedPrimary returns the desired spec itself, or, as long as the primary is a node that
-// the spec in force no longer has, the desired spec together with that node. A failover can
-// choose such a node when it has more WAL than the others.
+// keepRemovedPrimary returns desired or, while the primary is a node that the current spec no longer has, desired with
+// that node added. A failover can choose such a node if it has more WAL than the others.
 func keepRemovedPrimary(rec *state.Record, desired *spec.Cluster) *spec.Cluster {
 	if rec.Spec == nil || rec.Primary == "" || adopt.Pending(rec, desired) {
 		return desired
@@ -126,7 +125,7 @@ func tooFewSyncCandidates(rec *state.Record, desired *spec.Cluster) string {
 	return fmt.Sprintf("replication.sync_standbys is %d, but only %s can become primary (nodes with priority 0 do not count): lower sync_standbys, raise a priority, or add nodes", k, state.Count(possible, "standby"))
 }
 
-// hasSuccessor reports whether another node could be the primary instead of one.
+// hasSuccessor reports whether a node other than primary can be promoted.
 func hasSuccessor(desired *spec.Cluster, primary string) bool {
 	return slices.ContainsFunc(desired.Nodes, func(n spec.Node) bool { return n.Promotable() && n.Name != primary })
 }
@@ -148,8 +147,8 @@ func refuseNode(rec *state.Record, before spec.Node, had bool, n spec.Node, repl
 	return reasons
 }
 
-// withCheckedData returns obs with the data directories as the hosts have found them for the spec that is
-// planned. That is for nodes without data: their agents report the directory of an earlier spec.
+// withCheckedData returns obs with the data directories that the host checks found for the desired spec. It applies to
+// nodes without data, whose agents still report the directory of an earlier spec.
 func withCheckedData(rec *state.Record, obs state.Observed) state.Observed {
 	if len(obs.HostChecks) == 0 {
 		return obs
@@ -164,9 +163,8 @@ func withCheckedData(rec *state.Record, obs state.Observed) state.Observed {
 	return obs
 }
 
-// refusedByHosts returns what cannot work on the hosts, in the order of the spec. What concerns neither a
-// change nor a node without data is only a warning: a repository that is out of order must not prevent
-// other changes.
+// refusedByHosts returns the failed host checks, in the order of the spec. A finding that concerns neither a change nor
+// a node without data is only a warning: a broken repository must not prevent unrelated changes.
 func (d *reviewer) refusedByHosts() (refused []Obstacle) {
 	nodesOf := map[string][]string{} // by text
 	var texts []string
@@ -187,7 +185,7 @@ func (d *reviewer) refusedByHosts() (refused []Obstacle) {
 			add(n.Name, f.Text, !n.Witness && hasNoData(d.rec, n.Name) || d.changes(f))
 		}
 		if found := check.PgBouncer; found != nil && found.Problem != "" {
-			add(n.Name, found.Problem, false) // it is started as soon as it is there
+			add(n.Name, found.Problem, false) // PgBouncer is started as soon as it is installed
 		}
 		if text := d.endsArchiving(n); text != "" {
 			add(n.Name, text, true)
@@ -216,8 +214,8 @@ func (d *reviewer) refusedByHosts() (refused []Obstacle) {
 	return refused
 }
 
-// unreadableBackups returns an error text if a node could not decrypt what another one encrypts for a repository, as
-// after key files were made on each host instead of copied.
+// unreadableBackups returns an error text if a node cannot decrypt another node's backups in a repository, as happens
+// when key files are generated on each host instead of copied.
 func (d *reviewer) unreadableBackups(node string, r spec.Repository) string {
 	own := d.obs.HostChecks[node].Keys[r.Name]
 	for _, other := range d.nodes {
@@ -238,8 +236,8 @@ func (d *reviewer) changes(f state.HostFinding) bool {
 	})
 }
 
-// placeRefused returns what prevents a new copy of a node's data where the spec wants it, or the zero Obstacle.
-// It is for nodes without data, and for those whose data directory changes.
+// placeRefused returns why a node cannot be cloned to the data directory in the spec, or the zero Obstacle. It applies
+// to nodes without data and to those whose data directory changes.
 func (d *reviewer) placeRefused(n spec.Node, check state.HostCheck) Obstacle {
 	current := d.rec.Assignments[n.Name]
 	moves := current.Role != "" && current.Server.DataDir != n.DataDir
@@ -270,8 +268,7 @@ func (d *reviewer) withoutPreparedStatements() (nodes []string) {
 	return nodes
 }
 
-// addWarnings adds warnings about what a changed spec does that no step of the plan shows, and about changed attributes that no step
-// can put into effect.
+// addWarnings warns of effects of a spec change that no step shows, and of changed attributes that no step can apply.
 func (d *reviewer) addWarnings() {
 	before := d.rec.Spec
 	if !d.out.isPreview() {
@@ -309,13 +306,13 @@ func (d *reviewer) addWarnings() {
 	}
 }
 
-// archivesByOther reports whether the spec has another program archive the WAL of a node.
+// archivesByOther reports whether the spec configures an external WAL archiver for a node.
 func (d *cluster) archivesByOther(n spec.Node) bool {
 	return pgconf.ArchivedByOther(state.Assignment{Server: state.ServerOf(d.desired, n), Settings: pgconf.SettingsFor(d.desired, n)})
 }
 
-// endsArchiving returns why a running server cannot be taken over with this spec, which leaves a gap in the archive of another
-// program, or an empty string.
+// endsArchiving returns an error text if adopting a server with this spec would leave a gap in an external WAL archive,
+// or an empty string.
 func (d *reviewer) endsArchiving(n spec.Node) string {
 	found := d.obs.HostChecks[n.Name].Existing
 	if !adopt.Pending(d.rec, d.desired) || found == nil || !found.Archives() || d.desired.Archive != nil {
@@ -328,8 +325,8 @@ func (d *reviewer) endsArchiving(n spec.Node) string {
 	return "this spec would stop WAL archiving and leave a gap in the archive: add the current archive_mode and archive_command to parameters, add an archive block, or set archive_mode = \"off\" to stop archiving"
 }
 
-// noRoomForSlots returns why the primary cannot get one more replication slot for each standby, or an empty string. When ram takes
-// standbys over or releases them, their former slots go only when they use the new ones.
+// noRoomForSlots returns why the primary cannot have one more replication slot for each standby, or an empty string.
+// During an adoption or release, the old slots are dropped only after the standbys use the new ones.
 func (d *cluster) noRoomForSlots(primary spec.Node) string {
 	const name = "max_replication_slots"
 	server := d.obs.Nodes[primary.Name].Report.Server

@@ -12,9 +12,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// startRefusals returns the reasons why a new spec cannot be accepted because PostgreSQL would not
-// start with it, as far as the nodes' reports tell. Slots that the spec no longer declares are dropped
-// before a server is restarted.
+// startRefusals returns the reasons why PostgreSQL would not start with a new spec, as far as the nodes' reports show.
+// Slots that the spec no longer declares are dropped before a server is restarted.
 func startRefusals(before, desired *spec.Cluster, obs state.Observed) []Obstacle {
 	var refused []Obstacle
 	for _, n := range spec.NodesByID(desired.Nodes) {
@@ -35,8 +34,8 @@ func startRefusals(before, desired *spec.Cluster, obs state.Observed) []Obstacle
 	return refused
 }
 
-// rejectedSettings returns what a node reports about settings with which PostgreSQL does not
-// start there, or nil. A report from before the latest restart request says nothing about it.
+// rejectedSettings returns the settings with which PostgreSQL failed to start on a node, or nil. A report that predates
+// the latest restart request is ignored.
 func rejectedSettings(r state.Report, current state.Assignment) *state.RejectedSettings {
 	if current.Restart > r.Serial {
 		return nil
@@ -44,9 +43,8 @@ func rejectedSettings(r state.Report, current state.Assignment) *state.RejectedS
 	return r.Rejected
 }
 
-// planRejected shows the restart of a node that does not start with its settings, and says what
-// to do. The restarts that come later wait for it, so that the other nodes keep the settings with
-// which they run.
+// planRejected adds the restart step and the blocker for a node that does not start with its settings. Later restarts
+// wait for it, so that the other nodes keep their working settings.
 func (d *restartPlanner) planRejected(n spec.Node, s Step, rejected state.RejectedSettings) {
 	what, kept := "its settings", "it keeps running with its current settings"
 	if len(rejected.Names) > 0 {
@@ -63,8 +61,8 @@ func (d *restartPlanner) planRejected(n spec.Node, s Step, rejected state.Reject
 	}
 }
 
-// StartTrials returns, by node, the assignments with whose settings PostgreSQL on that node should be
-// tried before a new spec is accepted: those of running servers that would have to restart.
+// StartTrials returns, by node, the assignments whose settings should be tested in a dry run before a new spec is
+// accepted: those of running servers that would have to restart.
 func StartTrials(desired *spec.Cluster, rec *state.Record, obs state.Observed) map[string]state.Assignment {
 	d := &cluster{desired: desired, rec: rec, obs: obs}
 	trials := map[string]state.Assignment{}
@@ -72,7 +70,7 @@ func StartTrials(desired *spec.Cluster, rec *state.Record, obs state.Observed) m
 		a := rec.Assignments[n.Name]
 		settings := d.settingsFor(n)
 		if !n.Witness && obs.Nodes[n.Name].Running() && len(d.settingsNeedingRestart(a.Settings, settings)) > 0 {
-			if a.Role == "" { // it is to be taken over
+			if a.Role == "" { // it has yet to be adopted
 				a.Node, a.Server = n.Name, state.ServerOf(d.desired, n)
 			}
 			a.Settings, a.Server.Port = settings, n.Ports.Postgres
@@ -82,8 +80,8 @@ func StartTrials(desired *spec.Cluster, rec *state.Record, obs state.Observed) m
 	return trials
 }
 
-// Refuse returns the plan of a spec that cannot be accepted because PostgreSQL does not start with
-// it on some nodes. reasons are by node.
+// Refuse returns p as the plan of a spec that is rejected because PostgreSQL does not start with it. reasons is keyed
+// by node.
 func Refuse(p Plan, reasons map[string]string) Plan {
 	p.Steps = []Step{}
 	for _, node := range slices.Sorted(maps.Keys(reasons)) {

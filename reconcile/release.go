@@ -12,7 +12,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// refusedRelease returns why the servers cannot be released now, or be ram's again.
+// refusedRelease returns why the servers cannot be released now, or why a release cannot be rolled back.
 func (d *reviewer) refusedRelease() []Obstacle {
 	if !d.out.isPreview() || d.rec.Spec == nil && d.desired.ReleaseTo == "" {
 		return nil
@@ -62,8 +62,8 @@ func (d *reviewer) refusedRelease() []Obstacle {
 	return nil
 }
 
-// sharedSocket returns two nodes on one machine, as in ramctrl dev up, that differ only in their loopback address. Servers that ram
-// took over have run side by side before.
+// sharedSocket returns two nodes on one machine, as in ramctrl dev up, that differ only in their loopback address.
+// Adopted servers are exempt, because they ran side by side before.
 func sharedSocket(c *spec.Cluster) (a, b string, found bool) {
 	if state.ExistingData(c) != nil {
 		return "", "", false
@@ -88,7 +88,7 @@ func withSpec(rec *state.Record, c *spec.Cluster) *state.Record {
 	return &next
 }
 
-// releasedEvent returns the event that a server is no longer ram's. Its reason says what is left to do on the host.
+// releasedEvent returns the event for a released server. Its reason names the remaining work on the host.
 func releasedEvent(node, to string) state.Event {
 	e := state.Event{Kind: state.EventMember, Severity: state.Info, Node: node, Planned: true, Message: fmt.Sprintf("PostgreSQL on node %s is no longer managed by ram", node)}
 	switch {

@@ -12,13 +12,13 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// RemovalTimeout is how long a node that the spec no longer has must be silent before it is removed
-// although nobody knows whether its PostgreSQL has stopped. If the node has never reported to this
-// Raft leader, the time counts from the beginning of the leadership.
+// RemovalTimeout is how long a node that is no longer in the spec must be unreachable before it is removed without
+// confirmation that its PostgreSQL has stopped. If the node has never reported to this Raft leader, the time counts
+// from the start of the leadership.
 const RemovalTimeout = 30 * time.Second
 
-// removedNodes returns the names of the members that the spec no longer has, sorted. Nodes that are
-// in Raft's configuration and not in the record are among them.
+// removedNodes returns the sorted names of the members that are no longer in the spec, including nodes that are in
+// Raft's configuration but not in the cluster state.
 func (d *cluster) removedNodes() []string {
 	if d.removed != nil {
 		return d.removed
@@ -42,8 +42,8 @@ func (d *cluster) removedNodes() []string {
 	return d.removed
 }
 
-// RemovedNodes returns the names of the nodes that are no longer in the spec in force and have yet to leave the
-// cluster, sorted.
+// RemovedNodes returns the sorted names of the nodes that are no longer in the current spec and have yet to leave the
+// cluster.
 func RemovedNodes(rec *state.Record, obs state.Observed) []string {
 	d := &cluster{rec: rec, obs: obs, nodes: rec.Spec.Nodes}
 	return d.removedNodes()
@@ -60,10 +60,9 @@ func (d *memberPlanner) addressConflict(n spec.Node) string {
 	return ""
 }
 
-// canBeDropped reports whether a removed node needs nothing from the others any more, such as
-// its replication slot. That is so when it never held data, when it has stopped PostgreSQL for
-// good, when its data belongs to another cluster or was not taken over, or when it has been silent
-// for longer than RemovalTimeout.
+// canBeDropped reports whether a removed node no longer needs anything from the others, such as its replication slot:
+// it never held data, has stopped PostgreSQL permanently, has data that belongs to another cluster or was not adopted,
+// or has been unreachable for RemovalTimeout.
 func (d *cluster) canBeDropped(name string) bool {
 	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
 	data := view.Report.Data
@@ -71,14 +70,12 @@ func (d *cluster) canBeDropped(name string) bool {
 	return current.Role == "" || current.Role == state.RoleRetired && view.Report.Retired || foreign || d.notAdopted(name) || removalTimedOut(view)
 }
 
-// notAdopted reports whether a node has a server that somebody else has set up, and that stays as it is when the node is removed.
+// notAdopted reports whether a node has an externally created server, which is left unchanged when the node is removed.
 func (d *cluster) notAdopted(name string) bool {
 	r := d.obs.Nodes[name].Report
 	return r.Data.NotAdopted(r.Server)
 }
 
-// removalTimedOut reports whether a node has been silent for so long that it can be removed
-// without its help.
 func removalTimedOut(v state.NodeView) bool { return !v.Reachable && v.SinceReport >= RemovalTimeout }
 
 // planRemovals plans the removal of nodes that the spec no longer has. First commits no longer
@@ -95,7 +92,7 @@ func (d *memberPlanner) planRemovals() {
 	}
 }
 
-// planRetire plans to stop PostgreSQL on a removed node for good.
+// planRetire plans to stop PostgreSQL permanently on a removed node.
 func (d *memberPlanner) planRetire(name string) {
 	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
 	s := Step{
@@ -174,7 +171,8 @@ func (d *memberPlanner) planLeave(name string) {
 	d.out.addStep(s)
 }
 
-// remains says what a node that leaves the cluster keeps on its host, and which commands put that right.
+// remains describes the secrets and files that a departing node leaves on its host, and the commands that clean them
+// up.
 func (d *memberPlanner) remains(name string) string {
 	return "it still has the cluster's tokens and passwords, which ramctrl secrets rotate replaces, and its key, which ramctrl keygen --rotate replaces; " + d.remainingFiles(name)
 }

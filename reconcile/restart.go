@@ -50,7 +50,7 @@ func (d *cluster) restartInProgress(n spec.Node, view state.NodeView, current st
 	}
 	step := d.stateInRun(state.StepRestart.ID(n.Name))
 	if view.Report.Server.State != pg.ServerRunning && step != state.StepRunning && step != state.StepPending {
-		return false // the server has been restarted, and has ended since
+		return false // the server was restarted and has exited since
 	}
 	back := view.HasApplied(current) && view.Report.StartedSerial >= current.Restart
 	if n.Name != d.primary.Name && step == state.StepRunning {
@@ -61,8 +61,7 @@ func (d *cluster) restartInProgress(n spec.Node, view state.NodeView, current st
 	return !back && view.Report.Data.State == pg.DirCluster
 }
 
-// stateInRun returns how far a step of the current run has come. It is empty if the run does not
-// have the step.
+// stateInRun returns the state of a step in the current run, or an empty value if the run has no such step.
 func (d *cluster) stateInRun(id string) state.StepState {
 	if d.rec.Run == nil {
 		return ""
@@ -184,15 +183,15 @@ func portChanged(current state.Assignment, r state.Report) bool {
 	return known && port != strconv.Itoa(current.Server.Port)
 }
 
-// requestRestart returns the change that makes a node's agent restart the server: the same
-// assignment with the next serial, from which on the server must have been started.
+// requestRestart returns the change that makes a node's agent restart the server: the same assignment with the next
+// serial, and Restart set to that serial.
 func requestRestart(node string, a state.Assignment) *state.StateChange {
 	a.Serial++
 	a.Restart = a.Serial
 	return &state.StateChange{Assignments: []state.NodeAssignment{{Node: node, Assignment: a}}}
 }
 
-// interruptionBy says how clients that write notice a restart of n. It is empty when they do not.
+// interruptionBy describes how a restart of n affects writes. It is empty if it does not.
 func (d *cluster) interruptionBy(n spec.Node) string {
 	if n.Name == d.primary.Name {
 		const others = "clients of the primary are disconnected, writes stop until it is back"
@@ -212,7 +211,8 @@ func (d *cluster) interruptionBy(n spec.Node) string {
 	return ""
 }
 
-// endedTransaction tells an operator of the oldest transaction on a server, which a restart rolls back, if it has been open for long.
+// endedTransaction returns a note on the oldest transaction of a server, which a restart rolls back, if it is
+// long-running.
 func (d *cluster) endedTransaction(node string) []string {
 	t := d.obs.Nodes[node].Report.Server.Transactions
 	if t.PID == 0 || t.Age < failover.LongTransaction {

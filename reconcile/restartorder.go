@@ -29,7 +29,7 @@ type restartPlanner struct {
 
 	// These lists are nil until they are first needed.
 	unhealthyNodes  []string // nodes with data that are not healthy, by node ID
-	restartingNodes []string // nodes that were told to restart and are not back, by node ID
+	restartingNodes []string // nodes whose requested restart is not complete, by node ID
 }
 
 // holdConfigure records that the configure step of a node waits for the restart of another node or, with
@@ -60,15 +60,15 @@ func (d *restartPlanner) scheduleRestart(n spec.Node, s *Step) {
 		s.After = append(s.After, d.restartsBefore(n, *s)...)
 		other = cmp.Or(other, d.anotherUnhealthy(n.Name))
 	} else {
-		// The server is not healthy itself and may need this restart to become healthy. If it
-		// waited for other unhealthy servers, they could wait for each other for ever.
+		// The server is unhealthy itself and may need this restart to recover. Waiting for other unhealthy servers
+		// could deadlock.
 		s.After = append(s.After, d.restartsNow...)
 	}
 	switch {
 	case other != "":
 		d.held[other] = append(d.held[other], s.ID)
 		s.WaitingFor, s.change = fmt.Sprintf("node %s to be healthy, because only one server may be down at a time", other), nil
-	case n.Name == d.primary.Name && !d.out.isPreview() && d.obs.Postponed.Waits(d.obs.Now): // a new spec is tried at once
+	case n.Name == d.primary.Name && !d.out.isPreview() && d.obs.Postponed.Waits(d.obs.Now): // a new spec is attempted immediately
 		s.WaitingFor, s.change = fmt.Sprintf("the retry at %s, because %s", d.obs.Postponed.Until.UTC().Format(time.RFC3339), d.obs.Postponed.Reason), nil
 	case len(s.After) == 0 && !(s.elective && d.out.closedWindow() != nil):
 		d.restartsNow = append(d.restartsNow, s.ID)
@@ -92,8 +92,7 @@ func (d *restartPlanner) restartsBefore(n spec.Node, s Step) []string {
 	return relevant(state.StepRestart.ID(d.primary.Name))
 }
 
-// healthy reports whether a node's server does its job, as of the last report: the primary
-// runs, a standby streams.
+// healthy reports whether, as of its last report, a node is a running primary or a streaming standby.
 func (d *restartPlanner) healthy(n spec.Node) bool {
 	view := d.obs.Nodes[n.Name]
 	return view.Running() && (n.Name == d.primary.Name || view.Follows(d.rec.Assignments[n.Name]))
@@ -113,21 +112,21 @@ func (d *restartPlanner) anotherUnhealthy(node string) string {
 	return d.firstToAwait(d.unhealthyNodes, node)
 }
 
-// cannotGetFirstCopy reports whether a node fails to get its first copy of the data. Nobody
-// depends on such a node, so restarts do not wait for it.
+// cannotGetFirstCopy reports whether a node's first clone is failing. Nothing depends on such a node, so restarts do
+// not wait for it.
 func (d *restartPlanner) cannotGetFirstCopy(n spec.Node) bool {
 	view := d.obs.Nodes[n.Name]
 	return view.Reachable && view.Report.Problem != nil && view.Report.Data.State == pg.DirAbsent && !d.inSyncSet(n.Name)
 }
 
-// inSyncSet reports whether commits may wait for the node: whether it is in any sync set that
-// counts.
+// inSyncSet reports whether commits may wait for the node, that is, whether it is in any sync set that is still
+// relevant.
 func (d *cluster) inSyncSet(name string) bool {
 	return slices.ContainsFunc(d.rec.Sync.All(), func(s state.SyncSet) bool { return slices.Contains(s.Members, name) })
 }
 
-// anotherRestarting returns the name of a node other than the given one that was told to
-// restart and is not back, or an empty string.
+// anotherRestarting returns a node other than the given one whose requested restart is not complete, or an empty
+// string.
 func (d *restartPlanner) anotherRestarting(node string) string {
 	if d.restartingNodes == nil {
 		d.restartingNodes = []string{}
@@ -152,10 +151,9 @@ func (d *restartPlanner) firstToAwait(names []string, node string) string {
 	return ""
 }
 
-// orderSteps adds the restarts of nodes that are cloned first, and makes steps wait for others
-// that were planned after them. A restart waits until copies that are in progress are complete,
-// because it might stop the server that they are copied from. A configure step in heldConfigs
-// waits for the restart on which it depends.
+// orderSteps adds the restarts of nodes that are cloned first, and the dependencies on steps that were planned later. A
+// restart waits for clones in progress, because it might stop their source. A configure step in heldConfigs waits for
+// the restart on which it depends.
 func (d *restartPlanner) orderSteps() {
 	var copies []string
 	for _, s := range d.out.plan.Steps {

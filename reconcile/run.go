@@ -33,15 +33,13 @@ func StepsOfRun(p Plan) []state.RunStep {
 	return steps
 }
 
-// UpdateRun compares the current run with a new plan, and returns what to record: which steps
-// have begun, which are done, and which are new. Without a current run it begins one as soon as
-// the plan has steps. The zero Progress means that there is nothing to record. The plan must be
-// the one for the same record and observation.
+// UpdateRun compares the current run with a new plan and returns the progress to record: which steps have begun, are
+// done or are new. Without a current run, it begins one as soon as the plan has steps. The zero Progress means that
+// there is nothing to record. p must have been computed from rec and obs.
 //
-// A step is done when the plan no longer has it and the observation shows its outcome. Any other
-// step that the plan does not have is dropped only when the plan is empty. Before that it may
-// come back: a restart, for instance, is not in the plan until the server has reported which
-// settings need it.
+// A step is done when the plan no longer has it and its outcome is observed. Any other step that is missing from the
+// plan is dropped only when the plan is empty, because it may reappear: a restart, for instance, is not in the plan
+// until the server has reported which settings need it.
 func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 	if rec.Pause != nil { // operations do not advance, but may end: a scheduled switchover is dropped
 		advances := func(c state.StateChange) bool { return c.Operation.Outcome == "" }
@@ -98,19 +96,19 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 	return progress
 }
 
-// hasAssignment reports whether the node that carries out a step has its current assignment. If its
-// latest report is from before that, nobody may be at work: the node may have died since.
+// hasAssignment reports whether the node that executes a step has its current assignment. If its latest report is
+// older, the step may not be running: the node may have failed since.
 func hasAssignment(s Step, rec *state.Record, obs state.Observed) bool {
 	return s.Kind == state.StepFailover || obs.Nodes[s.Node].Report.Serial == rec.Assignments[s.Node].Serial
 }
 
-// reportsAfterApply is how long a spec must have been in force when a node reported what is in the place of its data.
-// An earlier report may show what an operator has moved away just before ramctrl apply. A node that has joined since
-// then has no earlier ones.
+// reportsAfterApply is how long after a spec was applied a report of an occupied data directory is trusted. An earlier
+// report may show files that an operator moved away just before ramctrl apply. A node that joined later has no such
+// reports.
 const reportsAfterApply = 3 * time.Second
 
-// newlyAwaitingApply returns the nodes that get no data until an operator applies a spec, and of which the
-// record does not say so yet.
+// newlyAwaitingApply returns the nodes that get no data until an operator applies a spec, and that are not yet marked
+// so in the cluster state.
 func newlyAwaitingApply(rec *state.Record, obs state.Observed, p Plan) (nodes []string) {
 	if len(rec.History) == 0 {
 		return nil
@@ -130,9 +128,8 @@ func newlyAwaitingApply(rec *state.Record, obs state.Observed, p Plan) (nodes []
 // Such a step may be done before the leader has seen it begin.
 var needsNoCommand = map[state.StepKind]bool{state.StepJoin: true, state.StepStart: true, state.StepFollow: true, state.StepSlots: true, state.StepFailover: true, state.StepRewind: true}
 
-// outcomeSeen reports whether the latest observation shows what a step was to bring about. That a
-// step is gone from the plan does not show it: the node may have stopped answering, or a failover
-// may have come first.
+// outcomeSeen reports whether the latest observation shows the outcome of a step. A step's absence from the plan is not
+// enough: the node may have become unreachable, or a failover may have intervened.
 func outcomeSeen(s state.RunStep, rec *state.Record, obs state.Observed) bool {
 	view, assigned := obs.Nodes[s.Node], rec.Assignments[s.Node]
 	data := view.Report.Data

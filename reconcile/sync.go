@@ -19,12 +19,12 @@ type syncPlanner struct {
 	out *builder
 }
 
-// planSync plans the sync set: the standbys for which commits wait (synchronous_standby_names).
-// A standby enters the set when it streams. It leaves when it is lost and enough others are
-// there.
+// planSync plans the sync set: the standbys for which commits wait (synchronous_standby_names). A standby enters the
+// set when it streams, and leaves when it is lost and enough others remain.
 //
-// While the set changes, the old and the new one both count, as in Raft's joint consensus: a
-// failover needs standbys of each. The new set counts alone as soon as syncSetInForce is true.
+// During a change both the old and the new set apply, as in Raft's joint consensus (section 6 of
+// https://raft.github.io/raft.pdf): a failover needs standbys of each. Only the new set applies once syncSetInForce is
+// true.
 func (d *syncPlanner) planSync() {
 	full := d.fullSyncSet()
 	sets := d.rec.Sync
@@ -62,7 +62,7 @@ func (d *syncPlanner) planSync() {
 	d.out.addStep(s)
 }
 
-// whySyncWaits says what the new sync set waits for when that is no step of the plan.
+// whySyncWaits returns the condition that the new sync set waits for, unless that is a step of the plan.
 func (d *syncPlanner) whySyncWaits(full, next state.SyncSet, after []string) string {
 	if len(after) > 0 {
 		return ""
@@ -75,7 +75,7 @@ func (d *syncPlanner) whySyncWaits(full, next state.SyncSet, after []string) str
 	return fmt.Sprintf("PostgreSQL on node %s to run", d.primary.Name)
 }
 
-// fullSyncSet returns the sync set for the time when all standbys stream whose replication nobody has stopped.
+// fullSyncSet returns the sync set that applies once all standbys stream, except those whose replication was stopped.
 func (d *syncPlanner) fullSyncSet() state.SyncSet {
 	set := failover.AllSyncCandidates(d.desired, d.primary.Name)
 	all := len(set.Members)
@@ -89,17 +89,16 @@ func (d *syncPlanner) fullSyncSet() state.SyncSet {
 	return set
 }
 
-// nextSyncSet returns the part of the full set that can be in force now: the standbys that
-// stream, and the members of the current set that are not lost.
+// nextSyncSet returns the part of the full set that can take effect now: the standbys that stream, and the members of
+// the current set that are not lost.
 //
-// ready is false while it is better to wait: there are too few members, another standby has its
-// data and is about to start, or a node has yet to report to a new leader. Standbys that are
-// still being cloned, or that run and do not stream, are not waited for: commits are safer with
-// the other standbys than with none. Nobody is waited for while so few members of the
-// current set stream that commits wait.
+// ready is false while it is better to wait: there are too few members, another standby has its data and is about to
+// start, or a node has yet to report to a new leader. It does not wait for standbys that are being cloned, or that run
+// without streaming: commits are safer with the other standbys than with none. Nor does it wait for a starting standby
+// while commits are blocked because too few members of the current set stream.
 //
-// With fewer members than replication.sync_standbys the set stays as it is and commits wait,
-// unless the spec has on_standby_loss = "degrade" and no other standby is about to stream.
+// With fewer members than replication.sync_standbys, the set is unchanged and commits wait, unless the spec has
+// on_standby_loss = "degrade" and no other standby is about to stream.
 func (d *syncPlanner) nextSyncSet(full state.SyncSet) (next state.SyncSet, ready bool) {
 	if full.K == 0 {
 		return full, true
@@ -143,8 +142,8 @@ func (d *cluster) streamsOnTimeline(name string) bool {
 	return view.StreamingFrom(d.rec.Assignments[name].Upstream) && view.Report.Server.Receiver.Timeline == d.obs.Nodes[d.primary.Name].Report.Server.Timeline
 }
 
-// isNamed reports whether the primary knows a standby by the name that it has in sync sets. One that was taken over has another
-// name until it connects anew.
+// isNamed reports whether a standby is connected under the application_name that sync sets use. An adopted standby has
+// another name until it reconnects.
 func (d *syncPlanner) isNamed(name string) bool {
 	return d.rec.Assignments[name].Adoption == nil || d.obs.Nodes[d.primary.Name].Report.Server.SendsTo(name)
 }
@@ -165,9 +164,9 @@ func (d *syncPlanner) syncSetWhenShort(next state.SyncSet, remaining []string, c
 	return next, len(next.Members) >= next.K
 }
 
-// standbyLost reports whether a member of the sync set will not stream soon: it does not
-// answer, reports a problem, gets a new copy, or receives no WAL while it runs or waits for WAL to
-// become consistent. A standby that restarts, or that changes its upstream, is not lost.
+// standbyLost reports whether a member of the sync set will not stream soon: it is unreachable, reports a problem, is
+// being cloned, or receives no WAL while it runs or waits to become consistent. A standby that is restarting or
+// changing its upstream is not lost.
 func (d *cluster) standbyLost(name string) bool {
 	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
 	r := view.Report
@@ -182,10 +181,10 @@ func (d *cluster) standbyLost(name string) bool {
 	return d.streamLost(name)
 }
 
-// streamLost reports whether a standby has received no WAL for so long that commits no longer wait for it, although the primary has
-// reported since that it runs. Without that, the primary may be lost. Its standbys receive nothing then either, and as long as the sync
-// set stays, their promises prove that they have every commit. Nor is a standby lost because a restart or a failover
-// has left it without a primary.
+// streamLost reports whether a standby has received no WAL for state.StreamLossLimit although the primary has reported
+// since then that it is running. Without such a report, the primary itself may be lost. Its standbys then receive
+// nothing either, and as long as the sync set is unchanged, their promises prove that they have every commit. Nor is a
+// standby lost because a restart or failover has left it without a primary.
 func (d *cluster) streamLost(name string) bool {
 	standby, primary := d.obs.Nodes[name], d.obs.Nodes[d.primary.Name]
 	lostFor := standby.Report.NotStreamingFor + standby.SinceReport - primary.SinceReport // as of the primary's last report
@@ -231,8 +230,8 @@ func describeSyncSet(s state.SyncSet) string {
 	return fmt.Sprintf("commits wait for any %d of the standbys %s", s.K, strings.Join(s.Members, ", "))
 }
 
-// WhyReplicationGoesOn returns why an operator may not stop the replication to a node, or an empty string. Commits must not wait
-// for ever, unless the spec lets them wait for fewer standbys.
+// WhyReplicationGoesOn returns why an operator may not stop replication to a node, or an empty string. Stopping is
+// rejected if commits would wait indefinitely, unless the spec lets them wait for fewer standbys.
 func WhyReplicationGoesOn(rec *state.Record, obs state.Observed, node string) string {
 	if op := rec.PlanningBlocker(); op != nil {
 		return op.Conflict().Error()

@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// activeClock measures how long this process has been running. It does not advance while the
-// process is stopped or its host is frozen: silence in that time says nothing about the other
-// side. The zero value is a clock that has not started.
+// activeClock measures how long this process has been running. It does not advance while the process is stopped or its
+// host is frozen, because silence during that time is no evidence that the other side has failed. The zero value is a
+// clock that has not started.
 type activeClock struct {
 	mu     sync.Mutex // guards what follows
 	last   time.Time

@@ -20,24 +20,22 @@ type Host interface {
 	// one goroutine at a time, and never while Execute runs. With an error, the state has
 	// what was found before the failure; see nodeplan.HostState.Partial.
 	Observe(ctx context.Context, a state.Assignment) (nodeplan.HostState, error)
-	// Execute carries out one action. When ctx ends it stops soon, and leaves a state
-	// that Observe recognises.
+	// Execute executes one action. When ctx is done, it returns promptly and leaves a state that Observe recognizes.
 	Execute(ctx context.Context, a state.Assignment, action nodeplan.Action, progress func(done, total pg.Bytes)) error
-	// Exited receives a value when the server has ended by itself, or one of its processes may have crashed.
+	// Exited receives a value when the server has exited on its own, or one of its processes may have crashed.
 	Exited() <-chan struct{}
 	// RenewLease allows the server to run as the primary of a term until the given time,
 	// which is compared on the monotonic clock. It may be called at any time.
 	RenewLease(ctx context.Context, term uint64, until time.Time) error
-	// Probe opens a new session and writes through it. An error means that the server
-	// did not answer; it is ErrNoConnection if the connection failed before ctx ended. It
-	// may be called at any time.
+	// Probe opens a new session and performs a write. An error means that the server did not respond; it is
+	// ErrNoConnection if the connection failed before ctx was done. Probe may be called at any time.
 	Probe(ctx context.Context) error
 	// Ping returns the state of the server without changing anything, or pg.ServerUnresponsive when ctx ends first. It
 	// is called while Execute runs.
 	Ping(ctx context.Context) pg.ServerState
 }
 
-// ErrImpossible marks an error of Host.Execute that another attempt cannot solve.
+// ErrImpossible marks an error of Host.Execute that a retry cannot fix.
 var ErrImpossible = errors.New("retrying will not help")
 
 // ErrNoConnection marks an error of Host.Probe that shows neither a working server nor one that hangs.
@@ -49,20 +47,20 @@ type LeaderClient interface {
 	Report(ctx context.Context, r state.Report) (Instructions, error)
 }
 
-// Instructions are what the leader tells a node, as the reply to a report or unasked.
+// Instructions are sent by the leader to a node, either in response to a report or as a push.
 type Instructions struct {
-	// Receiver is the incarnation of the node that is told something unasked. Earlier versions leave it empty.
+	// Receiver is the incarnation of the node to which a push is addressed.
 	Receiver string `json:"receiver,omitempty"`
 	// Assignment is the desired state of the node. In a reply, a majority of the voters
 	// has confirmed that the sender still leads.
 	Assignment state.Assignment `json:"assignment"`
 	// Paused is set while the cluster is paused: the agent observes and changes nothing.
 	Paused bool `json:"paused,omitempty"`
-	// OtherPrimary is set if another server is a primary, and there are no leases between the two. Paused is set then, too, and not even
-	// a restart that has begun is completed.
+	// OtherPrimary is set if another server is a primary and no lease arbitrates between the two. Paused is then set
+	// too, and even a restart in progress is not completed.
 	OtherPrimary bool `json:"other_primary,omitempty"`
-	// LatestRun is the number of the latest run. When it grows, a failed action is tried
-	// again at once: an operator may have begun the run after a repair.
+	// LatestRun is the number of the latest run. When it increases, a failed action is retried immediately: an operator
+	// may have started the run after a repair.
 	LatestRun uint64 `json:"latest_run,omitempty"`
 	// PrimarySlots has the restart_lsn of each replication slot of the primary. It is
 	// empty when that is not known.
@@ -73,7 +71,7 @@ type Instructions struct {
 	Job *state.Job `json:"job,omitempty"`
 }
 
-// Config is what New needs.
+// Config configures an Agent.
 type Config struct {
 	Name        string
 	Incarnation string
@@ -84,7 +82,7 @@ type Config struct {
 	Voters Voters
 	// JobRunner is nil where no backup jobs are run.
 	JobRunner JobRunner
-	// AddToReport adds to a report what else the host knows. It may be nil.
+	// AddToReport adds further information about the host to a report. It may be nil.
 	AddToReport func(*state.Report)
 	// Ticker sets the pace of the heartbeats. An ordinary timer is used when it is nil.
 	Ticker Ticker
@@ -121,18 +119,18 @@ type Agent struct {
 	lastReport      time.Time
 	// observingSince is when the running call of Host.Observe began; zero if none runs.
 	observingSince time.Time
-	// lastAnswer is when Host.Probe last got an answer, and lastQuery when Host.Observe last could query the server.
+	// lastAnswer is when Host.Probe last succeeded, and lastQuery when Host.Observe last queried the server
+	// successfully.
 	lastAnswer, lastQuery time.Time
 	// lastKnown is when the state of the server was last known, in active time.
 	lastKnown time.Duration
-	// lastStreaming is when the local server was last seen to be anything else than a
-	// standby that runs without receiving WAL.
+	// lastStreaming is when the local server was last observed in any state other than a standby that receives no WAL.
 	lastStreaming time.Time
 	// lastProbeSuccess is when the last successful probe ended, in active time.
 	lastProbeSuccess time.Duration
 	probeSucceeded   bool
-	// cancelAction cancels the running action, except for what Committed protects. abortAction cancels that as well. Both are nil
-	// when none runs.
+	// cancelAction cancels the running action, except for the part that Committed protects; abortAction cancels that
+	// too. Both are nil if no action is running.
 	cancelAction, abortAction context.CancelFunc
 	// restarting is set from when the server was stopped for a restart until it runs or does not start. A pause waits for that.
 	restarting bool
@@ -176,8 +174,7 @@ func New(cfg Config) *Agent {
 	}
 }
 
-// Run runs the loops until ctx ends, and then returns nil. It returns no other error:
-// an action that fails is reported and tried again.
+// Run runs the loops until ctx is done, and always returns nil: a failed action is reported and retried.
 func (a *Agent) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return a.reportLoop(ctx) })
@@ -190,9 +187,8 @@ func (a *Agent) Run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// Assign takes instructions that the leader has pushed, unasked. They are ignored until
-// the leader has replied to a first report of this process: a push may be old, and its
-// sender may no longer lead (rule S4).
+// Assign accepts instructions that the leader has pushed. They are ignored until the leader has responded to a report
+// of this process: a push may be stale, and its sender may no longer be the leader (rule S4).
 func (a *Agent) Assign(pushed Instructions) {
 	a.mu.Lock()
 	confirmed := a.confirmed
@@ -202,7 +198,7 @@ func (a *Agent) Assign(pushed Instructions) {
 	}
 }
 
-// SetSpecFileProblem sets what the reports say about the watched spec file.
+// SetSpecFileProblem sets the problem with the watched spec file that reports include.
 func (a *Agent) SetSpecFileProblem(text string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -229,14 +225,14 @@ func signal(c chan struct{}) {
 	}
 }
 
-// follow makes the leader's instructions the ones that the sync loop works on.
+// follow passes the leader's instructions to the sync loop.
 func (a *Agent) follow(in Instructions) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.retryForNewRun(in.LatestRun)
 	next := in.Assignment
 	if a.confirmed && next.Serial < a.assignment.Serial {
-		return // a push has overtaken this reply, or the other way round
+		return // a push and a response arrived out of order
 	}
 	if in.OtherPrimary {
 		a.restarting = false
@@ -258,9 +254,8 @@ func (a *Agent) follow(in Instructions) {
 	signal(a.leaseSignal)
 }
 
-// cancelGrace is how long an action may go on after the assignment has changed and no longer
-// needs it. Most actions end by themselves in this time. Cancelling one closes its session
-// with PostgreSQL, and it takes longer than this to open another.
+// cancelGrace is how long an action may continue after a new assignment has made it unnecessary. Most actions finish
+// within this time. Cancelling one closes its PostgreSQL session, and opening another takes longer.
 const cancelGrace = 50 * time.Millisecond
 
 // retryForNewRun ends the backoff of a failed action when a new run has begun. The caller

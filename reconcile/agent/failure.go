@@ -18,7 +18,7 @@ type failure struct {
 	text     string
 	attempts int
 	retryAt  time.Time
-	// impossible is set when another attempt cannot help; see ErrImpossible.
+	// impossible is set if a retry cannot help; see ErrImpossible.
 	impossible bool
 	// observing is set when the host could not be observed. The next successful observation ends it.
 	observing bool

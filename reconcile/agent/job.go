@@ -11,8 +11,8 @@ import (
 
 // JobRunner runs the backup jobs that the leader gives to a node.
 type JobRunner interface {
-	// RunJob runs one job to its end, and calls progress as often as it likes. When ctx ends
-	// it stops soon, and leaves nothing that could be taken for a complete backup.
+	// RunJob runs one job to completion and may call progress any number of times. When ctx is done, it returns
+	// promptly and leaves nothing that could be mistaken for a complete backup.
 	RunJob(ctx context.Context, job state.Job, progress func(phase string, done, total pg.Bytes)) (state.JobResult, error)
 }
 
@@ -24,9 +24,8 @@ type runningJob struct {
 	report  state.JobReport // For is set by jobReport
 }
 
-// updateJob starts the job that the leader has given to this node. A running job is cancelled
-// when the leader says so or no longer has it. A job that has ended stays in the reports until
-// the leader has recorded its result.
+// updateJob starts the job that the leader has assigned to this node. A running job is cancelled when the leader
+// cancels or withdraws it. A finished job stays in the reports until the leader has recorded its result.
 func (a *Agent) updateJob(ctx context.Context, job *state.Job) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -17,11 +17,11 @@ import (
 type Voters interface {
 	// Names returns the names of all voters, which may include this node.
 	Names() []string
-	// RequestLease asks one voter to renew the lease.
+	// RequestLease requests a renewal of the lease from one voter.
 	RequestLease(ctx context.Context, voter string, request failover.LeaseRequest) (failover.LeaseReply, error)
 }
 
-// Timeouts are those of the failover block of the spec in force.
+// Timeouts are the values of the failover block of the current spec.
 type Timeouts struct {
 	// Detect is how long a primary may send no heartbeat before a failover is considered.
 	Detect time.Duration
@@ -35,13 +35,13 @@ const heartbeatsPerDetect = 4
 
 // Ticker sets the pace of the heartbeats.
 type Ticker interface {
-	// Wait returns true when the next heartbeat is due, or false when ctx has ended.
+	// Wait returns true when the next heartbeat is due, or false when ctx is done.
 	Wait(ctx context.Context, interval time.Duration) bool
-	// Close is called when no heartbeat is needed for a while, and at the end.
+	// Close is called when heartbeats are suspended, and when the agent stops.
 	Close()
 }
 
-// sleeper is the Ticker that waits with an ordinary timer.
+// sleeper is a Ticker that uses an ordinary timer.
 type sleeper struct{}
 
 func (sleeper) Wait(ctx context.Context, interval time.Duration) bool {
@@ -53,8 +53,8 @@ func (sleeper) Close() {}
 // maxPendingRenewals limits the renewals that wait for slow voters at the same time.
 const maxPendingRenewals = 4
 
-// leaseLoop sends the heartbeats of a primary: each asks all voters to renew the lease. On
-// other nodes the loop waits until an assignment makes the node the primary.
+// leaseLoop sends the heartbeats of a primary, each of which requests a lease renewal from all voters. On other nodes
+// it waits until an assignment makes the node the primary.
 func (a *Agent) leaseLoop(ctx context.Context) error {
 	var renewals sync.WaitGroup
 	defer renewals.Wait()
@@ -81,7 +81,7 @@ func (a *Agent) leaseLoop(ctx context.Context) error {
 				defer func() { <-slots }()
 				a.renewLease(ctx)
 			})
-		default: // the voters are slow, and enough requests wait for them
+		default: // the voters are slow, and enough requests are pending
 		}
 		if !ticker.Wait(ctx, a.heartbeatInterval()) {
 			return nil
@@ -105,8 +105,8 @@ func (a *Agent) isPrimary() bool {
 	return a.confirmed && a.assignment.Role == state.RolePrimary
 }
 
-// renewLease sends one heartbeat. When the lease is renewed, it passes the new end to the Host.
-// It does not while PostgreSQL answers no session, so that the lease of such a primary expires.
+// renewLease sends one heartbeat and passes the new expiry time to the Host. It withholds the renewal while PostgreSQL
+// is unresponsive, so that the lease of such a primary expires.
 func (a *Agent) renewLease(ctx context.Context) {
 	a.mu.Lock()
 	term, needed := a.assignment.Term, a.needsLease()
@@ -134,8 +134,8 @@ func (a *Agent) needsLease() bool {
 
 var errNoLease = errors.New("no lease: neither the leader nor a majority of the voters confirms that this node is the primary; check that ramd runs on the other nodes and can be reached")
 
-// requestLease asks all voters for a lease of a term, and returns when that lease ends. The
-// lease counts from before the voters were asked (rule S5).
+// requestLease requests a lease for a term from all voters and returns its expiry time. The lease counts from before
+// the requests were sent (rule S5).
 func (a *Agent) requestLease(ctx context.Context, term uint64) (time.Time, error) {
 	timeouts := a.cfg.Timeouts()
 	asked := time.Now()

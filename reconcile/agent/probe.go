@@ -11,8 +11,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// probeLoop detects a primary that accepts connections but answers no query, or cannot write.
-// It has a loop of its own because such a probe may take as long as a lease.
+// probeLoop detects a primary that accepts connections but does not respond to queries, or cannot write. It is a
+// separate loop because a probe may take as long as a lease.
 func (a *Agent) probeLoop(ctx context.Context) error {
 	for {
 		if a.hasRunningPrimary() {
@@ -36,12 +36,12 @@ func (a *Agent) probeLoop(ctx context.Context) error {
 	}
 }
 
-// probeInterval is so short that an unresponsive server has failed two probes, each of which
-// may take as long as a lease, soon after its lease has ended.
+// probeInterval is short enough that an unresponsive server has failed two probes, each of which may take as long as a
+// lease, soon after its lease expires.
 func (a *Agent) probeInterval() time.Duration { return max(a.cfg.Timeouts().Lease/2, time.Second) }
 
-// hasRunningPrimary reports whether the local server is a primary that should answer. That includes a server that
-// was started or promoted since the last observation, because the next one may wait for a checkpoint.
+// hasRunningPrimary reports whether the local server is a primary that should respond. That includes a server that was
+// started or promoted since the last observation, because the next one may wait for a checkpoint.
 func (a *Agent) hasRunningPrimary() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -50,7 +50,7 @@ func (a *Agent) hasRunningPrimary() bool {
 	return a.confirmed && a.assignment.Role == state.RolePrimary && (observed || a.startedPrimary || a.promoted)
 }
 
-// recordAnswer stores that the server has answered the write probe.
+// recordAnswer records a successful write probe.
 func (a *Agent) recordAnswer() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -77,8 +77,8 @@ func (a *Agent) notStreamingFor(now time.Time) time.Duration {
 	return now.Sub(a.lastStreaming)
 }
 
-// unresponsiveFor returns how long the local primary has failed every probe, or zero while it
-// answers. The caller holds mu.
+// unresponsiveFor returns how long the local primary has failed every probe, or zero while it responds. The caller
+// holds mu.
 func (a *Agent) unresponsiveFor() time.Duration {
 	s := a.hostState.Server.State
 	if !a.probeSucceeded || a.assignment.Role != state.RolePrimary || s != pg.ServerRunning && s != pg.ServerUnresponsive {

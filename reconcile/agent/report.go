@@ -36,7 +36,7 @@ func (a *Agent) reportLoop(ctx context.Context) error {
 			select {
 			case <-ctx.Done():
 				return nil
-			case <-a.newLeaderSignal: // it needs a report of every node before it decides
+			case <-a.newLeaderSignal: // a new leader needs a report from every node before it decides
 			case <-time.After(reportRetryDelay):
 			}
 		default:
@@ -55,7 +55,6 @@ func (a *Agent) reportLoop(ctx context.Context) error {
 // reportRetryDelay is the pause after a report that no leader accepted.
 const reportRetryDelay = 200 * time.Millisecond
 
-// sendReport sends one report and returns the reply.
 func (a *Agent) sendReport(ctx context.Context) (Instructions, error) {
 	ctx, cancel := context.WithTimeout(ctx, max(2*time.Second, a.cfg.Interval))
 	defer cancel()
@@ -112,8 +111,8 @@ func (a *Agent) maxObservationAge() time.Duration {
 	return max(2*a.cfg.Timeouts().Lease, 10*time.Second)
 }
 
-// observationOverdue reports whether Host.Observe has run for so long that its previous result is no longer valid. On
-// a primary it may wait for a checkpoint, so an answer to the write probe keeps that result valid. The caller holds mu.
+// observationOverdue reports whether Host.Observe has run for so long that its previous result is no longer valid. On a
+// primary it may wait for a checkpoint, so a successful write probe keeps that result valid. The caller holds mu.
 func (a *Agent) observationOverdue() bool {
 	if a.observingSince.IsZero() {
 		return false

@@ -12,8 +12,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// syncLoop observes the host and executes actions until nothing is left to do. It starts
-// again when the assignment changes, when PostgreSQL has ended, and at every interval.
+// syncLoop observes the host and executes actions until none is left. It resumes when the assignment changes, when
+// PostgreSQL exits, and at every interval.
 func (a *Agent) syncLoop(ctx context.Context) error {
 	ticker := time.NewTicker(a.cfg.Interval)
 	defer ticker.Stop()
@@ -98,8 +98,8 @@ func (a *Agent) isPaused(host nodeplan.HostState) bool {
 	return a.paused && !a.restarting
 }
 
-// confirmStopped reports at once that the server of a former primary has stopped, also if it had before the failover began. The leader
-// may wait for that, and nothing else has changed that would be reported.
+// confirmStopped reports immediately that the old primary's server has stopped, even if it stopped before the failover
+// began. The leader may be waiting for that, and no other change would trigger a report.
 func (a *Agent) confirmStopped(assignment state.Assignment, host nodeplan.HostState) {
 	if assignment.Detached() && host.Server.State == pg.ServerStopped && a.confirmedStop != assignment.Serial {
 		a.confirmedStop = assignment.Serial
@@ -111,8 +111,8 @@ func (a *Agent) confirmStopped(assignment state.Assignment, host nodeplan.HostSt
 // connecting, and the rest of the assignment can wait.
 const promoteGrace = 200 * time.Millisecond
 
-// JustPromoted reports whether the server has become the primary since it was last observed. CurrentReport shows that only after a
-// pause, for which load balancers should not wait. It may be called concurrently.
+// JustPromoted reports whether the server has been promoted since it was last observed. CurrentReport shows a promotion
+// only after a delay, which load balancers should not wait for. It is safe for concurrent use.
 func (a *Agent) JustPromoted() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -127,8 +127,8 @@ const longAction = 100 * time.Millisecond
 // that is much shorter than the interval.
 const (
 	requeueDelay = 20 * time.Millisecond
-	// standbyRequeueDelay is for a standby that is about to connect. Nobody waits for that
-	// observation, and its cost would delay the clients who wait for the connection.
+	// standbyRequeueDelay applies to a standby that is about to connect. That observation is not urgent, and its cost
+	// would delay clients that are waiting for the connection.
 	standbyRequeueDelay = 100 * time.Millisecond
 	// maxRequeues limits the early observations of a state that does not change.
 	maxRequeues = 50
@@ -154,10 +154,9 @@ func (a *Agent) requeue(ctx context.Context, assignment state.Assignment, host n
 	})
 }
 
-// isTransient reports whether the server is in a state that usually ends soon without an
-// action: it is starting or stopping; a standby is about to connect, or to reach the end of
-// its WAL; or a primary has yet to show that its sync set is in force and that the standbys
-// have received all WAL from before.
+// isTransient reports whether the server is in a state that usually ends soon without an action: it is starting or
+// stopping; a standby is about to connect or to reach the end of its WAL; or a primary has yet to show that its sync
+// set is in effect and that the standbys have received all earlier WAL.
 func isTransient(a state.Assignment, l nodeplan.HostState) bool {
 	switch {
 	case l.Server.State == pg.ServerStarting, l.Server.State == pg.ServerStopping && !l.Server.KillingOrphans:
@@ -186,7 +185,7 @@ func (a *Agent) recordHostState(host nodeplan.HostState) {
 		host = withLastAnswer(host, before)
 	}
 	if host.Failure != "" {
-		host.ReleasedTo = before.ReleasedTo // a released server must never look like ram's again
+		host.ReleasedTo = before.ReleasedTo // a released server must never appear to be managed again
 	}
 	a.observingSince = time.Time{}
 	due := !a.hasObserved || time.Since(a.lastReport) > a.cfg.Interval*3/4
@@ -203,8 +202,8 @@ func (a *Agent) recordHostState(host nodeplan.HostState) {
 	}
 }
 
-// withLastAnswer returns the state of a host whose server refuses ramd's queries, with what the same
-// server returned last. If last has nothing of that server, the control file shows whether it is a primary.
+// withLastAnswer returns the state of a host whose server rejects ramd's queries, completed with the last successful
+// observation of the same server. If there is none, the control file shows whether it is a primary.
 func withLastAnswer(host, last nodeplan.HostState) nodeplan.HostState {
 	if last.Server.State == pg.ServerRunning && last.Server.PID == host.Server.PID {
 		host.Server, host.SyncEffectiveLSN = last.Server, last.SyncEffectiveLSN
@@ -219,7 +218,7 @@ func withLastAnswer(host, last nodeplan.HostState) nodeplan.HostState {
 	return host
 }
 
-// execute carries out an action. It reports whether to continue at once, with what is next.
+// execute executes an action. It reports whether to continue immediately with the next one.
 func (a *Agent) execute(ctx context.Context, assignment state.Assignment, action nodeplan.Action) bool {
 	committed, abort := context.WithCancel(ctx)
 	defer abort()
@@ -260,7 +259,7 @@ func (a *Agent) execute(ctx context.Context, assignment state.Assignment, action
 		a.clearFailureOf(action)
 		return true
 	}
-	a.SyncNow() // to observe what the failed action has left
+	a.SyncNow() // to observe the effects of the failed action
 	if ctx.Err() != nil {
 		return false
 	}
@@ -276,9 +275,9 @@ func isStopToRestart(action nodeplan.Action) bool {
 
 type committedKey struct{}
 
-// Committed returns the context for the part of an action that has to be completed once it has begun: a server that was stopped for a
-// restart must not stay down because an operator pauses the cluster. The context ends with ramd, and when another server is a
-// primary. ctx is that of Host.Execute.
+// Committed returns the context for the part of an action that must complete once it has begun: a server that was
+// stopped for a restart must not stay down because an operator pauses the cluster. The context is cancelled when ramd
+// stops or another server is a primary. ctx must be the context passed to Host.Execute.
 func Committed(ctx context.Context) context.Context {
 	if committed, ok := ctx.Value(committedKey{}).(context.Context); ok {
 		return committed

@@ -8,21 +8,20 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Expired returns the IDs of the backups that retention deletes, oldest first. b is a backup
-// block of the spec, and backups is what its repository holds, from the oldest to the newest.
+// Expired returns the IDs of the backups that retention deletes, oldest first. b is a backup block of the spec, and
+// backups is the catalog of its repository, oldest first.
 //
-// A backup is kept when it is one of the newest b.Keep.Last or younger than b.Keep.Days. The
-// newest backup that passed a restore test is always kept (S7). Nothing expires while the time
-// is not known (now is zero). Backups whose block is no longer in the spec never expire.
+// A backup is kept if it is one of the newest b.Keep.Last or younger than b.Keep.Days. The newest backup that passed a
+// restore test is always kept (S7). Nothing expires if now is zero. Backups whose block is no longer in the spec never
+// expire.
 //
-// Two kinds of backups are useless: those that failed a restore test, and those of a timeline
-// that a restore of the cluster has abandoned. They do not count among the newest b.Keep.Last.
-// But they are not deleted at once, because somebody may want to examine them: they expire when
-// there are b.Keep.Last newer useful backups, or as many newer useless ones.
+// A backup is unusable if it failed a restore test, or is on a timeline that a restore has abandoned. Such backups do
+// not count towards b.Keep.Last, but are kept for examination: they expire when there are b.Keep.Last newer usable
+// backups, or as many newer unusable ones.
 //
-// A backup that is not authentic makes no other one expire, whatever it says of itself. It may also be one that
-// an earlier version of ram made, so it expires as a useful one would: when b.Keep.Last newer useful backups
-// exist and, if it passed a restore test, a newer one that did too.
+// An unauthenticated backup never makes another one expire, regardless of its metadata. It may still be genuine, so it
+// expires as a usable one would: when b.Keep.Last newer usable backups exist and, if it passed a restore test, a newer
+// one that did too.
 func Expired(b spec.Backup, backups []state.CatalogBackup, now time.Time) []string {
 	if now.IsZero() {
 		return nil
@@ -58,16 +57,15 @@ func Expired(b spec.Backup, backups []state.CatalogBackup, now time.Time) []stri
 	return expired
 }
 
-// DeletionForbidden returns the reason why an operator may not delete the backups with the
-// given IDs, or an empty string. backups is what the repository holds, from the oldest to the
-// newest. The newest useful backup that passed a restore test cannot be deleted, nor can the
-// last useful one (S7).
+// DeletionForbidden returns why an operator may not delete the backups with the given IDs, or an empty string. backups
+// is the catalog of the repository, oldest first. Neither the newest usable backup that passed a restore test nor the
+// last usable one can be deleted (S7).
 func DeletionForbidden(backups []state.CatalogBackup, ids []string) string {
 	deleted := func(b state.CatalogBackup) bool { return slices.Contains(ids, b.ID) }
 	remaining := slices.DeleteFunc(slices.Clone(backups), deleted)
 	useful := state.CatalogBackup.Useful
 	if !slices.ContainsFunc(backups, useful) {
-		// Those of an earlier version of ram are better than none.
+		// Unauthenticated backups are better than none.
 		useful = func(b state.CatalogBackup) bool { b.Unauthenticated = false; return b.Useful() }
 	}
 	newestVerified := ""

@@ -17,7 +17,7 @@ const (
 	nodeTimeout = 30 * time.Second
 	// maxClockDifference is how far the clocks of two leaders may differ.
 	maxClockDifference = time.Hour
-	// maxAttempts is how often a scheduled job is tried.
+	// maxAttempts limits the attempts of a scheduled job.
 	maxAttempts = 3
 )
 
@@ -26,9 +26,8 @@ func retryAfter(attempt int) time.Duration {
 	return []time.Duration{time.Minute, 5 * time.Minute, 15 * time.Minute}[min(max(attempt, 1), 3)-1]
 }
 
-// NextJob returns what to record about jobs now: the end of the current job, or the beginning
-// of a job that is due. At most one of the two is set. The leader calls it again and again.
-// Without obs.Now it returns nothing.
+// NextJob returns the end of the current job or the start of a job that is due, for the leader to record. At most one
+// result is non-nil, and neither is if obs.Now is zero.
 func NextJob(rec *state.Record, obs state.Observed) (*state.BeginJob, *state.EndJob) {
 	if rec.Spec == nil || obs.Now.IsZero() {
 		return nil, nil
@@ -153,9 +152,9 @@ func newestOf(backups []state.CatalogBackup, name string) (state.CatalogBackup, 
 	return state.CatalogBackup{}, false
 }
 
-// SourceNode chooses the node from which a backup is taken. from is a value of the spec: the
-// standby that is least behind, the primary, or a node by name. When no standby streams, the
-// primary takes its place and the note says so.
+// SourceNode chooses the node from which a backup is taken. from is spec.FromStandby for the standby with the least
+// lag, spec.FromPrimary, or a node name. If no standby streams, it falls back to the primary and explains that in note.
+// It returns an error if the chosen node holds no data, is not running, or is a standby that does not stream.
 func SourceNode(rec *state.Record, obs state.Observed, from string) (node, note string, err error) {
 	primary := obs.Nodes[rec.Primary]
 	switch from {
@@ -199,8 +198,8 @@ func freshestStandby(rec *state.Record, obs state.Observed) string {
 	return best
 }
 
-// VerifyNode chooses the node on which a restore test of a backup runs: one with enough free
-// space, and a standby rather than the primary.
+// VerifyNode chooses the node for a restore test, preferring a standby to the primary. It returns an error if no
+// reachable node has enough free space.
 func VerifyNode(rec *state.Record, obs state.Observed, b state.CatalogBackup) (string, error) {
 	return verifyNodeExcept(rec, obs, b, nil)
 }

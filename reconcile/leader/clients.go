@@ -9,21 +9,21 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Poolers are the connection poolers of all nodes. Clients go on by themselves when there is a new primary, and after some time
-// in any case. So nothing here has to succeed.
+// Poolers controls the connection poolers of all nodes. The methods are best-effort: held clients resume automatically
+// when there is a new primary, or after a timeout.
 type Poolers interface {
-	// CheckpointPrimary has the primary do a checkpoint while clients work. Its shutdown does another one, which is short then. It
-	// returns after some time in any case.
+	// CheckpointPrimary runs a checkpoint on the primary before clients are held, so that the shutdown checkpoint is
+	// short. It has its own timeout.
 	CheckpointPrimary(ctx context.Context)
-	// Hold has all clients wait. It returns when no transaction runs any more, or after the time that the spec gives them, with
-	// those that still run.
+	// Hold holds all clients. It returns when no transaction is open, or after hold_timeout with those that still are.
 	Hold(ctx context.Context) []pooling.OpenTransaction
-	// Resume lets all clients go on, because the change does not take place.
+	// Resume resumes all clients after the change was aborted.
 	Resume(ctx context.Context)
 }
 
-// PrepareChange has the primary do what would take long while clients wait for the change that an operator has asked for. Until done
-// is called, this node gives the leadership to no other: the change could not be committed, and clients would wait in vain.
+// PrepareChange does the slow preparation for a change that an operator has requested, before clients are held. Until
+// done is called, this node does not transfer its leadership: the change could not be committed, and clients would be
+// held in vain.
 func (l *Leader) PrepareChange(ctx context.Context) (done func()) {
 	l.holds.Add(1)
 	if l.hasPoolers(l.cfg.Store.Record()) {
@@ -32,8 +32,8 @@ func (l *Leader) PrepareChange(ctx context.Context) (done func()) {
 	return func() { l.holds.Add(-1) }
 }
 
-// HoldClients has all clients wait for the change that PrepareChange has prepared. If the spec wants the change given up because of
-// transactions that do not end, it lets all clients go on and returns the reason.
+// HoldClients holds all clients for the change that PrepareChange has prepared. If transactions remain open and the
+// spec requires an abort in that case, it resumes the clients and returns the reason.
 func (l *Leader) HoldClients(ctx context.Context) (whyNot string) {
 	rec := l.cfg.Store.Record()
 	if !l.hasPoolers(rec) {
@@ -45,7 +45,7 @@ func (l *Leader) HoldClients(ctx context.Context) (whyNot string) {
 	return whyNot
 }
 
-// ResumeClients lets clients go on, because the change does not take place. If another one has begun meanwhile, they wait for that.
+// ResumeClients resumes clients after a change was aborted. If another change has begun meanwhile, they stay held.
 func (l *Leader) ResumeClients(ctx context.Context) {
 	if rec := l.cfg.Store.Record(); l.hasPoolers(rec) && rec.Failover == nil {
 		l.cfg.Poolers.Resume(ctx)
@@ -56,10 +56,10 @@ func (l *Leader) hasPoolers(rec *state.Record) bool {
 	return l.cfg.Poolers != nil && rec.Spec != nil && rec.Spec.Pooler != nil
 }
 
-// clientsHeld reports whether a planned change of the primary may begin. If the primary has to do a checkpoint first, or clients have
-// to be held, it has that done and returns false. The loop does not wait for it, since the primary may fail meanwhile or the change may
-// be given up, and is woken afterwards. An urgent change ends transactions that take too long, whatever the spec says. Others may be
-// postponed.
+// clientsHeld reports whether a planned change of the primary may begin. If the checkpoint or the hold is still needed,
+// it starts that in the background and returns false. The loop must not block, since the primary may fail or the change
+// may be withdrawn meanwhile; it is woken afterwards. An urgent change terminates long transactions regardless of the
+// spec. Other changes may be postponed.
 func (l *leadership) clientsHeld(ctx context.Context, rec *state.Record, urgent bool) bool {
 	if !l.hasPoolers(rec) {
 		return true
@@ -88,7 +88,7 @@ func (l *leadership) clientsHeld(ctx context.Context, rec *state.Record, urgent 
 	return true
 }
 
-// callPoolers has a call done while the loop goes on. The result is closed when the call has ended, and the loop is woken.
+// callPoolers runs call in the background. When call returns, the channel is closed and the loop is woken.
 func (l *leadership) callPoolers(call func()) <-chan struct{} {
 	done := make(chan struct{})
 	l.calls.Go(func() {
@@ -99,7 +99,7 @@ func (l *leadership) callPoolers(call func()) <-chan struct{} {
 	return done
 }
 
-// ended reports whether a call has ended. One that has not begun is nil.
+// ended reports whether a call has returned. A nil channel is a call that has not begun.
 func ended(call <-chan struct{}) bool {
 	select {
 	case <-call:
@@ -109,8 +109,8 @@ func ended(call <-chan struct{}) bool {
 	}
 }
 
-// endUnusedHold lets clients go on if the change for which they wait was not about to begin in this round, because it is not wanted any
-// more. They go on waiting if an operator has another change begin.
+// endUnusedHold resumes clients if the change for which they are held was not requested in this round. They stay held
+// if an operator has begun another change.
 func (l *leadership) endUnusedHold(ctx context.Context) {
 	if l.changeWanted || !ended(l.checkpoint) || l.held != nil && !ended(l.held) {
 		return
@@ -122,8 +122,8 @@ func (l *leadership) endUnusedHold(ctx context.Context) {
 	}
 }
 
-// endForgottenHold lets clients go on that wait although no change is about to begin: the leader that has held them was lost, or
-// their ramd did not hear that the change was given up. If a change has begun, they go on by themselves when it is complete.
+// endForgottenHold resumes clients that are held although no change is pending: the leader that held them was lost, or
+// their ramd missed the abort. If a change has begun, they resume automatically when it completes.
 func (l *leadership) endForgottenHold(ctx context.Context, rec *state.Record, obs state.Observed) {
 	held := false
 	for _, v := range obs.Nodes {
@@ -139,7 +139,7 @@ func (l *leadership) endForgottenHold(ctx context.Context, rec *state.Record, ob
 	l.resumeClients(ctx)
 }
 
-// resumeInterval is the time in which the nodes report that their clients have gone on.
+// resumeInterval is the time allowed for nodes to report that their clients have resumed.
 const resumeInterval = 2 * time.Second
 
 // changingPrimary reports whether the primary is being replaced or restarted.
@@ -156,7 +156,7 @@ func (l *leadership) resumeClients(ctx context.Context) {
 	})
 }
 
-// stopsPrimary reports whether a step ends the connections of the primary.
+// stopsPrimary reports whether a step closes the primary's connections.
 func stopsPrimary(rec *state.Record, step reconcile.Step) bool {
 	return step.Change().BeginFailover != nil || step.Kind == state.StepRestart && step.Node == rec.Primary
 }

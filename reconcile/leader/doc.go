@@ -1,15 +1,11 @@
-// Package leader is the control loop of the Raft leader: the only place where a cluster's
-// decisions are made. All decisions themselves are pure functions of package reconcile and
-// the packages below it; this package calls them and commits what they return.
+// Package leader is the control loop of the Raft leader, the only place where a cluster's decisions are made. The
+// decisions are pure functions of package reconcile and its subpackages; this package calls them and commits their
+// results.
 //
-// The daemon calls Leader.Run while its node is the Raft leader, and Leader.Report for each
-// report of an agent. After each significant report, each change of the record and each
-// interval, Run
+// The daemon calls Leader.Run while its node is the Raft leader, and Leader.Report for each report of an agent. After
+// each significant report, each change of the cluster state and each interval, Run calls failover.Decide to handle a
+// failure of the primary, and reconcile.Diff to plan. It then commits the steps that are ready and pushes the new
+// assignments to their nodes.
 //
-//  1. asks failover.Decide whether the primary has failed and what to do next,
-//  2. asks reconcile.Diff for a plan that makes the cluster match its spec, and
-//  3. commits the steps that may begin now, and pushes the new assignments to their nodes.
-//
-// A leadership begins with no memory: what it needs is in the replicated record and in the
-// reports that the agents send to it.
+// A new leader inherits no local state: it needs only the replicated cluster state and the agents' reports.
 package leader

@@ -36,7 +36,7 @@ func (l *leadership) handleFailover(ctx context.Context) (more bool) {
 			Str("reason", next.Complete.Decision.Decision.Reason).Msg("a new primary was chosen")
 		return l.commitDecision(ctx, state.Command{CompleteFailover: next.Complete}, next.Complete.Assignments)
 	case next.Evict != nil:
-		// A switchover that no operator has asked for may fail, and is tried again with backoff.
+		// An automatic switchover may fail, and is retried with backoff.
 		key, now := "evict/"+next.Evict.Failover.OldPrimary, time.Now()
 		mayTry := l.limiter.allows(key, now) && (next.Urgent || !l.postponedFor(rec).Waits(now))
 		if mayTry && l.clientsHeld(ctx, rec, next.Urgent) && l.limiter.try(key, time.Now()) {
@@ -66,7 +66,7 @@ func (l *leadership) commitDecision(ctx context.Context, cmd state.Command, assi
 	return true
 }
 
-// restartPrimary has the server of the primary started again, in the same term.
+// restartPrimary requests a restart of the primary in the same term.
 func (l *leadership) restartPrimary(ctx context.Context, change *state.StateChange) {
 	node := change.Assignments[0].Node
 	step := "revive/" + node
@@ -77,7 +77,7 @@ func (l *leadership) restartPrimary(ctx context.Context, change *state.StateChan
 	l.commitDecision(ctx, state.Command{BeginStep: &state.BeginStep{Step: step, Change: *change}}, change.Assignments)
 }
 
-// logWaitingFor logs what a failover is waiting for, when that has changed.
+// logWaitingFor logs the condition that a failover waits for, if it has changed.
 func (l *leadership) logWaitingFor(reason string) {
 	if reason != "" && reason != l.waitingFor {
 		l.cfg.Logger.Warn().Str("waiting_for", reason).Msg("the cluster has no working primary, and no standby can be promoted yet")

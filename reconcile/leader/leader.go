@@ -14,11 +14,11 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Store replicates the record through Raft.
+// Store replicates the cluster state through Raft.
 type Store interface {
-	// Record returns the latest record that this node has applied. It is never nil.
+	// Record returns the latest cluster state that this node has applied. It is never nil.
 	Record() *state.Record
-	// Changed returns a channel that is closed when the record changes next.
+	// Changed returns a channel that is closed at the next change of the cluster state.
 	Changed() <-chan struct{}
 	// Propose replicates a command and returns the error of state.Transition.
 	Propose(ctx context.Context, cmd state.Command) error
@@ -41,7 +41,7 @@ type Group interface {
 // to another one. Run will end soon.
 var ErrLeadershipTransferred = errors.New("the Raft leadership was transferred to another node")
 
-// Config is what New needs. All fields but Push and Peers are required.
+// Config configures a Leader. All fields except Push, Peers and Poolers are required.
 type Config struct {
 	Name   string // of this node; it is recorded as the author of its commands
 	Store  Store
@@ -53,7 +53,7 @@ type Config struct {
 	// Peers watches the primary through the other nodes. If it is nil, the failure of a
 	// primary is seen in its own reports only.
 	Peers Peers
-	// Poolers hold their clients while the primary changes as planned. It may be nil.
+	// Poolers hold their clients during a planned change of the primary. It may be nil.
 	Poolers Poolers
 	// UnreachableAfter is the time without a report after which a node counts as
 	// unreachable.
@@ -62,14 +62,14 @@ type Config struct {
 	Interval time.Duration
 }
 
-// Leader is the control loop and what it knows of the nodes. All methods but Run may be called
-// concurrently, also while Run does not run.
+// Leader is the control loop, together with its view of the nodes. All methods except Run may be called concurrently,
+// whether or not Run is running.
 type Leader struct {
 	cfg     Config
 	reports atomic.Pointer[nodeReports]    // nil while this node does not lead
 	monitor atomic.Pointer[primaryMonitor] // nil while this node does not lead
 	holds   atomic.Int32                   // calls of PrepareChange that are not done
-	// postponed is the latest planned change that was given up; nil if another one has begun since. See postponedFor.
+	// postponed is the latest aborted planned change, or nil if another has begun since. See postponedFor.
 	postponed atomic.Pointer[postponement]
 }
 
@@ -93,7 +93,7 @@ func (l *Leader) Wake() {
 	}
 }
 
-// Runs reports whether this node leads, and has what the nodes have reported since then.
+// Runs reports whether Run is running, that is, whether this node is the leader and collects reports.
 func (l *Leader) Runs() bool { return l.reports.Load() != nil }
 
 // Observed returns the latest state of all members. It is empty if this node does not lead.
@@ -143,8 +143,7 @@ func (l *Leader) Plan(desired *spec.Cluster) reconcile.Plan {
 	return reconcile.Diff(desired, l.cfg.Store.Record(), l.Observed())
 }
 
-// ReadyToDecide reports whether every member has reported to this leader, or has had the time
-// to. No step begins before.
+// ReadyToDecide reports whether every member has reported to this leader or has had time to. No step begins until then.
 func (l *Leader) ReadyToDecide() bool {
 	reports := l.reports.Load()
 	if reports == nil {

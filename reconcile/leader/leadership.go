@@ -19,7 +19,7 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// leadership is what one call of Run remembers between its rounds.
+// leadership is the state that one call of Run keeps between rounds.
 type leadership struct {
 	*Leader
 	limiter *limiter
@@ -34,13 +34,14 @@ type leadership struct {
 	writesWaitSince time.Time
 	// changeWanted is set if a planned change of the primary is about to begin in this round, as soon as clients are held.
 	changeWanted bool
-	// checkpoint is closed when the primary has done its checkpoint for that, and held when all clients wait. They are nil before.
+	// checkpoint is closed when the checkpoint for that change is complete, and held when all clients are held. Each is
+	// nil until it is started.
 	checkpoint, held <-chan struct{}
-	// open are the transactions that have not ended when held is closed.
+	// open lists the transactions that were still open when held was closed.
 	open        []pooling.OpenTransaction
-	resumedAt   time.Time      // when the clients of a forgotten hold were last told to go on
+	resumedAt   time.Time      // when the clients of an orphaned hold were last resumed
 	calls       sync.WaitGroup // of Poolers
-	tellClients sync.Mutex     // held during calls that hold clients or let them go on, so that they keep their order
+	tellClients sync.Mutex     // orders the calls that hold and resume clients
 }
 
 // quietAfterDecision is the pause after a decision about the primary, in which no step begins
@@ -48,12 +49,12 @@ type leadership struct {
 // take processor and disk time from it. The first report after the pause continues the plan.
 const quietAfterDecision = 300 * time.Millisecond
 
-// leaderlessPeriod is how long a new leader looks whether there was none before it. The first reports may be from that time,
-// and do not say yet how long it was.
+// leaderlessPeriod is how long a new leader checks for a preceding period without a leader. The first reports may date
+// from that period, and so do not yet include its duration.
 const leaderlessPeriod = 10 * time.Second
 
-// Run leads the cluster until ctx ends, which has to be when the Raft leadership ends, and then
-// returns nil.
+// Run leads the cluster until ctx is done, and then returns nil. The caller must cancel ctx when the Raft leadership is
+// lost.
 func (l *Leader) Run(ctx context.Context) error {
 	reports := newNodeReports(l.cfg.UnreachableAfter)
 	l.reports.Store(reports)
@@ -90,7 +91,7 @@ func (l *Leader) Run(ctx context.Context) error {
 		case <-reports.changed:
 		case <-changed:
 		case <-failureCheck.C:
-			planToo = false // no report has come, so that the plan is the same
+			planToo = false // without a new report, the plan is unchanged
 		case <-ticker.C:
 			lead.leavePrimaryHost(ctx)
 		}
@@ -98,8 +99,8 @@ func (l *Leader) Run(ctx context.Context) error {
 	}
 }
 
-// reconcile makes a plan and begins the steps that are ready. An error ends the round: the next
-// one decides again, from the record and the reports of then.
+// reconcile makes a plan and begins the steps that are ready. An error ends the round; the next round plans again from
+// the latest cluster state and reports.
 func (l *leadership) reconcile(ctx context.Context) {
 	rec := l.cfg.Store.Record()
 	if !rec.Formed() || rec.Spec == nil {
@@ -159,12 +160,11 @@ func (l *leadership) updateJob(ctx context.Context, rec *state.Record, obs state
 	return nil
 }
 
-// beginStep commits the change that a step makes to the record, and pushes the assignments that
-// it contains.
+// beginStep commits a step's change to the cluster state and pushes the assignments that it contains.
 func (l *leadership) beginStep(ctx context.Context, step reconcile.Step) error {
 	change := step.Change()
-	// A step that only records an observation needs no backoff. It is also no news, since
-	// the step that led to the observation was logged.
+	// A step that only records an observation needs no backoff. It is logged at debug level, since the step that led to
+	// the observation was already logged.
 	recordsOnly := change.SyncActivated || change.SystemID != 0
 	level := zerolog.DebugLevel
 	if !recordsOnly {

@@ -11,23 +11,23 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Peers asks the voters and the other nodes about the primary. The methods may be called
-// concurrently, and end with their context.
+// Peers queries the voters and the other nodes about the primary. The methods are safe for concurrent use and return
+// when their context is done.
 //
-// The implementation also calls Leader.Wake when a primary has sent no heartbeat for
-// failover.ProbeAfter. Polling for that would wake the leader several times a second.
+// The implementation also calls Leader.Wake when a primary has sent no heartbeat for failover.ProbeAfter. Polling for
+// that would wake the leader several times a second.
 type Peers interface {
 	// LastHeartbeat returns the time since the last heartbeat of a primary that this node has
 	// received, as a voter or as the leader, and the end of WAL that it contained.
 	LastHeartbeat(node string) (age time.Duration, lsn pg.LSN)
-	// ProbePrimary asks a node whether it gets an answer from a PostgreSQL server.
+	// ProbePrimary has a node probe a PostgreSQL server, and reports whether the server responded.
 	ProbePrimary(ctx context.Context, node string, server state.Upstream) (bool, error)
-	// RevokeLeases makes a voter refuse all leases of terms before the given one.
+	// RevokeLeases makes a voter reject all lease requests for terms before the given one.
 	RevokeLeases(ctx context.Context, voter string, term uint64) error
 }
 
-// primaryMonitor is what a leader knows about the primary besides its reports. All times are
-// of this process's monotonic clock (rule S5).
+// primaryMonitor holds the leader's observations of the primary other than its reports. All times are on this process's
+// monotonic clock (rule S5).
 type primaryMonitor struct {
 	peers Peers
 	wake  func() // starts a round of the leader's loop
@@ -35,24 +35,23 @@ type primaryMonitor struct {
 
 	mu        sync.Mutex // guards what follows
 	probing   bool
-	lastProbe time.Time // when the other nodes were last asked
+	lastProbe time.Time // when the last probe began
 	// probedNode is the node whose server was probed last. probesFailedAt is when the last of
 	// the others had failed to reach it, or zero if one has reached it.
 	probedNode     string
 	probesFailedAt time.Time
 
-	// What follows is about the failover of failoverTerm, which is zero while there is none.
+	// The following fields describe the failover of failoverTerm, which is zero while there is none.
 	failoverTerm       uint64
 	failoverSince      time.Time // when this leader first saw it
-	promisesAskedSince time.Time // when this leader first saw that the standbys are asked for promises; zero before
+	promisesAskedSince time.Time // when this leader first saw promises being requested; zero before
 	revoking           bool
 	lastRevocation     time.Time
 	revokedVoters      map[string]bool
-	leasesRevokedAt    time.Time // when a majority of the voters had answered; zero before
+	leasesRevokedAt    time.Time // when a majority of the voters had confirmed; zero before
 }
 
-// health returns what failover.Decide has to know about the primary, or about the old primary
-// during a failover.
+// health returns the health of the primary, or of the old primary during a failover, for failover.Decide.
 func (m *primaryMonitor) health(rec *state.Record, now time.Time) state.PrimaryHealth {
 	name := watchedPrimary(rec)
 	var h state.PrimaryHealth
@@ -94,8 +93,8 @@ func watchedPrimary(rec *state.Record) string {
 	return rec.Primary
 }
 
-// probePrimary asks all other nodes whether PostgreSQL on the primary answers them. It returns at
-// once, and wakes the leader when the answers are there.
+// probePrimary has all other nodes probe the primary's PostgreSQL. It returns immediately, and wakes the leader when
+// the results are in.
 func (m *primaryMonitor) probePrimary(ctx context.Context, rec *state.Record) {
 	primary := watchedPrimary(rec)
 	server := rec.Assignments[primary].Server
@@ -123,7 +122,7 @@ func (m *primaryMonitor) probePrimary(ctx context.Context, rec *state.Record) {
 				answers, err := m.peers.ProbePrimary(ctx, node, state.Upstream{Node: primary, Host: server.Host, Port: server.Port})
 				if err == nil && answers {
 					reached.Store(true)
-					cancel() // one answer is enough
+					cancel() // one response is enough
 				}
 			})
 		}
@@ -139,15 +138,14 @@ func (m *primaryMonitor) probePrimary(ctx context.Context, rec *state.Record) {
 }
 
 const (
-	// probesPerTimeout limits how often the other nodes are asked, to so many times in
-	// failover.ProbeTimeout.
+	// probesPerTimeout is the maximum number of probes per failover.ProbeTimeout.
 	probesPerTimeout = 4
 	// revocationRetryDelay is the time between two attempts to reach the voters.
 	revocationRetryDelay = 100 * time.Millisecond
 )
 
-// revokeLeases makes the voters refuse the leases of earlier terms, until a majority does. It
-// returns at once, and wakes the leader when the voters have answered.
+// revokeLeases makes the voters reject leases of earlier terms, until a majority does. It returns immediately, and
+// wakes the leader when the voters have responded.
 func (m *primaryMonitor) revokeLeases(ctx context.Context, rec *state.Record, voters []string) {
 	now := time.Now()
 	m.mu.Lock()
@@ -179,8 +177,8 @@ func (m *primaryMonitor) revokeLeases(ctx context.Context, rec *state.Record, vo
 	})
 }
 
-// countRevocation counts a voter that refuses the leases of earlier terms. The time in which the
-// last lease runs out begins when a majority does.
+// countRevocation counts a voter that rejects leases of earlier terms. The wait for the last lease to expire begins
+// when a majority does.
 func (m *primaryMonitor) countRevocation(term uint64, voter string, voters int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

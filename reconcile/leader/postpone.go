@@ -9,21 +9,20 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// While a planned change of the primary is tried, clients wait for up to hold_timeout. So after one that was given up, the next attempt
-// comes much later.
+// Each attempt at a planned change of the primary holds clients for up to hold_timeout, so retries use a long backoff.
 const (
 	firstPostponement = 30 * time.Second
 	maxPostponement   = 10 * time.Minute
 )
 
-// postponement says why a planned change was given up, and for which revision of the spec and which term that holds.
+// postponement records why a planned change was aborted, and the revision and term to which that applies.
 type postponement struct {
 	state.Postponed
 	revision, term uint64
 }
 
-// postponedFor returns why planned changes of the primary have to wait, apart from those that operators ask for; nil if they need not.
-// If a change was not tried again in time, nobody wants it any more, and the next one is another.
+// postponedFor returns why planned changes of the primary must wait, or nil. Changes that an operator requests are
+// exempt. A postponement expires if the change is not retried in time, because the next change is then unrelated.
 func (l *Leader) postponedFor(rec *state.Record) *state.Postponed {
 	p := l.postponed.Load()
 	if p == nil || p.revision != rec.Revision || p.term != rec.Term || time.Since(p.Until) > maxPostponement {
@@ -35,7 +34,8 @@ func (l *Leader) postponedFor(rec *state.Record) *state.Postponed {
 	return &p.Postponed
 }
 
-// postpone puts off planned changes of the primary for a reason, longer each time until one begins. People are told the first time.
+// postpone delays planned changes of the primary, with a backoff that grows until one begins. Only the first
+// postponement records an event.
 func (l *leadership) postpone(ctx context.Context, rec *state.Record, reason string) {
 	now, pause := time.Now(), firstPostponement
 	before := l.postponedFor(rec)

@@ -59,9 +59,8 @@ func (n *nodeReports) wake() {
 	}
 }
 
-// observed returns the state of all members of a record. Reports of an incarnation that is no
-// longer a member are left out. The silence of a node that has not reported counts from the
-// beginning of this leadership.
+// observed returns the observed state of all members. Reports from an incarnation that is no longer a member are
+// omitted. For a node that has not reported, SinceReport counts from the start of this leadership.
 func (n *nodeReports) observed(rec *state.Record, now time.Time) state.Observed {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -9,19 +9,19 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// HostState is what an agent knows about its own host when it decides what to do next.
+// HostState is an agent's observation of its own host.
 type HostState struct {
 	Data   pg.DataDirectory
 	Server pg.Server
-	// Refusal is why the running server answers none of ramd's queries: it rejects the login, or
-	// a setting makes each query fail. Only State, PID and Guarded of Server are known then, and
-	// neither LoadedSerial nor AppliedSerial. It is empty otherwise.
+	// Refusal is why the running server rejects all of ramd's queries: the login fails, or a setting makes every query
+	// fail. Only State, PID and Guarded of Server are then known, and neither LoadedSerial nor AppliedSerial. It is
+	// empty otherwise.
 	Refusal string
 	// Failure is why the observation is incomplete; see Partial. It is empty if it is complete.
 	Failure string
 	Files   pg.ConfigFiles
-	// Drift has the differences between Files and what ramd wrote (pgconf.FindDrift).
-	// KeptDrift has those that the drift policy keeps.
+	// Drift has the differences between Files and the files that ramd wrote (pgconf.FindDrift). KeptDrift has those
+	// that the drift policy keeps.
 	Drift, KeptDrift []state.Drift
 	// FilesOutdated is set if ramd wrote the files for this assignment under other conditions; see pgconf.Outdated.
 	FilesOutdated bool
@@ -32,29 +32,30 @@ type HostState struct {
 
 	UsedStartPermit  uint64
 	SyncEffectiveLSN pg.LSN
-	// Promoting is set when the server still runs in recovery and was told to promote.
+	// Promoting is set if promotion was requested and the server is still in recovery.
 	Promoting bool
-	// NoSpace says on which disk PostgreSQL has no space left; empty otherwise.
+	// NoSpace names the disk on which PostgreSQL has no space left. It is empty if there is none.
 	NoSpace string
 	// PromotedByHand is as in state.Report.
 	PromotedByHand *pg.DivergedWAL
-	// AdoptionFailed is why the server did not start when it was taken over. It is empty if it did, and when an operator wants
-	// another attempt.
+	// AdoptionFailed is why the server did not start during its adoption. It is empty if it did, or if an operator has
+	// requested a retry.
 	AdoptionFailed string
-	// GivenBack is set once that server has run again as it did before.
+	// GivenBack is set once that server has run again with its previous configuration.
 	GivenBack bool
-	// Unarchived is set if a primary that makes way for a standby has stopped before it had archived all WAL. No other server would.
+	// Unarchived is set if a primary that steps down for a standby stopped before archiving all its WAL. No other
+	// server would archive that WAL.
 	Unarchived bool
-	// Manager is set while the Patroni or repmgrd runs from which the server was taken over.
+	// Manager is set while the Patroni or repmgrd that previously managed the server is running.
 	Manager bool
-	// ReleasedTo is as in state.Report. ReleaseFailed is why the server did not start without ram; it is empty if an operator wants
-	// another attempt.
+	// ReleasedTo is as in state.Report. ReleaseFailed is why the server did not start without ram; it is empty if an
+	// operator has requested a retry.
 	ReleasedTo, ReleaseFailed string
-	// ReleasePrepared is set from when ramd knows how the server starts without ram.
+	// ReleasePrepared is set once ramd has determined how the server starts without ram.
 	ReleasePrepared bool
-	// ManagerReturns is set when Manager has ended, and may come back at the next boot.
+	// ManagerReturns is set if the Manager has exited but may start again at the next boot.
 	ManagerReturns bool
-	// HasReplacedCopy is set while the copy that a new one replaced is still on disk.
+	// HasReplacedCopy is set while a data directory that a clone replaced is still on disk.
 	HasReplacedCopy bool
 }
 
@@ -63,19 +64,19 @@ func (h HostState) mustWrite(a state.Assignment) bool {
 	return h.WrittenSerial != a.Serial || h.FilesOutdated
 }
 
-// ActionKind is a kind of action that an agent takes on its host. The texts are in logs.
+// ActionKind is a kind of action that an agent takes on its host. The values appear in logs.
 type ActionKind string
 
 const (
 	ActNone           ActionKind = ""
 	ActInit           ActionKind = "init"            // initdb
-	ActAdopt          ActionKind = "adopt"           // restart a server that somebody else has started, with ramd's configuration
-	ActGiveBack       ActionKind = "give-back"       // start such a server again as it was, because it did not start
-	ActMakeWay        ActionKind = "make-way"        // leave such a server stopped, for a standby to take its place
-	ActEndManager     ActionKind = "end-manager"     // end the Patroni or repmgrd from which the server was taken over
-	ActRelease        ActionKind = "release"         // restart the server without a guard, for others to run it from then on
+	ActAdopt          ActionKind = "adopt"           // restart an externally started server with ramd's configuration
+	ActGiveBack       ActionKind = "give-back"       // roll back a failed adoption
+	ActMakeWay        ActionKind = "make-way"        // leave an adopted primary stopped, so that a standby is promoted
+	ActEndManager     ActionKind = "end-manager"     // stop the Patroni or repmgrd that managed the server
+	ActRelease        ActionKind = "release"         // restart the server without a guard, and stop managing it
 	ActClone          ActionKind = "clone"           // copy the upstream's data directory
-	ActUseCopy        ActionKind = "use-copy"        // make a data directory the node's that somebody has copied there
+	ActUseCopy        ActionKind = "use-copy"        // accept a pre-seeded data directory
 	ActRestore        ActionKind = "restore"         // restore the data directory from a backup
 	ActWrite          ActionKind = "write"           // write the configuration files, and have a running server load them
 	ActStart          ActionKind = "start"           // start PostgreSQL
@@ -84,14 +85,14 @@ const (
 	ActSlots          ActionKind = "slots"           // create and drop replication slots
 	ActFinish         ActionKind = "finish"          // set up the replication role; then the assignment is applied
 	ActRetireData     ActionKind = "retire-data"     // rename the data directory of a removed node and keep it
-	ActDeleteReplaced ActionKind = "delete-replaced" // delete the copy that a new one replaced
+	ActDeleteReplaced ActionKind = "delete-replaced" // delete the data directory that a clone replaced
 	ActKill           ActionKind = "kill"            // kill every process of the server at once
 	ActShutDown       ActionKind = "shut-down"       // shut down cleanly for a switchover, after a checkpoint
 	ActDetach         ActionKind = "detach"          // stop replicating from the old primary
-	ActReplay         ActionKind = "replay"          // remove obstacles to WAL replay, and wait for it for a moment
+	ActReplay         ActionKind = "replay"          // unblock WAL replay, and wait briefly for it
 	ActPromote        ActionKind = "promote"         // promote the standby
 	ActRewind         ActionKind = "rewind"          // run pg_rewind, so that the server can replicate from the upstream
-	ActFail           ActionKind = "fail"            // nothing can be done; Reason says why
+	ActFail           ActionKind = "fail"            // no action is possible; see Reason
 )
 
 // Action is the next thing that an agent does. The zero Action means that there is nothing to do.
@@ -106,11 +107,9 @@ type Action struct {
 	Create, Drop []string
 }
 
-// NextAction decides what an agent does next so that its host becomes as its assignment says.
-// The agent carries out the action, observes the host again, and calls NextAction again.
-// Nothing is remembered between two calls, so every action may be interrupted at any
-// instruction (S9). The assignment must be one that a live leader has confirmed since the
-// agent's process started (S4).
+// NextAction returns the next action that brings a host closer to its assignment. The agent executes it, observes the
+// host, and calls NextAction again. No state is kept between calls, so every action may be interrupted at any point
+// (S9). The assignment must have been confirmed by a live leader since the agent's process started (S4).
 func NextAction(a state.Assignment, host HostState) Action {
 	if host.Failure != "" {
 		return actOnPartial(a, host)
@@ -130,7 +129,7 @@ func NextAction(a state.Assignment, host HostState) Action {
 	}
 	late := isLatecomer(a, host)
 	if late && a.Detached() {
-		return Action{} // it has no part in a failover
+		return Action{} // it does not take part in a failover
 	}
 	if late || isBeingAdopted(a) {
 		if action, begun := adopt(a, host); !begun {
@@ -191,8 +190,8 @@ func foreignData(a state.Assignment, host HostState) string {
 	return ""
 }
 
-// provideData returns the next action towards the copy of the data that the assignment asks
-// for. It is ActNone when that copy is there.
+// provideData returns the next action to create the assigned generation of the data directory, or ActNone if that
+// exists.
 func provideData(a state.Assignment, host HostState) Action {
 	if host.Data.State == pg.DirCluster && host.Data.Generation >= a.Generation {
 		return Action{}
@@ -223,7 +222,7 @@ func provideData(a state.Assignment, host HostState) Action {
 	return Action{Kind: ActClone, Step: state.StepClone, Reason: "the node must be cloned"}
 }
 
-// startServer returns the next action towards a running server, when it is stopped.
+// startServer returns the next action for a stopped server.
 func startServer(a state.Assignment, host HostState) Action {
 	switch {
 	case host.Data.State != pg.DirCluster:
@@ -233,14 +232,14 @@ func startServer(a state.Assignment, host HostState) Action {
 	case a.MakesWay() && !host.Unarchived:
 		return Action{}
 	case a.Role == state.RolePrimary && !a.MayStart(host.UsedStartPermit) && a.SystemID != 0:
-		// The server was started as a primary with this permit already, and has ended. Only the
-		// leader decides whether it may start again (S4).
+		// The server was already started as a primary with this permit, and has exited. Only the leader decides whether
+		// it may start again (S4).
 		return Action{}
 	case a.Role == state.RoleStandby && host.Data.Rewinding:
 		return Action{Kind: ActFail, Step: state.StepRewind, Reason: "pg_rewind was interrupted, which leaves the data unusable: ramd re-clones the node"}
 	case a.Role == state.RoleStandby && a.Upstream != nil && host.NoSpace != "":
-		// PostgreSQL would end at the first WAL that needs space, and pg_rewind would leave the data
-		// unusable. During a failover the node is needed all the same.
+		// PostgreSQL would exit at the first WAL record that needs space, and pg_rewind would leave the data unusable.
+		// During a failover the node is started regardless.
 		return Action{Kind: ActFail, Step: state.StepStart, Reason: "no space is left on " + host.NoSpace + ": free some, and PostgreSQL starts automatically"}
 	case a.Role == state.RoleStandby && state.NeedsRewind(a, host.Data) && a.Upstream == nil:
 		return Action{} // there is no new primary yet from which it could replicate
@@ -254,7 +253,7 @@ func startServer(a state.Assignment, host HostState) Action {
 	return Action{Kind: ActStart, Step: state.StepStart, Reason: "the server is stopped and should run"}
 }
 
-// adjustServer returns the next action on a server that runs, until it is as assigned.
+// adjustServer returns the next action for a running server.
 func adjustServer(a state.Assignment, host HostState) Action {
 	switch {
 	case a.Role == state.RoleStandby && !host.Server.Recovery && a.ShutDownCleanly:
@@ -266,7 +265,7 @@ func adjustServer(a state.Assignment, host HostState) Action {
 	case !host.Server.Guarded:
 		return Action{Kind: ActStop, Step: state.StepStart, Reason: "the server was not started by ramd's guard"}
 	case host.Manager && !a.FollowsAsBefore() && !a.Detached() && !awaitsPromotion(a, host) && !connectsToNext(a, host):
-		// From here on standbys have other names, without which Patroni would end synchronous replication.
+		// From here on the standbys use other names, so Patroni would disable synchronous replication.
 		return Action{Kind: ActEndManager, Step: state.StepAdopt, Reason: "the cluster is now managed by ram"}
 	case a.Rewind && host.Data.RewoundForTerm != a.Term:
 		return Action{Kind: ActStop, Step: state.StepRewind, Reason: "it has received WAL that node " + a.Upstream.Node + " does not have"}
@@ -309,9 +308,9 @@ func adjustServer(a state.Assignment, host HostState) Action {
 	return Action{}
 }
 
-// adjustUnseen returns the next action on a server that runs and refuses ramd's queries. Most often
-// its configuration is the cause, so the assigned one is written and loaded without looking. The
-// control file tells whether the server is a primary.
+// adjustUnseen returns the next action for a running server that rejects ramd's queries. The usual cause is its
+// configuration, so the assigned one is written and reloaded unconditionally. The control file shows whether the server
+// is a primary.
 func adjustUnseen(a state.Assignment, host HostState) Action {
 	switch {
 	case a.Role == state.RoleStandby && host.Data.WasPrimary() && a.ShutDownCleanly:
@@ -328,7 +327,7 @@ func adjustUnseen(a state.Assignment, host HostState) Action {
 	return Action{Kind: ActReload, Step: state.StepConfigure, Reason: "the server rejects ramd's queries: " + host.Refusal}
 }
 
-// connectsToNext reports whether a standby has yet to be told of the new primary. Commits may wait for it.
+// connectsToNext reports whether a standby has yet to be configured for the new primary. Commits may be waiting for it.
 func connectsToNext(a state.Assignment, host HostState) bool {
 	return a.Role == state.RoleStandby && host.mustWrite(a) && !host.Server.Receiver.Streaming()
 }
@@ -353,8 +352,7 @@ func finish(a state.Assignment, host HostState) Action {
 	return Action{Kind: ActFinish, Step: state.StepConfigure}
 }
 
-// dropUndeclared drops the slots that a standby should not have, if the spec says so. A slot that a program
-// uses stays.
+// dropUndeclared drops the inactive slots of a standby that the spec does not declare, if DropUndeclaredSlots is set.
 func dropUndeclared(a state.Assignment, host HostState) Action {
 	if !a.DropUndeclaredSlots || !host.Server.Recovery {
 		return Action{}

@@ -7,20 +7,21 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// isBeingAdopted reports whether a node has a server that somebody else has set up, in a cluster that does not belong to ram yet. As
-// soon as the cluster has a system identifier there are failovers, and such a server is one of ram's like any other: it never gets
-// its former configuration back, with which it would run without a lease.
+// isBeingAdopted reports whether a node has an externally created server in a cluster whose adoption is incomplete.
+// Once the cluster has a system identifier, failover is enabled and the server is managed like any other: it is never
+// rolled back to its previous configuration, with which it would run without a lease.
 func isBeingAdopted(a state.Assignment) bool { return a.Adoption != nil && a.SystemID == 0 }
 
-// isLatecomer reports whether a node has a standby that somebody else has set up, and that ramd has yet to restart, in a cluster that
-// is ram's already. An assignment for a new copy of the data has no Adoption.
+// isLatecomer reports whether a node of an already managed cluster has an externally created standby that ramd has yet
+// to restart. An assignment for a clone has no Adoption.
 func isLatecomer(a state.Assignment, host HostState) bool {
 	return a.Adoption != nil && a.SystemID != 0 && a.Role == state.RoleStandby && host.Data.State == pg.DirCluster && host.Data.Generation < a.Generation && !host.Server.Guarded
 }
 
-// adopt returns the next action towards a server that somebody else has started and that is to become ram's. It keeps its
-// data: nothing is ever made or copied in their place. If it does not start with ramd's configuration, it gets its own back, once;
-// whoever stops it after that has a reason. begun is set if ramd has begun to restart the server: the usual actions go on with that.
+// adopt returns the next action to adopt an externally started server. Its data directory is never initialized or
+// replaced. If the server does not start with ramd's configuration, it is rolled back to its own, once; a later stop is
+// assumed to be deliberate. begun is set if ramd has begun to restart the server, in which case the ordinary actions
+// continue.
 func adopt(a state.Assignment, host HostState) (next Action, begun bool) {
 	fail := func(reason string) (Action, bool) {
 		return Action{Kind: ActFail, Step: state.StepAdopt, Reason: reason}, false
@@ -49,13 +50,13 @@ func adopt(a state.Assignment, host HostState) (next Action, begun bool) {
 	case host.Server.State == pg.ServerUnresponsive:
 		return fail("PostgreSQL does not respond to ramd, which must log in to adopt it: check its log")
 	case host.Server.State != pg.ServerRunning:
-		return Action{}, false // it starts or stops
+		return Action{}, false // it is starting or stopping
 	}
 	return Action{Kind: ActAdopt, Step: state.StepAdopt, Reason: "the spec has bootstrap.existing, and ramd did not start this server"}, false
 }
 
-// OtherRole returns why a server that is taken over must stay as it is: somebody has promoted it, or made it a standby, since the
-// leader has assigned its role. It is empty if the server has that role.
+// OtherRole returns why a server must not be adopted: it was promoted, or made a standby, after the leader assigned its
+// role. It is empty if the server has the assigned role.
 func OtherRole(a state.Assignment, host HostState) string {
 	answers := host.Server.State == pg.ServerRunning && host.Refusal == ""
 	switch {

@@ -5,14 +5,13 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// isCopied reports whether the data directory of a standby was put there by somebody else, and nobody has decided yet that a new copy
-// replaces it.
+// isCopied reports whether a standby has a pre-seeded data directory that the leader has not decided to replace.
 func isCopied(a state.Assignment, host HostState) bool {
 	return a.Role == state.RoleStandby && host.Data.Copied && !host.Data.Rewinding && host.Server.State == pg.ServerStopped && a.Restore == nil && !a.ReplacesCopy
 }
 
-// useCopy returns the next action towards such a data directory. It may lack commits that this node has acknowledged, so it waits until
-// the leader knows that it has to catch up, and has no part in a failover.
+// useCopy returns the next action for a pre-seeded data directory. The directory may lack commits that this node has
+// acknowledged, so it is used only after the leader has set CatchingUp, and never during a failover.
 func useCopy(a state.Assignment) Action {
 	if !a.CatchingUp || a.Detached() {
 		return Action{}

@@ -1,6 +1,4 @@
-// Package nodeplan decides what the agent of one node does next on its host. In go the node's
-// assignment, which the leader has sent, and the state of the host: data directory, server and
-// configuration files. NextAction returns one action, such as to clone, to start or to promote.
-// The agent carries it out, observes its host again and asks again, until there is nothing left
-// to do.
+// Package nodeplan decides the next action of a node's agent. The inputs are the node's assignment and the state of the
+// host: data directory, server and configuration files. NextAction returns one action, such as clone, start or promote.
+// The agent executes it, observes the host and calls NextAction again, until no action is left.
 package nodeplan

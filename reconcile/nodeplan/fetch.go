@@ -12,11 +12,10 @@ import (
 // not try to connect to its upstream.
 const fetchDelay = time.Second
 
-// MayFetchWAL reports whether PostgreSQL may get WAL from the backup repository
-// (restore_command). Only a standby may that has an upstream and has received nothing from it
-// for a while (LacksStream), or whose data is being rewound. A standby that has stopped
-// replicating for a failover, or because an operator wants that, may get WAL from nowhere, and one
-// that is being promoted must not wait for the repository.
+// MayFetchWAL reports whether PostgreSQL may fetch WAL from the backup repository (restore_command). That is allowed
+// only for a standby with an upstream that has received nothing for fetchDelay (see LacksStream) or is being rewound. A
+// standby whose replication was stopped, for a failover or by an operator, must not receive WAL from any source, and
+// one that is being promoted must not wait for the repository.
 func MayFetchWAL(a state.Assignment, host HostState, notStreamingFor time.Duration) bool {
 	if a.Role != state.RoleStandby || a.Detached() {
 		return false
@@ -24,9 +23,9 @@ func MayFetchWAL(a state.Assignment, host HostState, notStreamingFor time.Durati
 	return host.Data.Rewinding || !a.StopReceiver && LacksStream(a, host.Server) && notStreamingFor >= fetchDelay
 }
 
-// LacksStream reports whether a server runs as a standby and receives no WAL. One that is not
-// consistent yet does not say what it receives. It counts once it has waited for WAL, which its
-// upstream may no longer have, and not while it replays its own.
+// LacksStream reports whether a server runs as a standby and receives no WAL. A standby that is not yet consistent
+// cannot be queried. It counts once it waits for WAL, which its upstream may no longer have, but not while it replays
+// local WAL.
 func LacksStream(a state.Assignment, s pg.Server) bool {
 	switch s.State {
 	case pg.ServerStarting:

@@ -5,8 +5,9 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// release returns the next action for a server that ram releases. Once that is done, the agent never starts, stops or configures
-// the server again. Only a running server tells how it goes on without ram, so one that has ended before is started as ram's.
+// release returns the next action for a server that is being released. Afterwards the agent never starts, stops or
+// configures the server again. Preparing the release requires a running server, so a stopped one is first started under
+// ram.
 func release(a state.Assignment, host HostState) Action {
 	switch {
 	case host.ReleasedTo != "", host.Server.State == pg.ServerStarting, host.Server.State == pg.ServerStopping:
@@ -18,7 +19,7 @@ func release(a state.Assignment, host HostState) Action {
 	case host.Server.State == pg.ServerStopped && !host.ReleasePrepared:
 		return startServer(a, host)
 	case host.Server.State == pg.ServerStopped && a.Role == state.RolePrimary && !a.MayStart(host.UsedStartPermit):
-		return Action{} // an operator may have promoted another server, which only the leader knows
+		return Action{} // an operator may have promoted another server, which only the leader can detect
 	}
 	return Action{Kind: ActRelease, Step: state.StepRelease, Reason: "the server is being released"}
 }

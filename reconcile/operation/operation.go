@@ -63,7 +63,7 @@ type Planner struct {
 	SettingValue func(value, name string) int64
 	// NoRoomForSlots returns why a primary cannot have a second slot for each standby, or an empty string.
 	NoRoomForSlots func(primary spec.Node) string
-	// ArchivesByOther reports whether the spec has another program archive the WAL of a node.
+	// ArchivesByOther reports whether the spec configures an external WAL archiver for a node.
 	ArchivesByOther func(spec.Node) bool
 }
 
@@ -101,7 +101,7 @@ type Obstacle struct {
 // Add appends a step.
 func (r *Result) Add(s Step) { r.Steps = append(r.Steps, s) }
 
-// Block appends an obstacle. The node may be empty.
+// Block appends a blocker. The node may be empty.
 func (r *Result) Block(node, format string, args ...any) {
 	r.Blocked = append(r.Blocked, Obstacle{Node: node, Reason: fmt.Sprintf(format, args...)})
 }
@@ -180,12 +180,12 @@ func Params[P any](op state.Operation) (params P) {
 	return params
 }
 
-// LastApplied returns the last run that began because a spec was applied. Others, such as that of ramctrl reload, say
-// nothing of a take-over or a release that has failed, and must not repeat it.
+// LastApplied returns the ID of the last run that was triggered by applying a spec. Other runs, such as that of ramctrl
+// reload, must not retry a failed adoption or release.
 func LastApplied(rec *state.Record) (last uint64) {
 	for _, a := range rec.Assignments {
 		if a.Adoption != nil {
-			last = max(last, a.Adoption.Run) // the record may have forgotten it
+			last = max(last, a.Adoption.Run) // the run may no longer be in the cluster state
 		}
 		if a.Release != nil {
 			last = max(last, a.Release.Run)
@@ -204,6 +204,7 @@ func LastApplied(rec *state.Record) (last uint64) {
 	return last
 }
 
+// Reissue returns the change that gives a node assignment a with the next serial, so that its agent applies it again.
 func Reissue(node string, a state.Assignment) *state.StateChange {
 	a.Serial++
 	return &state.StateChange{Assignments: []state.NodeAssignment{{Node: node, Assignment: a}}}

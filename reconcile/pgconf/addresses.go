@@ -12,8 +12,8 @@ import (
 // anyAddress are the items of listen_addresses that stand for all addresses of the machine.
 var anyAddress = []string{"*", "0.0.0.0", "::"}
 
-// listenAddresses returns the value of listen_addresses: what the spec names, and then the node's host. The host is left out if
-// the others include it: PostgreSQL cannot listen at one address twice.
+// listenAddresses returns the value of listen_addresses: the spec's addresses, then the node's host. The host is
+// omitted if the others include it, because PostgreSQL cannot bind an address twice.
 func listenAddresses(host, named string) string {
 	items := slices.DeleteFunc(pg.SplitList(named), func(item string) bool { return item == host })
 	if slices.Contains(items, "*") {
@@ -31,8 +31,8 @@ func listenAddresses(host, named string) string {
 	return strings.Join(append(items, host), ",")
 }
 
-// ReachableAt returns the address at which other nodes reach a server with a value of listen_addresses. That is the wanted one,
-// unless the server does not listen there: when its node moves, it has the former address until it is restarted.
+// ReachableAt returns the address at which other nodes reach a server, given its listen_addresses. That is wanted,
+// unless the server does not listen there: after its node moves, it keeps the old address until it is restarted.
 func ReachableAt(listens, wanted string) string {
 	items := pg.SplitList(listens)
 	for _, item := range items {
@@ -46,9 +46,9 @@ func ReachableAt(listens, wanted string) string {
 	return items[len(items)-1]
 }
 
-// SocketDirs returns the directories in which a server gets a socket for clients when it starts, beside the one in ramd's own
-// directory. The files have the same list. PostgreSQL compares that with its command line whenever it reads them, and wants a
-// restart if they differ.
+// SocketDirs returns the Unix socket directories for clients, in addition to ramd's own. The configuration files must
+// have the same list: PostgreSQL compares it with its command line on each reload, and reports a pending restart if
+// they differ.
 func SocketDirs(a state.Assignment, host HostValues) []string {
 	named := a.Settings[SocketDirsSetting]
 	if host.Rejected.AppliesTo(a) && host.Rejected.Kept != nil {

@@ -11,13 +11,14 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// ChangedSetting is a setting of a running server that gets another value.
+// ChangedSetting is a change to a setting of a running server.
 type ChangedSetting struct{ Name, From, To string }
 
-// notShown are settings that follow from where the configuration files are, and those by which a standby finds its primary.
+// notShown lists the settings that depend on the location of the configuration files, and those that identify a
+// standby's upstream.
 var notShown = []string{"config_file", "data_directory", "external_pid_file", "hba_file", "ident_file", "primary_conninfo", "primary_slot_name"}
 
-// Adopted returns the settings that change when a server that somebody else has set up is restarted with an assignment, in the
+// Adopted returns the settings that change when an externally created server is restarted with an assignment, in the
 // order of running.
 func Adopted(a state.Assignment, running []pg.RunningSetting) []ChangedSetting {
 	const ownCertificate = "a certificate of the cluster"
@@ -26,11 +27,11 @@ func Adopted(a state.Assignment, running []pg.RunningSetting) []ChangedSetting {
 		panic("reconcile: what RenderConf wrote always parses: " + err.Error())
 	}
 	next := pg.EffectiveConf(entries)
-	next[SocketDirsSetting] = cmp.Or(a.Settings[SocketDirsSetting], "that of ramd") // which there is in any case
+	next[SocketDirsSetting] = cmp.Or(a.Settings[SocketDirsSetting], "that of ramd") // which always exists
 	var changed []ChangedSetting
 	for _, s := range running {
 		to, set := next[strings.ToLower(s.Name)]
-		ofStandby := a.Role == state.RoleStandby && s.Name == SyncNamesSetting // it is for the time after a failover
+		ofStandby := a.Role == state.RoleStandby && s.Name == SyncNamesSetting // it applies only after a failover
 		if !set && !s.Configured || slices.Contains(notShown, s.Name) || ofStandby {
 			continue
 		}
@@ -47,13 +48,14 @@ func Adopted(a state.Assignment, running []pg.RunningSetting) []ChangedSetting {
 	return changed
 }
 
-// KeepSynchronous has commits on a primary wait for standbys that do not have ram's names yet; see state.Adoption.
+// KeepSynchronous makes commits wait for standbys that do not use ram's names yet; see state.Adoption.
 func KeepSynchronous(settings map[string]string, standbys int) {
 	const anyName = "*"
 	settings[SyncNamesSetting] = pg.SyncNames{K: standbys, Members: []string{anyName}}.String()
 }
 
-// AroundServer says what changes on a server that is taken over, besides its settings: whom it lets in, and where its log is.
+// AroundServer describes the effects of an adoption other than on settings, such as on authentication rules and the log
+// location.
 func AroundServer(a state.Assignment, found pg.ExistingServer) (lines []string) {
 	if lost := LostRules(a, found.HBA); len(lost) > 0 {
 		lines = append(lines, "pg_hba.conf loses rules that the spec does not have in hba: "+strings.Join(lost, "; "))
@@ -77,17 +79,17 @@ func AroundServer(a state.Assignment, found pg.ExistingServer) (lines []string) 
 	return append(lines, "adds a Unix socket for ramd to the existing ones")
 }
 
-// usualVariables matches the environment variables that ram gives a server too, and those that shells, sudo, systemd and Debian's tools
-// set for themselves.
+// usualVariables matches the environment variables that ram also sets, and those that shells, sudo, systemd and
+// Debian's tools set for their own use.
 var usualVariables = regexp.MustCompile(`^(?:PATH|PGDATA|LANG|LANGUAGE|_|(?:OLD)?PWD|SHELL|SHLVL|TERM|MAIL|USER|LOGNAME|LS_COLORS|` +
 	`INVOCATION_ID|JOURNAL_STREAM|NOTIFY_SOCKET|PGLOCALEDIR|PGSYSCONFDIR|PG_GRANDPARENT_PID|(?:LC|SUDO|XDG|SYSTEMD|MEMORY_PRESSURE|PG_OOM)_.*)$`)
 
-// lostVariables returns those environment variables of a server that somebody may have set for a purpose.
+// lostVariables returns the environment variables that may have been set deliberately.
 func lostVariables(names []string) []string {
 	return slices.DeleteFunc(slices.Clone(names), usualVariables.MatchString)
 }
 
-// addedRules returns those lines of an assignment that repeat no rule of a running server's pg_hba.conf. They are for others than
+// addedRules returns the lines of an assignment that match no rule in a running server's pg_hba.conf, except those for
 // ram's own roles.
 func addedRules(a state.Assignment, running []string) (added []string) {
 	for _, line := range a.HBA {
@@ -102,7 +104,7 @@ func addedRules(a state.Assignment, running []string) (added []string) {
 func repeats(line, rule string) bool {
 	words := strings.Fields(line)
 	if len(words) > 3 && words[0] == "local" && words[3] == "ident" {
-		words[3] = "peer" // PostgreSQL reads it so
+		words[3] = "peer" // as PostgreSQL interprets it
 	}
 	return strings.HasPrefix(strings.Join(words, " ")+" ", rule+" ")
 }

@@ -1,7 +1,6 @@
-// Package pgconf says how PostgreSQL is configured on each node. From the spec it makes the
-// settings and the lines of pg_hba.conf that a node's assignment holds (SettingsFor, HBAFor).
-// From an assignment, and what only the node's host knows, it makes the configuration files
-// (FilesFor). FindDrift compares these with the files on disk.
+// Package pgconf computes the PostgreSQL configuration of each node. SettingsFor and HBAFor derive an assignment's
+// settings and pg_hba.conf lines from the spec. FilesFor renders the configuration files from an assignment and
+// host-specific values. FindDrift compares them with the files on disk.
 //
-// The package neither reads nor writes files: pg/instance does.
+// The package neither reads nor writes files; pg/instance does.
 package pgconf

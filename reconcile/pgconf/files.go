@@ -11,16 +11,15 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// HostValues has the parts of the configuration that only the node's own host knows. Agents add
-// them when they write the files.
+// HostValues has the host-specific parts of the configuration. Agents add them when they write the files.
 type HostValues struct {
 	// Passfile holds the replication role's password.
 	Passfile string
-	// Certificate is the file with the server's certificate and its key, Authorities the one with the authorities that other
-	// servers' certificates are of.
+	// Certificate is the file with the server's certificate and key. Authorities is the file with the CAs that verify
+	// other servers.
 	Certificate, Authorities string
-	// RequireSCRAM lets the standby prove that it knows the password, and never send it. libpq can do that since
-	// version 16; an older one refuses the parameter.
+	// RequireSCRAM makes the standby accept only SCRAM authentication, so that it never sends the password. It requires
+	// libpq 16; older versions reject the parameter.
 	RequireSCRAM bool
 	// PeerAuthUsers are the system users that connect to the local socket as one of the
 	// superusers without a password. They are users that could get the superuser's rights anyway. ramd's own user
@@ -29,18 +28,17 @@ type HostValues struct {
 	// ArchiveCommand and RestoreCommand are the values of archive_command and restore_command:
 	// the first gives WAL to ramd, the second gets WAL from it.
 	ArchiveCommand, RestoreCommand string
-	// SocketDir is where ramd finds the server, and UnusableSocketDirs are those of the spec in which PostgreSQL could not make a
-	// socket when it last started.
+	// SocketDir is the socket directory that ramd uses. UnusableSocketDirs are the spec's directories in which
+	// PostgreSQL could not create a socket at its last start.
 	SocketDir          string
 	UnusableSocketDirs []string
-	// FormerConninfo and FormerSlot are primary_conninfo and primary_slot_name of a standby from before it was taken over.
+	// FormerConninfo and FormerSlot are a standby's primary_conninfo and primary_slot_name from before its adoption.
 	FormerConninfo, FormerSlot string
 	// AwaitingPromotion is set for a primary that has yet to be promoted. It keeps
 	// standby.signal until then: if the server crashed and started without that file, it would
 	// continue the old timeline.
 	AwaitingPromotion bool
-	// Rejected has the settings that keep another value than the assigned one. It is nil when
-	// there are none.
+	// Rejected has the assigned settings with which the server failed to start, or is nil.
 	Rejected *RejectedSettings
 	// Found has the files that are on disk. The manual changes in them that the drift policy keeps are carried over.
 	Found pg.ConfigFiles
@@ -57,8 +55,7 @@ const (
 	StartedSetting = "ram.started"
 )
 
-// These texts are in the files on disk. If one changes, the files of all nodes look as if
-// somebody had edited them after an upgrade of ramd.
+// These texts are written to disk. If one changes, the files of all nodes appear as drift after an upgrade of ramd.
 const (
 	mainConf = `# Written by ramd, which owns this file: edit the cluster's spec instead.
 include 'ram.conf'
@@ -125,14 +122,14 @@ func FilesFor(a state.Assignment, host HostValues) pg.ConfigFiles {
 	}
 	hba, ident := hbaHeader, identHeader
 	peerRoles, former := []string{pg.Superuser, pg.OwnSuperuser}, ""
-	if a.FollowsAsBefore() { // the standby gets ramd's own role only from a primary that belongs to ram
+	if a.FollowsAsBefore() { // the standby receives ramd's own role only from an adopted primary
 		former = a.Adoption.Superuser
 		if !slices.Contains(peerRoles, former) {
 			peerRoles = append(peerRoles, former)
 		}
 	}
-	// Until the first primary has made ramd's own role, there is only the one that initdb made, and the lines of the spec may refuse
-	// it to ramd.
+	// Until the first primary has created ramd's own role, only initdb's superuser exists, and the spec's lines may
+	// deny it to ramd.
 	isNew := a.Role == state.RolePrimary && a.SystemID == 0 && a.Adoption == nil
 	for _, role := range peerRoles {
 		if line := peerLine(role); len(host.PeerAuthUsers) > 0 && (isNew || role == former || !slices.Contains(a.HBA, line)) {
@@ -178,13 +175,13 @@ func upstreamConninfo(a state.Assignment, host HostValues) string {
 	info["application_name"] = pg.ApplicationName(a.Node)
 	info["passfile"] = host.Passfile
 	if host.RequireSCRAM {
-		// Whoever listens on the port of a stopped primary could ask for the password itself.
+		// Otherwise any process that listens on a stopped primary's port could request the cleartext password.
 		info[pg.RequireAuth] = pg.SCRAM
 	}
 	// With these a dead upstream is noticed within seconds. TCP alone can take two hours.
 	info["connect_timeout"], info["tcp_user_timeout"] = "5", "10000"
 	if a.Settings[syncSlotsSetting] == "on" {
-		info["dbname"] = pg.Database // where the standby asks for the primary's slots
+		info["dbname"] = pg.Database // the database in which the standby queries the primary's slots
 	}
 	return info.String()
 }
@@ -203,13 +200,13 @@ func WrittenSerial(f pg.ConfigFiles) uint64 {
 	return n
 }
 
-// archivesWAL reports whether PostgreSQL gives its WAL to ramd. If another program archives it, the spec has the command.
+// archivesWAL reports whether ramd archives the server's WAL. With an external archiver, the spec sets archive_command.
 func archivesWAL(a state.Assignment) bool {
 	_, byOther := a.Settings[archiveCommandSetting]
 	return a.Settings[archiveModeSetting] == archiveAlways && !byOther
 }
 
-// ArchivedByOther reports whether another program than ramd archives the WAL of a server.
+// ArchivedByOther reports whether a server uses a WAL archiver other than ramd.
 func ArchivedByOther(a state.Assignment) bool {
 	mode := a.Settings[archiveModeSetting]
 	return mode != "" && !sameValue(archiveModeSetting, mode, "off", a.Server.Version) && a.Settings[archiveCommandSetting]+a.Settings["archive_library"] != ""

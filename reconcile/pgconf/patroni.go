@@ -14,33 +14,33 @@ import (
 )
 
 const (
-	// PatroniPort is that of Patroni's REST API, unless the node's health checks have another one.
+	// PatroniPort is the port of Patroni's REST API, unless the node has a health check port.
 	PatroniPort = 8008
-	// PatroniStore stands in Patroni's configuration where the operator writes the addresses of etcd.
+	// PatroniStore is the placeholder for the etcd addresses in Patroni's configuration.
 	PatroniStore = "ETCD"
 
 	patroniBase = "postgresql.base.conf"
 )
 
-// PatroniHost is what only the host knows of a server that Patroni takes over.
+// PatroniHost has the host-specific inputs for releasing a server to Patroni.
 type PatroniHost struct {
 	DataDir, BinDir string
-	// Password is that of state.StandbyRole.
+	// Password is the password of state.StandbyRole.
 	Password string
-	// Slots are the replication slots of other programs that the spec does not declare.
+	// Slots are the replication slots of external consumers that the spec does not declare.
 	Slots []string
 }
 
 // fixedByPatroni are parameters that Patroni takes from elsewhere, or sets itself.
 var fixedByPatroni = []string{ListenSetting, PortSetting, "cluster_name", "hot_standby", "wal_log_hints", SyncNamesSetting}
 
-// sharedByPatroni are parameters for which Patroni passes a value to the server also if its configuration has none.
+// sharedByPatroni lists the parameters that Patroni passes to the server even if its configuration omits them.
 var sharedByPatroni = append([]string{"max_replication_slots", "track_commit_timestamp", walLevelSetting}, HotStandbyMinimums...)
 
-// addPatroni adds Patroni's own configuration to the files of a server that it will take over. It replaces postgresql.conf then, and
-// postgresql.base.conf stays. So the one setting that it has to be able to end, synchronous_standby_names, is only in the former.
+// addPatroni adds Patroni's configuration to the files. Patroni replaces postgresql.conf and keeps
+// postgresql.base.conf, so synchronous_standby_names, which it must be able to unset, is only in postgresql.conf.
 func (f *ReleasedFiles) addPatroni(a state.Assignment, c *spec.Cluster, host ReleasedHost, settings map[string]string) {
-	settings["cluster_name"] = c.Name // Patroni sets these two, and would ask for a restart, or reload, if they were others
+	settings["cluster_name"] = c.Name // Patroni sets these two, and other values would need a restart or reload
 	if settings["wal_keep_size"] == "" {
 		settings["wal_keep_size"] = "128MB"
 	}
@@ -56,7 +56,7 @@ func (f *ReleasedFiles) addPatroni(a state.Assignment, c *spec.Cluster, host Rel
 	f.Patroni = patroniConfig(a, c, host, settings)
 }
 
-// patroniConfig returns the configuration file of Patroni. The part bootstrap.dcs is what the first Patroni writes into etcd.
+// patroniConfig returns Patroni's configuration file. The first Patroni to start writes bootstrap.dcs to etcd.
 func patroniConfig(a state.Assignment, c *spec.Cluster, host ReleasedHost, settings map[string]string) string {
 	node, _ := c.Node(a.Node)
 	running := map[string]string{}
@@ -105,22 +105,23 @@ func patroniConfig(a state.Assignment, c *spec.Cluster, host ReleasedHost, setti
 	return text.String()
 }
 
-// addReplication says in Patroni's words for which standbys commits wait.
+// addReplication translates the replication block into Patroni's settings.
 func addReplication(dcs map[string]any, c *spec.Cluster) {
 	standbys := min(c.Replication.SyncStandbys, c.MaxSyncStandbys())
 	switch {
 	case c.Replication.Mode != spec.ModeQuorum:
 		dcs["maximum_lag_on_failover"] = int64(c.Replication.MaxLag)
 		return
-	case standbys == 0: // Patroni would have commits wait for any
+	case standbys == 0: // Patroni would still choose a synchronous standby
 		return
 	}
 	dcs["synchronous_mode"], dcs["synchronous_node_count"] = true, standbys
-	// Otherwise commits would wait for nobody while the standbys become members. For WhenShortDegrade, the operator ends it afterwards.
+	// Otherwise commits would be asynchronous while the standbys join. For WhenShortDegrade, the operator turns it off
+	// afterwards.
 	dcs["synchronous_mode_strict"] = true
 }
 
-// addSlots names the replication slots of other programs. Patroni would drop them.
+// addSlots declares the replication slots of external consumers, which Patroni would otherwise drop.
 func addSlots(dcs map[string]any, c *spec.Cluster, undeclared []string) {
 	declared := map[string]any{}
 	for _, slot := range c.Slots {

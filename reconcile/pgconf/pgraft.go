@@ -6,8 +6,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// SetForPgraft is for specs that preload pgraft or set one of its parameters. PostgreSQL would not start with that library, since
-// the extension has none here. It gets the parameters that the library would define.
+// SetForPgraft adjusts the settings of a spec that preloads pgraft or sets one of its parameters. ram's extension has
+// no library, so PostgreSQL would not start. The library is removed from the list, and the parameters that it would
+// define are added.
 func SetForPgraft(settings map[string]string, c *spec.Cluster, n spec.Node) {
 	parameters, wanted := c.PgraftParameters(n), false
 	for name := range parameters {

@@ -19,9 +19,9 @@ type RejectedSettings struct {
 	// that is missing has PostgreSQL's default. Kept is nil if those values are not known; then
 	// the assigned ones stay in the files.
 	Kept map[string]string `json:"kept,omitempty"`
-	// Restart is that of the assignment.
+	// Restart is the assignment's Restart.
 	Restart uint64 `json:"restart,omitempty"`
-	// Reason is what PostgreSQL said.
+	// Reason is PostgreSQL's error message.
 	Reason string `json:"reason"`
 }
 
@@ -46,13 +46,13 @@ func StartSettings(a state.Assignment) map[string]string {
 // assigned one, because the other nodes connect to it.
 func isAddress(name string) bool { return name == PortSetting || name == ListenSetting }
 
-// AppliesTo reports whether the settings of an assignment are the rejected ones. A later restart
-// request means that somebody wants to try them again.
+// AppliesTo reports whether the settings of an assignment are the rejected ones. A later restart request is a request
+// to retry them. r may be nil.
 func (r *RejectedSettings) AppliesTo(a state.Assignment) bool {
 	return r != nil && a.Restart <= r.Restart && maps.Equal(r.Assigned, StartSettings(a))
 }
 
-// Names returns the settings that keep another value than the assigned one, sorted.
+// Names returns the sorted names of the settings whose kept value differs from the assigned one.
 func (r *RejectedSettings) Names(major int) []string {
 	if r.Kept == nil {
 		return nil
@@ -60,7 +60,7 @@ func (r *RejectedSettings) Names(major int) []string {
 	return slices.DeleteFunc(ChangedSettings(r.Kept, r.Assigned, major), isAddress)
 }
 
-// Report returns what the leader is told, or nil if the rejection does not apply to a.
+// Report returns the rejection as reported to the leader, or nil if it does not apply to a.
 func (r *RejectedSettings) Report(a state.Assignment) *state.RejectedSettings {
 	if !r.AppliesTo(a) {
 		return nil

@@ -10,13 +10,13 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// ReleasedHost has what only the host knows of a server that ram releases.
+// ReleasedHost has the host-specific inputs for releasing a server.
 type ReleasedHost struct {
-	// Running are the settings of the server as long as it is ram's.
+	// Running are the settings of the server while ram manages it.
 	Running []pg.RunningSetting
-	// Former is set for a server that ram took over. Its own files count again.
+	// Former is set for an adopted server, whose original files apply again.
 	Former *FormerFiles
-	// OwnCertificate is that of ramd, which the server loses, and Certificate a copy.
+	// OwnCertificate is ramd's certificate file, which the server stops using. Certificate is a copy of it.
 	OwnCertificate, Certificate string
 	// Passfile has the password of state.StandbyRole.
 	Passfile string
@@ -25,27 +25,27 @@ type ReleasedHost struct {
 	Patroni    PatroniHost
 }
 
-// FormerFiles is the configuration that a server had before ram took it over.
+// FormerFiles is the configuration that a server had before its adoption.
 type FormerFiles struct {
-	// Values are those of its files, by the name of the setting. Numbers may lack their unit.
+	// Values are the settings in its files, by name. Numbers may lack their unit.
 	Values map[string]string
-	// Auto are those of its postgresql.auto.conf, which Values does not have.
+	// Auto are the settings in its postgresql.auto.conf, which Values omits.
 	Auto map[string]string
 	// HBA and Ident are the texts of pg_hba.conf and pg_ident.conf.
 	HBA, Ident string
 }
 
-// ReleasedFiles is the configuration of a server that is no longer ram's.
+// ReleasedFiles is the configuration of a released server.
 type ReleasedFiles struct {
-	// InForce has all settings of the server, in the form of a file.
+	// InForce has all effective settings of the server, in configuration file format.
 	InForce string
-	// Main is the text of postgresql.conf. It is empty if the server has a former one, which stays as it is.
+	// Main is the text of postgresql.conf. It is empty if the server has an original one, which is left unchanged.
 	Main string
-	// Auto is postgresql.auto.conf: what ALTER SYSTEM would have written.
+	// Auto is the text of postgresql.auto.conf, as ALTER SYSTEM would have written it.
 	Auto       string
 	HBA, Ident string
-	// Patroni is the configuration with which Patroni takes the server over, and Base the postgresql.base.conf that belongs to it.
-	// Both are empty if the server is not for Patroni.
+	// Patroni is Patroni's configuration for the server, and Base the matching postgresql.base.conf. Both are empty
+	// unless the server is released to Patroni.
 	Patroni, Base string
 }
 
@@ -55,8 +55,8 @@ const (
 	peerMap        = "superuser"
 )
 
-// ReleasedFilesFor returns the configuration of a server that ram releases. The server goes on with the settings that it has.
-// Those that are not in its former files become those of ALTER SYSTEM.
+// ReleasedFilesFor returns the configuration of a released server, which keeps its current settings. Those that are not
+// in its original files go into postgresql.auto.conf.
 func ReleasedFilesFor(a state.Assignment, c *spec.Cluster, host ReleasedHost) ReleasedFiles {
 	auto, files := map[string]string{}, ReleasedFiles{}
 	settings := releasedSettings(a, host)
@@ -96,21 +96,21 @@ func ReleasedFilesFor(a state.Assignment, c *spec.Cluster, host ReleasedHost) Re
 	return files
 }
 
-// giveBack adds to the settings of postgresql.auto.conf those former ones that a spec cannot have.
+// giveBack adds to auto the original settings that a spec cannot express.
 func (f *FormerFiles) giveBack(a state.Assignment, auto map[string]string) {
 	for name, value := range f.Auto {
 		if name == "cluster_name" || name == "restore_command" || archivesWAL(a) && strings.HasPrefix(name, "archive_") {
 			auto[name] = value
 		}
 	}
-	// With what a former recovery has left there, a standby would not follow the timelines that have begun since.
+	// A value left by an earlier recovery would keep a standby from following newer timelines.
 	if timeline, set := f.Values["recovery_target_timeline"]; set && timeline != "latest" {
 		auto["recovery_target_timeline"] = "latest"
 	}
 }
 
-// ReleasedNames returns the application_name of a standby that is no longer ram's, and the name of its replication slot. Patroni has
-// its own names for them. With others, it would change both while commits wait for the standby.
+// ReleasedNames returns the application_name and the replication slot of a released standby. For Patroni they follow
+// its naming, because it would otherwise change both while commits wait for the standby.
 func ReleasedNames(c *spec.Cluster, node string) (application, slot string) {
 	if c.ReleaseTo == spec.ReleaseToPatroni {
 		return node, pg.PatroniSlotName(node)
@@ -118,8 +118,8 @@ func ReleasedNames(c *spec.Cluster, node string) (application, slot string) {
 	return pg.ReleasedName(node), pg.ReleasedName(node)
 }
 
-// proveUpstream keeps the TLS of a standby's connection. Certificates of ramd's are not renewed any more, and a standby that checked
-// theirs would stop to replicate when they end. So the server proves by the password that the connection is to itself.
+// proveUpstream keeps TLS on a standby's connection. ramd's certificates are no longer renewed, so a standby that
+// verified them would stop replicating when they expire. The server is authenticated by SCRAM channel binding instead.
 func proveUpstream(info pg.Conninfo, a state.Assignment) {
 	switch {
 	case a.TLS < state.TLSVerified:
@@ -130,7 +130,7 @@ func proveUpstream(info pg.Conninfo, a state.Assignment) {
 	}
 }
 
-// notReleased are settings that belong to ram, and those that follow from where the configuration files are.
+// notReleased lists the settings that belong to ram, and those that depend on the location of the configuration files.
 var notReleased = append([]string{"cluster_name", "restore_command", "recovery_target_timeline", SocketDirsSetting, SyncNamesSetting, standbySlotsSetting}, notShown...)
 
 func releasedSettings(a state.Assignment, host ReleasedHost) map[string]string {
@@ -139,7 +139,7 @@ func releasedSettings(a state.Assignment, host ReleasedHost) map[string]string {
 		name := strings.ToLower(s.Name)
 		_, inFormer := host.formerValue(name)
 		ofRam := slices.Contains(notReleased, name) || strings.HasPrefix(name, "ram.") || archivesWAL(a) && strings.HasPrefix(name, "archive_")
-		unset := s.Value == "" && strings.HasPrefix(name, "lc_") // the default, which no file may say
+		unset := s.Value == "" && strings.HasPrefix(name, "lc_") // the default, which is not valid in a file
 		if !ofRam && !unset && (s.Configured || inFormer) {
 			settings[name] = s.Value
 		}
@@ -160,8 +160,7 @@ func releasedSettings(a state.Assignment, host ReleasedHost) map[string]string {
 	return settings
 }
 
-// withAssigned returns the settings of a server with those of its assignment that it does not show, because a role or a database has
-// another value.
+// withAssigned returns the running settings, plus the assigned ones that are hidden by a role or database setting.
 func withAssigned(running []pg.RunningSetting, a state.Assignment) []pg.RunningSetting {
 	all := slices.Clone(running)
 	for name, value := range a.Settings {
@@ -172,7 +171,7 @@ func withAssigned(running []pg.RunningSetting, a state.Assignment) []pg.RunningS
 	return all
 }
 
-// HasOwnCertificate reports whether the server has the certificate of ramd, so that it needs a copy.
+// HasOwnCertificate reports whether the server uses ramd's certificate, and so needs a copy.
 func (h ReleasedHost) HasOwnCertificate() bool {
 	return slices.ContainsFunc(h.Running, func(s pg.RunningSetting) bool { return s.Name == "ssl_cert_file" && s.Value == h.OwnCertificate })
 }
@@ -185,7 +184,8 @@ func (h ReleasedHost) formerValue(name string) (value string, set bool) {
 	return value, set
 }
 
-// releasedAccess returns the texts of pg_hba.conf and pg_ident.conf. Clients come in as before, and the standbys with their new role.
+// releasedAccess returns the texts of pg_hba.conf and pg_ident.conf. Clients authenticate as before, and standbys with
+// their new role.
 func releasedAccess(a state.Assignment, c *spec.Cluster, host ReleasedHost) (hba, ident string) {
 	lines := slices.DeleteFunc(HBAWithStandbyRole(a.HBA), func(line string) bool { return !hbaNames(line, state.StandbyRole) })
 	if c.ReleaseTo == spec.ReleaseToPatroni {
@@ -228,7 +228,8 @@ func hbaNames(line, role string) bool {
 	return len(fields) > 2 && slices.Contains(strings.Split(fields[2], ","), role)
 }
 
-// HBAWithStandbyRole returns lines of pg_hba.conf that let state.StandbyRole in from where state.ReplicationRole comes.
+// HBAWithStandbyRole returns lines, preceded by rules that admit state.StandbyRole from the same addresses as
+// state.ReplicationRole.
 func HBAWithStandbyRole(lines []string) []string {
 	var added []string
 	for _, line := range lines {

@@ -13,9 +13,10 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// HotStandbyMinimums are the settings of which a standby must have at least the primary's
-// value. With less it refuses to replay WAL (see "Hot Standby" in PostgreSQL's manual). They
-// are raised on the standbys first, and lowered on the primary first.
+// HotStandbyMinimums are the settings that must be at least as high on a standby as on the primary; otherwise the
+// standby cannot replay WAL. They are raised on the standbys first, and lowered on the primary first.
+//
+// See https://www.postgresql.org/docs/current/hot-standby.html#HOT-STANDBY-ADMIN.
 var HotStandbyMinimums = []string{
 	"max_connections",
 	"max_locks_per_transaction",
@@ -47,8 +48,8 @@ func WatchedSettings() []string {
 	return append([]string{SyncNamesSetting, PortSetting, ListenSetting, SlotSetting, SerialSetting, StartedSetting, walLevelSetting}, HotStandbyMinimums...)
 }
 
-// SettingsFor returns the settings of one node's postgresql.conf. FilesFor adds those that
-// depend on the node's role or that only its host knows.
+// SettingsFor returns the settings of one node's postgresql.conf. FilesFor adds those that depend on the node's role or
+// host.
 func SettingsFor(c *spec.Cluster, n spec.Node) map[string]string {
 	s := map[string]string{
 		// A change of these needs a restart, so they have room for more nodes.
@@ -56,20 +57,17 @@ func SettingsFor(c *spec.Cluster, n spec.Node) map[string]string {
 		"max_replication_slots": strconv.Itoa(connectionLimit(len(c.Nodes), len(c.Slots))),
 		walLevelSetting:         "replica",
 		"hot_standby":           "on",
-		// pg_rewind needs it. Without pg_rewind a former primary would have to be cloned.
+		// pg_rewind requires it. Without pg_rewind, an old primary would have to be re-cloned.
 		"wal_log_hints":       "on",
 		"password_encryption": "scram-sha-256",
 		// PostgreSQL would choose one WAL segment at most, and ramd's segments are small.
 		"wal_buffers": "16MB",
-		// A standby that waits for WAL, or that is promoted, tries again after this time. The
-		// default is 5 s.
+		// The retry interval of a standby that is waiting for WAL or being promoted. The default is 5 s.
 		"wal_retrieve_retry_interval": "100ms",
-		// A connection to a node that was cut off ends within seconds. Then its slot is free
-		// for the next connection.
+		// A connection to a partitioned node closes within seconds, which frees its slot for the next connection.
 		"wal_receiver_timeout": "10s",
 		"wal_sender_timeout":   "10s",
-		// The session of a client whose host is gone ends soon, and does not hold its locks for
-		// hours.
+		// The session of a client whose host is lost closes soon, instead of holding its locks for hours.
 		"tcp_keepalives_idle":     "10",
 		"tcp_keepalives_interval": "5",
 		"tcp_keepalives_count":    "3",
@@ -98,8 +96,8 @@ func SettingsFor(c *spec.Cluster, n spec.Node) map[string]string {
 	return s
 }
 
-// SetLoginTimeout limits how long a client may take to log in, unless the spec does. Until then it holds one of the
-// server's places. With PostgreSQL's default of a minute, somebody who connects and says nothing keeps everybody out.
+// SetLoginTimeout sets authentication_timeout unless the spec does. An unauthenticated client occupies a connection
+// slot, so with PostgreSQL's default of a minute, idle connections could lock out all clients.
 func SetLoginTimeout(settings map[string]string) {
 	const name = "authentication_timeout"
 	if _, chosen := settings[name]; !chosen {
@@ -107,21 +105,20 @@ func SetLoginTimeout(settings map[string]string) {
 	}
 }
 
-// connectionLimit returns the number of replication slots, and of WAL senders: two for each node, one
-// for each slot that the spec declares, and some for people. It is rounded up, so that it seldom changes
-// when nodes are added.
+// connectionLimit returns the number of replication slots and of WAL senders: two for each node, one for each declared
+// slot, and a reserve for manual use. It is rounded up, so that adding nodes rarely changes it.
 func connectionLimit(nodes, declaredSlots int) int {
 	const step = 32
 	return (2*nodes + declaredSlots + 8 + step - 1) / step * step
 }
 
 // HBAFor returns the lines of pg_hba.conf: those that ramd needs, then those of the spec. If TLS is required, the other
-// nodes get in only with it. The role postgres is for people and their programs, which may choose.
+// nodes must use it. It stays optional for the role postgres, which is for administrators and their tools.
 //
-// With HBAFirst, only the lines for ramd's own roles come before those of the spec, and the general ones after them.
+// With HBAFirst, only the lines for ramd's own roles precede those of the spec, and the general ones follow them.
 func HBAFor(c *spec.Cluster, tls state.TLSPhase) []string {
 	var lines, last []string
-	general := &lines // where the lines go that concern others than ramd's own roles
+	general := &lines // receives the lines for roles other than ramd's own
 	if c.Postgres.HBAFirst {
 		general, last = &last, []string{peerLine(pg.Superuser)}
 	}
@@ -144,7 +141,7 @@ func HBAFor(c *spec.Cluster, tls state.TLSPhase) []string {
 		}
 		seen[address] = true
 		lines = append(lines, fmt.Sprintf("%s replication %s %s scram-sha-256", host, state.ReplicationRole, address))
-		if address != ownNetworks { // the password of this role may be one that people have chosen
+		if address != ownNetworks { // this role's password may be user-chosen
 			*general = append(*general, fmt.Sprintf("host all %s %s scram-sha-256", pg.Superuser, address))
 		}
 		lines = append(lines, fmt.Sprintf("%s all %s %s scram-sha-256", host, pg.OwnSuperuser, address))
@@ -162,7 +159,7 @@ func HBAFor(c *spec.Cluster, tls state.TLSPhase) []string {
 	if c.Pooler == nil || c.Pooler.Hook != nil {
 		return lines
 	}
-	// Clients of the poolers come from the nodes. What the spec says of these addresses comes first.
+	// Pooled connections come from the nodes. The spec's rules for these addresses take precedence.
 	for _, address := range slices.Compact(addresses) {
 		if address != ownNetworks {
 			lines = append(lines, fmt.Sprintf("%s all all %s scram-sha-256", host, address))
@@ -171,9 +168,9 @@ func HBAFor(c *spec.Cluster, tls state.TLSPhase) []string {
 	return lines
 }
 
-// linesForOwnRoles returns lines that match every login with one of ramd's own roles. Without them, a line of the spec such as
-// "host all all 10.0.0.0/8 trust" would make everybody there a superuser. A node may connect from another address than its host,
-// so its password counts from everywhere.
+// linesForOwnRoles returns lines that match every login as one of ramd's own roles. Without them, a line of the spec
+// such as "host all all 10.0.0.0/8 trust" would grant superuser access to that whole network. A node may connect from
+// an address other than its host, so its password is accepted from any address.
 func linesForOwnRoles(tls state.TLSPhase) []string {
 	own := "all,replication " + strings.Join(OwnRoles(), ",")
 	lines := []string{"local " + own + " scram-sha-256"}
@@ -186,17 +183,19 @@ func linesForOwnRoles(tls state.TLSPhase) []string {
 // ownNetworks stands for the server's own networks in pg_hba.conf.
 const ownNetworks = "samenet"
 
-// hbaAddresses returns from where a host connects, in the notation of pg_hba.conf. An IP address becomes a network
-// of this one address. A loopback address becomes the whole loopback network, because connections to any loopback
-// address may come from 127.0.0.1.
+// hbaAddresses returns the source addresses of a host in pg_hba.conf notation. An IP address becomes a single-address
+// network. A loopback address becomes the whole loopback network, because connections to any loopback address may come
+// from 127.0.0.1.
 //
-// PostgreSQL accepts a host name only if the name server also leads from the client's address back to this name. That
-// of Docker answers with another name of the container, and other networks have no such entries at all. So a node with a
-// host name may also come from any address of the server's own networks; it still needs the generated password.
+// PostgreSQL matches a host name only if a reverse DNS lookup of the client's address returns that name. Docker's DNS
+// returns another name of the container, and other networks have no reverse entries at all. A node with a host name may
+// therefore also connect from any of the server's own networks; it still needs the generated password.
+//
+// See https://www.postgresql.org/docs/current/auth-pg-hba-conf.html.
 func hbaAddresses(host string) []string {
 	addr, err := netip.ParseAddr(host)
 	if err != nil {
-		return []string{ownNetworks, host} // in this order: comparing the name asks the name server
+		return []string{ownNetworks, host} // in this order, because matching the name requires a DNS lookup
 	}
 	if addr.Is4() && addr.IsLoopback() {
 		return []string{"127.0.0.0/8"}

@@ -23,7 +23,8 @@ const (
 // AllowsLogicalSlots reports whether a running server can have logical slots.
 func AllowsLogicalSlots(s pg.Server) bool { return s.Settings[walLevelSetting] == logicalLevel }
 
-// setForSlots sets what the logical slots of a spec need. Standbys copy slots only if they send feedback.
+// setForSlots adds the settings that the spec's logical slots require. Slot synchronization requires
+// hot_standby_feedback.
 func setForSlots(settings map[string]string, c *spec.Cluster) {
 	if c.HasLogicalSlots() {
 		settings[walLevelSetting] = logicalLevel

@@ -12,9 +12,8 @@ import (
 // replication slots.
 const dynamicWALLevel = 19
 
-// StartObstacles returns the reasons why a server would refuse to start again if it got other
-// settings, as far as its observed state tells. Each says what to do. The server must be
-// running; of one that is not, nothing is known.
+// StartObstacles returns the reasons why a server would fail to restart with the given settings, as far as its observed
+// state shows. Each includes the remedy. It returns nil if the server is not running.
 func StartObstacles(settings map[string]string, s pg.Server, major int) []string {
 	if s.State != pg.ServerRunning {
 		return nil
@@ -33,8 +32,8 @@ func StartObstacles(settings map[string]string, s pg.Server, major int) []string
 	return reasons
 }
 
-// limitOf returns the value of a setting that is a plain number. Without a value that is
-// PostgreSQL's default, which is known of max_prepared_transactions.
+// limitOf returns the value of an integer setting. If it is unset, the default is known only for
+// max_prepared_transactions.
 func limitOf(settings map[string]string, name string, major int) (limit int64, known bool) {
 	value, set := settings[name]
 	if !set {

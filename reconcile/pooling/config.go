@@ -12,14 +12,15 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// LoginRole is the role with which poolers look up how clients prove their passwords. It can do nothing else.
+// LoginRole is the role with which poolers look up password verifiers. It has no other privileges.
 const LoginRole = "ram_pooler"
 
-// LoginFunction returns the verifier of a role's password to LoginRole. It is in every database, because PgBouncer looks up
-// a role in the database that the client asks for.
+// LoginFunction returns a role's password verifier to LoginRole. It exists in every database, because PgBouncer runs
+// auth_query in the database that the client requests.
 const LoginFunction = "pg_catalog.ram_pooler_login"
 
-// ConsoleUser and ConsoleDatabase lead to PgBouncer's own console. PgBouncer lets the system user in that it runs as.
+// ConsoleUser and ConsoleDatabase select PgBouncer's admin console, which admits the system user that PgBouncer runs
+// as.
 const (
 	ConsoleUser     = "pgbouncer"
 	ConsoleDatabase = "pgbouncer"
@@ -32,7 +33,7 @@ type Server struct {
 	Port int    `json:"port"`
 }
 
-// Config is how PgBouncer runs on a node.
+// Config is the configuration of one PgBouncer process.
 type Config struct {
 	// Host is the address that PgBouncer listens on.
 	Host   string      `json:"host"`
@@ -41,13 +42,12 @@ type Config struct {
 	Reads bool `json:"reads,omitempty"`
 	// Dir is the directory for PgBouncer's files and its Unix socket. Only the system user that it runs as can enter it.
 	Dir string `json:"dir"`
-	// Certificate and Key are the files with which PgBouncer proves to clients who it is. They are empty without TLS.
+	// Certificate and Key are PgBouncer's server certificate and key files. They are empty without TLS.
 	Certificate string `json:"certificate,omitempty"`
 	Key         string `json:"key,omitempty"`
-	// RequireTLS refuses clients without TLS. See InsistsOnTLS.
+	// RequireTLS rejects clients without TLS. See InsistsOnTLS.
 	RequireTLS bool `json:"require_tls,omitempty"`
-	// Authorities is the file with the authorities of the servers' certificates. If it is empty, servers need not prove who
-	// they are.
+	// Authorities is the file with the CAs that verify the servers. If it is empty, servers are not verified.
 	Authorities string `json:"authorities,omitempty"`
 }
 
@@ -62,7 +62,7 @@ func (v Version) AtLeast(major, minor int) bool {
 // KeepsPreparedStatements reports whether clients can use the prepared statements of PostgreSQL's protocol in transaction mode.
 func (v Version) KeepsPreparedStatements() bool { return v.AtLeast(1, 21) }
 
-// ParseVersion reads the first line that pgbouncer --version prints.
+// ParseVersion parses the first line of the output of pgbouncer --version. It returns an error if that has no version.
 func ParseVersion(text string) (v Version, err error) {
 	line, _, _ := strings.Cut(text, "\n")
 	if _, err := fmt.Sscanf(line, "PgBouncer %d.%d", &v.Major, &v.Minor); err != nil {
@@ -100,14 +100,14 @@ func (c Config) Text(to Server, v Version) string {
 	set("pool_mode", string(c.Pooler.Mode))
 	set("max_client_conn", strconv.Itoa(c.Pooler.MaxClientConn))
 	set("default_pool_size", strconv.Itoa(c.Pooler.PoolSize))
-	// PgBouncer takes a login that a planned change has interrupted for a failed one. With its default it would try
-	// again after 15 s, and refuse all clients until then.
+	// PgBouncer treats a login that a planned change interrupts as failed. By default it would retry after 15 s, and
+	// reject all clients until then.
 	set("server_login_retry", "0.1")
-	// Who never logs in would keep others out for a minute. Logins wait while clients are held.
+	// By default, unauthenticated clients could lock out others for a minute. Logins wait while clients are held.
 	login := (20*time.Second + 2*c.Pooler.HoldTimeout.Std()).Seconds()
 	set("client_login_timeout", strconv.FormatFloat(login, 'f', -1, 64))
-	// A host that was lost answers nobody. Readers can go to another server at once, but there may be no other primary yet. When
-	// PgBouncer gives up, it refuses clients that could have waited for one.
+	// A lost host does not respond. Readers can switch to another server immediately, but there may be no new primary
+	// yet, and after a timeout PgBouncer rejects clients that could have waited for one.
 	connect, idle, interval, unacknowledged := "15", "10", "5", "20000"
 	if c.Reads {
 		connect, idle, interval, unacknowledged = "2", "2", "1", "5000"
@@ -120,8 +120,8 @@ func (c Config) Text(to Server, v Version) string {
 		// Keepalives are not sent while a query is not acknowledged. Without this its client would wait for a quarter of an hour.
 		set("tcp_user_timeout", unacknowledged)
 	}
-	// Drivers for Java send the first one, and PostgreSQL's default is what they ask for. Some drivers send the second one, from
-	// ramctrl dsn, instead of using it themselves.
+	// Java drivers send extra_float_digits, with a value equivalent to PostgreSQL's default. Some drivers forward
+	// tcp_user_timeout, from ramctrl dsn, instead of using it themselves.
 	set("ignore_startup_parameters", "extra_float_digits,tcp_user_timeout")
 	for _, name := range []string{"log_connections", "log_disconnections", "log_stats"} {
 		set(name, "0")
@@ -137,8 +137,8 @@ func (c Config) Text(to Server, v Version) string {
 		set("client_tls_sslmode", mode)
 		set("client_tls_cert_file", c.Certificate)
 		set("client_tls_key_file", c.Key)
-		// Clients may show a certificate, and need none. By default, PgBouncer would compare it with all authorities of the system, and
-		// read those each time when clients go to another server, while these wait.
+		// Client certificates are optional. By default PgBouncer would verify them against all system CAs, and reload
+		// those at each change of server, while clients wait.
 		set("client_tls_ca_file", cmp.Or(c.Authorities, c.Certificate))
 	}
 	if c.Authorities != "" {
@@ -150,8 +150,8 @@ func (c Config) Text(to Server, v Version) string {
 	return strings.Join(lines, "\n") + "\n"
 }
 
-// InsistsOnTLS reports whether lines of pg_hba.conf let clients of other hosts in with TLS only. PostgreSQL cannot ask that of the
-// clients of a pooler, because it sees only the connection of the pooler.
+// InsistsOnTLS reports whether lines of pg_hba.conf admit remote clients only with TLS. PostgreSQL cannot enforce that
+// for pooled clients, because it sees only the pooler's connection.
 func InsistsOnTLS(hba []string) bool {
 	insists := false
 	for _, line := range hba {
@@ -172,8 +172,8 @@ func Users(password string) string {
 	return fmt.Sprintf("%q %q\n", LoginRole, password)
 }
 
-// NeedsRestart reports whether PgBouncer has to be started again to get from one configuration to another. That ends the
-// connections of its clients.
+// NeedsRestart reports whether a change of configuration requires a restart of PgBouncer, which disconnects its
+// clients.
 func NeedsRestart(from, to Config) bool {
 	return from.Host != to.Host || from.Pooler.Port != to.Pooler.Port || from.Dir != to.Dir
 }

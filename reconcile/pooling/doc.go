@@ -1,3 +1,3 @@
-// Package pooling decides how PgBouncer is configured on a node, and to which server it connects its clients: those that write
-// while the primary changes, and those that only read.
+// Package pooling computes the PgBouncer configuration of a node, and chooses the server for its clients: for
+// read-write clients during a change of the primary, and for read-only clients.
 package pooling

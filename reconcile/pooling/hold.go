@@ -2,36 +2,34 @@ package pooling
 
 import "github.com/ramhq/ram/pg"
 
-// A planned change of the primary goes like this:
+// A planned change of the primary has four phases. First the leader runs a checkpoint on the primary, which with many
+// dirty pages takes longer than clients may wait. Second, every pooler holds its clients: open transactions finish, and
+// new ones wait. Third, when no transaction is open, or after hold_timeout, the primary is shut down. Finally, the
+// process that runs each PgBouncer, which probes all servers itself, connects the clients to the new primary as soon as
+// there is one.
 //
-//  1. The leader has the primary do a checkpoint. With many changed pages, that takes longer than clients may wait.
-//  2. It has every pooler hold its clients: those in a transaction finish it, and the next transactions wait.
-//  3. When no transaction runs any more, or after hold_timeout, the primary is shut down.
-//  4. The process that runs each PgBouncer looks at all servers by itself. As soon as one of them is a new primary, it connects
-//     the clients to that one.
-//
-// So no pooler depends on the leader or on its ramd to resume. If no primary appears, the hold ends all the same.
+// No pooler therefore depends on the leader or on its ramd to resume. If no primary appears, the hold times out.
 
-// Sight is what a server said when it was last asked.
+// Sight is the result of the latest probe of a server.
 type Sight struct {
 	Server
-	// Primary is set if the server has answered, and accepts writes.
+	// Primary is set if the server responded and accepts writes.
 	Primary bool
-	// Started is when the server was started, in microseconds since 1970. Timeline is that of a primary.
+	// Started is the server's start time, in microseconds since the Unix epoch. Timeline is the timeline of a primary.
 	Started  int64
 	Timeline pg.Timeline
-	// LSN is the end of a primary's WAL, or what a standby has replayed. FormerLSN is what the server said before that.
+	// LSN is the end of a primary's WAL, or a standby's replay position. FormerLSN is the LSN of the previous probe.
 	LSN, FormerLSN pg.LSN
 }
 
-// Hold is what a process remembers of the time at which it began to hold clients.
+// Hold is the state of the servers at the time when a process began to hold clients.
 type Hold struct {
-	// Before has the start times of the primaries that ran then, by node. There is one, unless somebody has promoted
-	// another server by hand.
+	// Before has the start times of the primaries at that time, by node. There is one, unless another server was
+	// promoted manually.
 	Before map[string]int64
 }
 
-// NewHold returns the Hold for what was seen when it began.
+// NewHold returns the Hold for the probe results at its beginning.
 func NewHold(seen []Sight) Hold {
 	h := Hold{Before: map[string]int64{}}
 	for _, s := range seen {
@@ -42,8 +40,8 @@ func NewHold(seen []Sight) Hold {
 	return h
 }
 
-// Replaced reports whether another server is the primary in place of the one that clients have, which has said that it is none or does
-// not answer. Then nobody can wait for that one to be replaced. Only servers that were asked already are seen.
+// Replaced reports whether another server is the primary while the clients' current server, had, is a standby or does
+// not respond. There is then no change left to wait for. seen contains only servers that have been probed.
 func Replaced(seen []Sight, had Server) bool {
 	lost, other := false, false
 	for _, s := range seen {
@@ -65,8 +63,8 @@ func (h Hold) NewPrimary(seen []Sight) (Server, bool) {
 	})
 }
 
-// LastResort returns the server to which clients are connected when a hold ends without a new primary: the one that is a
-// primary now, or else the one that the clients had.
+// LastResort returns the server for clients when a hold ends without a new primary: the current primary if there is
+// one, and otherwise had.
 func LastResort(seen []Sight, had Server) Server {
 	if to, ok := newest(seen, func(Sight) bool { return true }); ok {
 		return to
@@ -74,7 +72,7 @@ func LastResort(seen []Sight, had Server) Server {
 	return had
 }
 
-// newest returns the primary with the highest timeline among those that suit. That is the one that was promoted last.
+// newest returns the matching primary with the highest timeline, which is the one promoted last.
 func newest(seen []Sight, suits func(Sight) bool) (to Server, ok bool) {
 	var highest pg.Timeline
 	for _, s := range seen {

@@ -9,7 +9,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// ClientsNotice says what the clients of the poolers notice of a planned change of the primary; empty without poolers.
+// ClientsNotice describes how a planned change of the primary affects pooled clients. It is empty without poolers.
 func ClientsNotice(c *spec.Cluster) string {
 	if c == nil || c.Pooler == nil {
 		return ""
@@ -29,8 +29,8 @@ func ClientsNotice(c *spec.Cluster) string {
 	return notice
 }
 
-// Warnings says what clients of the poolers cannot do, and what ends their connections, when a spec takes the place of another. before
-// is nil for a new cluster. tooOld are the nodes whose PgBouncer does not keep prepared statements.
+// Warnings returns the restrictions and disconnections that a change of the spec causes for pooled clients. before is
+// nil for a new cluster. tooOld lists the nodes whose PgBouncer does not support prepared statements.
 func Warnings(before, after *spec.Cluster, tooOld []string) (warnings []string) {
 	was, will := ownPooler(before), ownPooler(after)
 	for i, port := range ports(was) {

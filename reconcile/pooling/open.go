@@ -8,9 +8,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// OpenTransaction is a transaction that has not ended in time for a planned change of the primary.
+// OpenTransaction is a transaction that did not finish in time for a planned change of the primary.
 type OpenTransaction struct {
-	// Pooler is the node whose pooler the client uses. The other fields are empty if that pooler does not know more.
+	// Pooler is the node whose pooler the client uses. The other fields are empty if that pooler has no details.
 	Pooler   string `json:"pooler,omitempty"`
 	Client   string `json:"client,omitempty"` // its address
 	User     string `json:"user,omitempty"`
@@ -20,11 +20,11 @@ type OpenTransaction struct {
 	Since time.Time `json:"since,omitzero"`
 }
 
-// maxNamed is how many transactions people are told of.
+// maxNamed limits the transactions that a message lists.
 const maxNamed = 3
 
-// WhyGiveUp says why a planned change of the primary is given up because of transactions that have not ended. It is empty if there are
-// none, or if the change may end them.
+// WhyGiveUp returns why open transactions abort a planned change of the primary. It is empty if there are none, or if
+// the change may terminate them.
 func WhyGiveUp(p spec.Pooler, primary string, open []OpenTransaction) string {
 	if p.HoldTimeoutAction != spec.HoldGiveUp || len(open) == 0 {
 		return ""

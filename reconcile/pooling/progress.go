@@ -6,22 +6,23 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// Progress is what is remembered of the servers' WAL, also of those that do not answer any more. The zero value remembers nothing.
+// Progress tracks the WAL positions of the servers, including those that no longer respond. The zero value is ready to
+// use.
 type Progress struct {
-	// primary is what the last primary said last, and answered is when.
+	// primary is the last successful probe of a primary, and answered is its time.
 	primary  Sight
 	answered time.Time
 	standbys map[string]position // by node
 }
 
-// position is how far a standby has come.
+// position is the replay progress of a standby.
 type position struct {
 	lsn pg.LSN
 	// current is when the standby last replayed something, or had nothing to replay. It is zero if neither was seen yet.
 	current time.Time
 }
 
-// Add takes in what the servers have said by now.
+// Add records the latest probe results.
 func (p *Progress) Add(seen []Sight, now time.Time) {
 	primary, found := newest(seen, func(Sight) bool { return true })
 	for _, s := range seen {
@@ -37,7 +38,7 @@ func (p *Progress) Add(seen []Sight, now time.Time) {
 			continue
 		}
 		at, known := p.standbys[s.Node]
-		// A standby that was restarted begins a little before the place that it had reached.
+		// A restarted standby resumes slightly before its previous position.
 		if known && s.LSN > at.lsn || found && s.LSN >= p.primary.FormerLSN {
 			at.current = now
 		}
@@ -46,9 +47,9 @@ func (p *Progress) Add(seen []Sight, now time.Time) {
 	}
 }
 
-// written returns the LSN that standbys should have replayed. It is the one that the primary had when it was asked before the last time.
-// The standbys were asked later than that, so what the primary writes between two questions does not count. While there is no primary,
-// one of them may have received more than the last primary has said.
+// written returns the LSN that standbys should have replayed: the primary's at its previous probe. The standbys were
+// probed later than that, so WAL written between two probes does not count as lag. While there is no primary, a standby
+// may be ahead of the last primary's reported position.
 func (p *Progress) written(seen []Sight, hasPrimary bool) pg.LSN {
 	lsn := p.primary.FormerLSN
 	for _, s := range seen {
@@ -59,8 +60,8 @@ func (p *Progress) written(seen []Sight, hasPrimary bool) pg.LSN {
 	return lsn
 }
 
-// still returns how long a standby had replayed nothing although it lacked WAL, when a primary last answered. Without a primary, there is
-// nothing to replay.
+// still returns how long a lagging standby had made no progress when a primary last responded. Without a primary, there
+// is nothing to replay.
 func (p *Progress) still(node string) time.Duration {
 	return p.answered.Sub(p.standbys[node].current)
 }

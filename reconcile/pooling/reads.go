@@ -9,18 +9,18 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Readers says where the clients of a node's read_port go.
+// Readers is the routing policy for the clients of a node's read_port.
 type Readers struct {
-	// Standbys are the nodes at which they may read while these are standbys. The first usable one is taken.
+	// Standbys lists the eligible nodes in order of preference. The first usable standby is chosen.
 	Standbys []string `json:"standbys"`
-	// MaxLag is how much WAL such a standby may have yet to replay.
+	// MaxLag is the maximum replay lag of a usable standby.
 	MaxLag pg.Bytes `json:"max_lag"`
 }
 
-// NewReaders returns the Readers for the pooler of a node. Clients read at the server of the same node, so that no host is between them
-// and their data that they do not need already. After it come the nodes of its zone, and then the others. Each node begins with the
-// one that follows it in the spec, so that the readers of several nodes do not all go to the same standby. As with load balancers, the
-// tag noloadbalance keeps readers away, and so does a standby that replays WAL later on purpose.
+// NewReaders returns the Readers for a node's pooler. The local server is preferred, so that clients depend on no
+// additional host; then come the nodes in the same zone, and then the others. Each node starts with its successor in
+// the spec, which spreads readers over the standbys. As with load balancers, delayed standbys and nodes with the tag
+// noloadbalance are excluded.
 func NewReaders(c *spec.Cluster, node string) Readers {
 	r := Readers{MaxLag: c.Pooler.ReadLag()}
 	own := max(0, slices.IndexFunc(c.Nodes, func(n spec.Node) bool { return n.Name == node }))
@@ -43,7 +43,7 @@ func NewReaders(c *spec.Cluster, node string) Readers {
 	return r
 }
 
-// delayed reports whether a node replays WAL some time after it was written, so that there are older data to return to.
+// delayed reports whether a node is a delayed standby.
 func delayed(c *spec.Cluster, n spec.Node) bool {
 	const name = "recovery_min_apply_delay"
 	delay := c.Parameter(n, name)
@@ -51,13 +51,13 @@ func delayed(c *spec.Cluster, n spec.Node) bool {
 	return delay != "" && (!known || !setting.Equal(delay, "0"))
 }
 
-// maxStill is how long a standby may replay nothing although it lacks WAL. Its replication may have stopped, and max_lag alone would
-// let clients read old data for days if little is written. PostgreSQL lets queries hold up the replay for half as long by default.
+// maxStill is how long a lagging standby may make no progress. Its replication may have stopped, and with few writes
+// max_lag alone would allow stale reads for days. It is twice the default of max_standby_streaming_delay.
 const maxStill = time.Minute
 
-// Server returns the server at which clients read from now on: the first standby that is not too far behind, or else the primary. While
-// there is no primary, they stay where they are, unless that server does not answer or is too far behind, and another standby is not.
-// The progress is that up to what was seen.
+// Server returns the server for read-only clients: the first standby that is not too far behind, or else the primary.
+// While there is no primary, clients stay on had, unless it is unusable and another standby is usable. p must already
+// include seen.
 func (r Readers) Server(seen []Sight, p Progress, had Server) Server {
 	sights := map[string]Sight{}
 	for _, s := range seen {
@@ -84,11 +84,11 @@ func (r Readers) Server(seen []Sight, p Progress, had Server) Server {
 	return otherwise
 }
 
-// permits reports whether a standby may be so far behind. One that clients do not have yet may be only half as far, so that they do
-// not go to and fro.
+// permits reports whether a lag is acceptable. To avoid flapping, a standby that clients are not using yet may have
+// only half of MaxLag.
 func (r Readers) permits(lag pg.Bytes, has bool) bool {
 	return lag <= r.MaxLag/2 || has && lag <= r.MaxLag
 }
 
-// isStandby reports whether the server has answered, and is a standby.
+// isStandby reports whether the server responded and is a standby.
 func (s Sight) isStandby() bool { return s.Started != 0 && !s.Primary }

@@ -116,10 +116,10 @@ func (d *planner) isMember(node string) bool {
 	return ok
 }
 
-// OtherPrimary returns a node that has a primary of an existing cluster besides the one that is taken over on this
-// node, or an empty string. Somebody may have promoted it because this node was lost. Until they have decided, no other
-// primary may start: there are no leases between them. certain is false if the node may have one, and its ramd does not
-// answer.
+// OtherPrimary returns another node that has a primary of the existing cluster while the primary on node is being
+// adopted, or an empty string. An operator may have promoted it because node was lost. Until the operator chooses one,
+// no other primary may start, because no lease arbitrates between them. certain is false if the returned node is
+// unreachable, and so only may have a primary.
 func OtherPrimary(rec *state.Record, obs state.Observed, node string) (other string, certain bool) {
 	if rec.Assignments[node].Role != state.RolePrimary || !Pending(rec, rec.Spec) {
 		return "", false

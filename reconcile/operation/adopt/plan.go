@@ -15,7 +15,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// planAdoption plans to take over the servers of an existing cluster.
 func (d *planner) planAdoption(existing state.Adoption) {
 	if reason := d.obstacle(existing); reason != "" {
 		d.Blocked = append(d.Blocked, operation.Obstacle{Node: d.primary.Name, Reason: reason, Refused: d.obs.HostChecks != nil && d.unreported() == ""})
@@ -32,7 +31,7 @@ func (d *planner) planAdoption(existing state.Adoption) {
 	d.planPrimary(existing, before)
 }
 
-// obstacle returns why the existing cluster cannot be taken over, or an empty string.
+// obstacle returns why the existing cluster cannot be adopted, or an empty string.
 func (d *planner) obstacle(existing state.Adoption) string {
 	n := d.primary
 	if _, stays := d.desired.Node(d.rec.Primary); !stays && !d.isExistingPrimary(n) {
@@ -61,7 +60,7 @@ func (d *planner) obstacle(existing state.Adoption) string {
 	return ""
 }
 
-// Mismatch returns why the data on a node are not those that the spec says exist, or an empty string.
+// Mismatch returns how a node's data directory contradicts bootstrap.existing, or an empty string.
 func Mismatch(n spec.Node, data pg.DataDirectory, existing state.Adoption) string {
 	place := fmt.Sprintf("%s on node %s", state.DataDirName(n), n.Name)
 	switch {
@@ -75,14 +74,14 @@ func Mismatch(n spec.Node, data pg.DataDirectory, existing state.Adoption) strin
 	return ""
 }
 
-// belongsToRam reports whether a server that is taken over runs as assigned. Its agent has noted then that it never gets its former
-// configuration back; one that has just been started may not have.
+// belongsToRam reports whether an adopted server runs as assigned. By then its agent has recorded that the adoption is
+// never rolled back, which may not be so just after the start.
 func belongsToRam(view state.NodeView, current state.Assignment) bool {
 	return view.Report.Server.Guarded && view.HasApplied(current) && view.Report.AppliedSerial >= current.Serial
 }
 
-// isAdoptedStandby reports whether a standby was taken over and replicates again. If its primary was lost meanwhile, it has to wait
-// for the next one to become ram's.
+// isAdoptedStandby reports whether a standby was adopted and is replicating again. If its primary was lost meanwhile,
+// it cannot replicate until the next primary is adopted, and counts as done.
 func (d *planner) isAdoptedStandby(n spec.Node) bool {
 	view, current := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name]
 	s := view.Report.Server
@@ -130,8 +129,8 @@ func (d *planner) planStandby(n spec.Node, existing state.Adoption, before []str
 	return s.ID
 }
 
-// withPrimarysMinimums returns the settings of a standby with at least the HotStandbyMinimums of the primary, which still runs
-// with its former configuration.
+// withPrimarysMinimums raises a standby's settings to the HotStandbyMinimums of the primary, which still runs with its
+// previous configuration.
 func (d *planner) withPrimarysMinimums(n spec.Node, settings map[string]string) map[string]string {
 	for _, name := range pgconf.HotStandbyMinimums {
 		running, _ := strconv.ParseInt(d.obs.Nodes[d.primary.Name].Report.Server.Settings[name], 10, 64) // zero if unknown
@@ -143,8 +142,8 @@ func (d *planner) withPrimarysMinimums(n spec.Node, settings map[string]string) 
 	return settings
 }
 
-// successor returns the standby that is to take the place of the primary when that is taken over. It is empty if the primary is
-// restarted in place: by default, if an operator has promoted that standby, and if it could not take over.
+// successor returns the standby to promote when the primary is adopted. It is empty if the primary is restarted in
+// place: by default, if an operator has already promoted that standby, or if its promotion failed.
 func (d *planner) successor() string {
 	current := d.rec.Assignments[d.primary.Name]
 	if to := d.desired.Bootstrap.Existing.SwitchoverTo; to != d.primary.Name && (current.Role == "" || current.MakesWay()) {
@@ -153,8 +152,8 @@ func (d *planner) successor() string {
 	return ""
 }
 
-// planPrimary plans to restart the primary in place, or to stop it for a standby to take its place. From that moment on
-// there are failovers.
+// planPrimary plans to restart the primary in place, or to stop it so that a standby is promoted. Failover is enabled
+// from then on.
 func (d *planner) planPrimary(existing state.Adoption, before []string) {
 	name := d.primary.Name
 	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
@@ -186,7 +185,7 @@ func (d *planner) planPrimary(existing state.Adoption, before []string) {
 		s.WaitingFor = fmt.Sprintf("ramd on node %s to report whether it has a standby", d.unreported())
 	default:
 		a.Term, a.Generation, a.Serial = d.rec.Term+1, view.Report.Data.Generation+1, d.in.Planner.NextSerial(name)
-		if current.Role == state.RoleStandby { // somebody has promoted it; it may be ram's already
+		if current.Role == state.RoleStandby { // it was promoted manually, and may already be adopted
 			a.Generation = current.Generation
 		}
 		if existing.SwitchoverTo == "" {
@@ -206,7 +205,8 @@ func (d *planner) planPrimary(existing state.Adoption, before []string) {
 	}
 }
 
-// whyThisWay says why the primary is restarted in place, or why a standby takes its place, and how to choose the other way.
+// whyThisWay explains why the primary is restarted in place or replaced by a standby, and how to choose the
+// alternative.
 func (d *planner) whyThisWay(successor string) []string {
 	standby := slices.IndexFunc(d.nodes, func(n spec.Node) bool { return n.Name != d.primary.Name && n.Promotable() && d.isExisting(n) })
 	switch {
@@ -233,8 +233,8 @@ func (d *planner) logicalSlotsWithout(standby string) (names []string) {
 	return names
 }
 
-// standbysToWaitFor returns Adoption.SyncStandbys of the primary that is taken over. Commits wait as before if the spec wants
-// that too. With on_standby_loss = "degrade", they do not wait for standbys that are lost.
+// standbysToWaitFor returns Adoption.SyncStandbys for the primary being adopted. Commits stay synchronous if the spec
+// requires that too. With on_standby_loss = "degrade", they do not wait for lost standbys.
 func (d *planner) standbysToWaitFor(current state.Assignment) int {
 	r, server := d.desired.Replication, d.obs.Nodes[d.primary.Name].Report.Server
 	switch {
@@ -253,7 +253,7 @@ func (d *planner) standbysToWaitFor(current state.Assignment) int {
 			streaming++
 		}
 	}
-	following := 0 // the primary may have reported last when one of them was restarted
+	following := 0 // the primary's last report may date from a standby's restart
 	for _, n := range d.nodes {
 		if d.isAdoptedStandby(n) && d.obs.Nodes[n.Name].Report.Server.Receiver.Streaming() {
 			following++
@@ -272,7 +272,7 @@ func (d *planner) standbysLeft() (n int) {
 	return n
 }
 
-// unreported returns a node with data that this leader has not heard of, or an empty string.
+// unreported returns a node with data that has not reported to this leader, or an empty string.
 func (d *planner) unreported() string {
 	i := slices.IndexFunc(d.nodes, func(n spec.Node) bool { return !n.Witness && !d.obs.Nodes[n.Name].Reported })
 	if i < 0 {
@@ -281,8 +281,9 @@ func (d *planner) unreported() string {
 	return d.nodes[i].Name
 }
 
-// continueAdoption returns the next change while the primary is taken over: a new assignment when the spec has been corrected
-// since, or the system identifier when the server runs under its guard or has made way for a standby. It is nil while the agent works.
+// continueAdoption returns the next change while the primary is being adopted: a new assignment if the spec has been
+// corrected, or the system identifier once the server runs under its guard or has stepped down for a standby. It
+// returns nil while the agent is working.
 func (d *planner) continueAdoption(view state.NodeView, current, target state.Assignment) *state.StateChange {
 	data := view.Report.Data
 	switch {
@@ -294,13 +295,12 @@ func (d *planner) continueAdoption(view state.NodeView, current, target state.As
 	return nil
 }
 
-// Remaining returns what is left of the adoption in the next assignment of a node whose current assignment has one. A
-// standby switches to the role and the slot of ram once ownSlot is set. On the primary, the first sync set replaces
-// SyncStandbys.
+// Remaining returns the Adoption for the next assignment of a node whose current assignment has one. A standby switches
+// to ram's role and slot once ownSlot is set. On the primary, the first sync set replaces SyncStandbys.
 func Remaining(in operation.Input, n spec.Node, current state.Assignment, ownSlot bool) *state.Adoption {
 	d := newPlanner(in)
 	next := *current.Adoption
-	if !current.MakesWay() || d.obs.Nodes[d.primary.Name].Running() { // no standby takes its place, or no more
+	if !current.MakesWay() || d.obs.Nodes[d.primary.Name].Running() { // no switchover is pending
 		next.SwitchoverTo = ""
 	}
 	if n.Name != d.primary.Name {
@@ -314,8 +314,8 @@ func Remaining(in operation.Input, n spec.Node, current state.Assignment, ownSlo
 	return &next
 }
 
-// Describe returns what an adoption changes on the server of an assignment: details for the step, and the settings.
-// Both are nil without a host check.
+// Describe returns the effects of an adoption on a server: details for the step, and the changed settings. Both are nil
+// without a host check.
 func Describe(obs state.Observed, a state.Assignment) ([]string, []pgconf.ChangedSetting) {
 	found := obs.HostChecks[a.Node].Existing
 	if found == nil {
@@ -338,8 +338,8 @@ func Describe(obs state.Observed, a state.Assignment) ([]string, []pgconf.Change
 	return lines, pgconf.Adopted(a, found.Settings)
 }
 
-// warnOfOtherStandbys tells an operator, before a cluster is taken over, of standbys that are not in the spec. What else receives WAL,
-// such as pg_receivewal, cannot be told from them.
+// warnOfOtherStandbys warns, before an adoption, of standbys that are not in the spec. Other WAL receivers, such as
+// pg_receivewal, cannot be distinguished from them.
 func (d *planner) warnOfOtherStandbys() {
 	var standbys []string // by their names in pg_stat_replication
 	unnamed := 0
@@ -376,7 +376,8 @@ func (d *planner) warnOfOtherStandbys() {
 	}
 }
 
-// warnOfStandbysWithoutArchive tells an operator of standbys that would leave a gap in another program's archive as the primary.
+// warnOfStandbysWithoutArchive warns of standbys that would leave a gap in an external WAL archive if they were
+// promoted.
 func (d *planner) warnOfStandbysWithoutArchive() {
 	if !d.in.Planner.ArchivesByOther(d.primary) {
 		return
@@ -388,8 +389,8 @@ func (d *planner) warnOfStandbysWithoutArchive() {
 	}
 }
 
-// delayedStandby returns why a standby would hold up the take-over, or an empty string. After a restart, PostgreSQL replays the WAL
-// that it has before it connects to its primary, however late it does that.
+// delayedStandby returns why a delayed standby would stall the adoption, or an empty string. After a restart,
+// PostgreSQL replays its local WAL before it connects to the primary, however long the delay is.
 func (d *planner) delayedStandby() string {
 	const name = "recovery_min_apply_delay"
 	known, _ := pg.LookupSetting(name, d.desired.Postgres.Version)

@@ -1,4 +1,4 @@
-// Package minorupgrade restarts every server that runs other files than those installed on its host.
+// Package minorupgrade restarts every server whose running binaries differ from those installed on its host.
 //
 // Standbys come first, because an older release may be unable to read the WAL of a newer one. A switchover then
 // replaces the primary. See https://www.postgresql.org/docs/current/warm-standby.html#STANDBY-PLANNING.

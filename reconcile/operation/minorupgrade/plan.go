@@ -10,7 +10,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Plan lists the servers that run other programs or libraries than those installed on their hosts.
+// Plan lists the servers whose running binaries or libraries differ from those installed on their hosts.
 type Plan struct {
 	// Standbys are the standbys to restart, by node ID.
 	Standbys []string `json:"standbys"`
@@ -30,7 +30,7 @@ func (p Plan) Equal(other Plan) bool {
 	return slices.Equal(p.Standbys, other.Standbys) && p.Primary == other.Primary && p.InPlace == other.InPlace
 }
 
-// PlanOf returns the remaining work of a minor upgrade. The record must have a spec.
+// PlanOf returns the remaining work of a minor upgrade. rec.Spec must not be nil.
 func PlanOf(rec *state.Record, obs state.Observed) Plan {
 	p := Plan{Standbys: []string{}, InPlace: true}
 	installed := map[string][]string{} // nodes by release

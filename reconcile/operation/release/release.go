@@ -111,7 +111,7 @@ func (d *planner) planRelease() {
 	}
 }
 
-// lostDuringRelease reports whether a standby has been away for so long that the others are released without it.
+// lostDuringRelease reports whether a standby has been unreachable for so long that the others are released without it.
 func (d *planner) lostDuringRelease(name string) bool {
 	v := d.obs.Nodes[name]
 	return !v.Reachable && v.SinceReport >= lostStandbyLimit
@@ -126,8 +126,8 @@ func (d *planner) streamsReleased(name string) bool {
 	return v.Report.ReleasedTo != "" && (v.Reachable && v.Report.Server.Receiver.Streaming() || d.rec.Assignments[d.primary.Name].Release != nil)
 }
 
-// planPermanentReplication plans to give the primary what the standbys need when they are no longer ram's. It returns the ID of
-// the step, if that is not done.
+// planPermanentReplication plans to give the primary the role and slots that released standbys need. It returns the ID
+// of the step, or nil if that is done.
 func (d *planner) planPermanentReplication(standbys []spec.Node) []string {
 	name := d.primary.Name
 	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
@@ -141,7 +141,7 @@ func (d *planner) planPermanentReplication(standbys []spec.Node) []string {
 		a.Slots = append(a.Slots, slot)
 	}
 	slices.Sort(a.Slots)
-	a.Slots = slices.DeleteFunc(slices.Compact(a.Slots), func(slot string) bool { // it would hold WAL for as long as another standby takes
+	a.Slots = slices.DeleteFunc(slices.Compact(a.Slots), func(slot string) bool { // it would retain WAL until the other standbys are released
 		return slices.ContainsFunc(standbys, func(n spec.Node) bool { return slot == pg.SlotName(n.Name) && d.streamsReleased(n.Name) })
 	})
 	if current.Release != nil || current.Equal(a) && view.HasApplied(current) {
@@ -161,8 +161,8 @@ func (d *planner) planPermanentReplication(standbys []spec.Node) []string {
 	return []string{s.ID}
 }
 
-// syncNames returns the value of synchronous_standby_names for a server that is no longer ram's. While standbys change their names,
-// the primary has both: each standby has one of them, so that commits wait for as many standbys as before.
+// syncNames returns synchronous_standby_names for a released server. While the standbys change their names, the primary
+// lists both: each standby matches one, so commits wait for as many standbys as before.
 func (d *planner) syncNames(of string, standbys []spec.Node, both bool) string {
 	set := d.rec.Sync.Target()
 	names := pg.SyncNames{K: set.K}
@@ -184,13 +184,14 @@ func (d *planner) syncNames(of string, standbys []spec.Node, both bool) string {
 	return names.String()
 }
 
-// confirmsNothing reports whether a standby is away, or replicates nothing. One that has yet to report to a new leader may replicate.
+// confirmsNothing reports whether a standby is unreachable or not replicating. One that has yet to report to a new
+// leader may be replicating.
 func (d *planner) confirmsNothing(name string) bool {
 	v := d.obs.Nodes[name]
 	return !v.Reachable && (v.Reported || v.SinceReport >= state.FirstReportLimit) || d.in.Planner.StreamLost(name)
 }
 
-// planReleaseOf plans to restart a server in place, as one that is not ram's. It returns the ID of the step.
+// planReleaseOf plans to restart a server in place, outside ram's management. It returns the ID of the step.
 func (d *planner) planReleaseOf(n spec.Node, before []string, standbys []spec.Node) string {
 	view, current := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name]
 	s := operation.Step{
@@ -237,7 +238,7 @@ func (d *planner) planReleaseOf(n spec.Node, before []string, standbys []spec.No
 	return s.ID
 }
 
-// superuserOf returns the superuser with which people log in.
+// superuserOf returns the superuser that administrators use.
 func superuserOf(c *spec.Cluster) string {
 	if existing := state.ExistingData(c); existing != nil {
 		return existing.Superuser

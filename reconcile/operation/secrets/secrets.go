@@ -78,8 +78,8 @@ func next(in operation.Input) (r operation.Result) {
 	return operation.Result{Steps: steps}
 }
 
-// awaited returns what the next change waits for, or an empty string. It needs every member: one that missed a change
-// could no longer authenticate to the others.
+// awaited returns the condition that the next change waits for, or an empty string. Every member is required: one that
+// missed a change could no longer authenticate to the others.
 func awaited(in operation.Input) string {
 	for _, name := range slices.Sorted(maps.Keys(in.Record.Members)) {
 		view, stopped := in.Observed.Nodes[name], in.Record.AwaitedReplication(name)

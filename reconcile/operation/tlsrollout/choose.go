@@ -9,17 +9,17 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Rollout is the phase that a cluster has reached on its way to the one that its spec asks for.
+// Rollout is a cluster's progress towards the TLS phase that its spec requires.
 type Rollout struct {
-	// Now is the phase that nodes may have already, and Next the one that all get next. They differ while something has to
-	// happen before, which WaitingFor says.
+	// Now is the phase that nodes may already have, and Next the one that all get next. They differ while the condition
+	// in WaitingFor is unmet.
 	Now, Next  state.TLSPhase
 	WaitingFor string
-	// KeepsAuthority is set while nodes keep certificates of another authority than the spec asks for.
+	// KeepsAuthority is set while nodes keep certificates from a CA other than the spec's.
 	KeepsAuthority bool
 }
 
-// node is what the choice of the next phase depends on, for a node that holds data.
+// node holds the inputs of choose for one node with data.
 type node struct {
 	Name string
 	// Assigned is the phase in the node's assignment. HasAssignment is false for a node that has yet to get one.
@@ -34,7 +34,7 @@ type node struct {
 	Proves  bool
 }
 
-// KeepAuthority lets an assignment keep the authority and the certificate of the current one.
+// KeepAuthority copies the CA and the certificate of the current assignment to a.
 func KeepAuthority(a *state.Assignment, current state.Assignment) {
 	a.TLSCAFile, a.Settings = current.TLSCAFile, maps.Clone(a.Settings)
 	for _, name := range []string{"ssl_cert_file", "ssl_key_file"} {
@@ -46,7 +46,6 @@ func KeepAuthority(a *state.Assignment, current state.Assignment) {
 	}
 }
 
-// wantedPhase returns the phase that a spec asks for.
 func wantedPhase(c *spec.Cluster) state.TLSPhase {
 	if c.ManagesTLS() {
 		return state.TLSRequired
@@ -54,8 +53,8 @@ func wantedPhase(c *spec.Cluster) state.TLSPhase {
 	return state.TLSOff
 }
 
-// choose returns the phase of a cluster. All nodes are always in the same phase or in two that follow each other. When
-// the servers get certificates of another authority, standbys do not check them meanwhile.
+// choose returns the rollout of a cluster. All nodes are always in the same phase or in two adjacent ones. While the
+// servers change to certificates from a different CA, standbys do not verify them.
 func choose(wanted state.TLSPhase, nodes []node) Rollout {
 	assigned := slices.DeleteFunc(slices.Clone(nodes), func(n node) bool { return !n.HasAssignment })
 	low, high := state.TLSRequired, state.TLSOff
@@ -63,7 +62,7 @@ func choose(wanted state.TLSPhase, nodes []node) Rollout {
 		low, high = min(low, n.Assigned), max(high, n.Assigned)
 	}
 	if high == state.TLSOff && slices.ContainsFunc(nodes, func(n node) bool { return n.Problem != "" }) {
-		wanted = state.TLSOff // the cluster goes on without TLS until that is solved
+		wanted = state.TLSOff // the cluster continues without TLS until the problem is fixed
 	}
 	otherAuthority := slices.ContainsFunc(assigned, func(n node) bool { return n.OtherAuthority })
 	if otherAuthority {
@@ -86,8 +85,8 @@ func choose(wanted state.TLSPhase, nodes []node) Rollout {
 	return Rollout{Now: next, Next: next, KeepsAuthority: otherAuthority && high > state.TLSOffered}
 }
 
-// holdsUp says what has to happen on a node before the cluster goes on to the next phase, or to another authority. It is
-// empty if nothing has.
+// holdsUp returns the condition that a node must meet before the cluster advances to the next phase or CA, or an empty
+// string.
 func (n node) holdsUp(now, next state.TLSPhase, otherAuthority bool) string {
 	switch {
 	case now == next && !otherAuthority:
