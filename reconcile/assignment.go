@@ -60,7 +60,8 @@ func (d *assigner) targetAssignment(n spec.Node) state.Assignment {
 		a.Restart = min(a.Restart, r.StartedSerial) // the node skips this restart
 	}
 	if n.Name == d.primary.Name {
-		a.Role, a.StartPermit, a.Timeline, a.PromoteDiverged = state.RolePrimary, current.StartPermit, current.Timeline, current.PromoteDiverged
+		a.Role, a.StartPermit, a.Timeline, a.PromoteDiverged = state.RolePrimary, current.StartPermit,
+			current.Timeline, current.PromoteDiverged
 		a.Restore, a.KeepOldCopy, a.PromoteLSN = current.Restore, current.KeepOldCopy, current.PromoteLSN
 		pgconf.SetSyncSet(a.Settings, d.desired, d.rec.Sync.Target())
 		if a.Adoption != nil && a.Adoption.SyncStandbys > 0 {
@@ -156,12 +157,14 @@ func (d *cluster) caughtUp(node string) bool {
 func (d *cluster) diverged(node string) bool {
 	view, current := d.obs.Nodes[node], d.rec.Assignments[node]
 	up, s := d.obs.Nodes[d.primary.Name].Report.Server, view.Report.Server
-	if !d.primaryTakesWrites() || !view.Running() || current.StopReceiver || !s.Recovery || s.Timeline == 0 || s.Timeline >= up.Timeline || s.Receiver.Streaming() {
+	if !d.primaryTakesWrites() || !view.Running() || current.StopReceiver || !s.Recovery || s.Timeline == 0 ||
+		s.Timeline >= up.Timeline || s.Receiver.Streaming() {
 		return false
 	}
 	// When the standby is more than one timeline behind, the point where its own timeline
 	// ended is not known here. pg_rewind finds it.
-	unknown := s.Timeline+1 < up.Timeline && view.HasApplied(current) && view.Report.Serial == current.Serial && !d.canCatchUpFromArchive(view)
+	unknown := s.Timeline+1 < up.Timeline && view.HasApplied(current) && view.Report.Serial == current.Serial &&
+		!d.canCatchUpFromArchive(view)
 	return s.LSN > up.SwitchPoint || unknown
 }
 
@@ -357,7 +360,8 @@ func (d *cluster) awaitsSlots(current, target state.Assignment) bool {
 // that the primary retains for it. Switching it to the primary now would require a re-clone.
 func (d *assigner) catchesUpInCascade(name string) bool {
 	current, s := d.rec.Assignments[name], d.obs.Nodes[name].Report.Server
-	if !current.FollowsAsBefore() || !s.Receiver.Streaming() || s.Receiver.Host == current.Upstream.Host && s.Receiver.Port == current.Upstream.Port {
+	if !current.FollowsAsBefore() || !s.Receiver.Streaming() || s.Receiver.Host == current.Upstream.Host &&
+		s.Receiver.Port == current.Upstream.Port {
 		return false
 	}
 	return slices.ContainsFunc(d.obs.Nodes[d.primary.Name].Report.Server.Slots, func(slot pg.Slot) bool {

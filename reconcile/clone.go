@@ -36,7 +36,8 @@ func (d *dataPlanner) planStandby(n spec.Node) {
 		return
 	}
 	if written := d.writtenByHand(n, view, current); written != nil {
-		d.out.block(state.CodeManuallyPromoted, n.Name, "node %s: %s", n.Name, state.DescribePromotedByHand(n.Name, d.primary.Name, *written))
+		d.out.block(state.CodeManuallyPromoted, n.Name, "node %s: %s",
+			n.Name, state.DescribePromotedByHand(n.Name, d.primary.Name, *written))
 		return
 	}
 	if d.isPutThere(n, view, current) {
@@ -95,7 +96,8 @@ func (d *dataPlanner) cloneReason(n spec.Node, view state.NodeView, current stat
 	case damagedAgain(view, current):
 		return fmt.Sprintf("its WAL is damaged after %s, even after it was received again", view.Report.Server.ReplayLSN)
 	case !current.StopReceiver && MissingWAL(n.Name, view, d.obs.Nodes[d.primary.Name]) && !d.canCatchUpFromArchive(view):
-		return fmt.Sprintf("it can no longer replicate from node %s: the WAL that it needs was removed, or its history has diverged", d.primary.Name)
+		return fmt.Sprintf("it can no longer replicate from node %s: "+
+			"the WAL that it needs was removed, or its history has diverged", d.primary.Name)
 	}
 	return ""
 }
@@ -121,7 +123,8 @@ func MissingWAL(node string, v, upstream state.NodeView) bool {
 	case found && up.Slots[i].WALStatus == "lost":
 		return true
 	case server.State == pg.ServerStarting:
-		return server.AwaitedWAL != 0 && !up.SendsTo(node) && (server.AwaitedWAL < up.OldestWAL || v.Report.NotStreamingFor >= archiveFetchTimeout)
+		return server.AwaitedWAL != 0 && !up.SendsTo(node) && (server.AwaitedWAL < up.OldestWAL ||
+			v.Report.NotStreamingFor >= archiveFetchTimeout)
 	case !v.Running() || !server.Recovery:
 		return false
 	}
@@ -152,10 +155,12 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 		From:    d.primary.Name,
 		Bytes:   d.obs.Nodes[d.primary.Name].Report.Server.Size,
 	}
-	s.After = d.out.planned(state.StepJoin.ID(n.Name), state.StepInit.ID(d.primary.Name), state.StepAdopt.ID(d.primary.Name), state.StepStart.ID(d.primary.Name))
+	s.After = d.out.planned(state.StepJoin.ID(n.Name), state.StepInit.ID(d.primary.Name),
+		state.StepAdopt.ID(d.primary.Name), state.StepStart.ID(d.primary.Name))
 	data := view.Report.Data
 	if !d.isMember(n.Name) && (d.rec.SystemID != 0 || state.ExistingData(d.desired) != nil) {
-		s.Details = []string{fmt.Sprintf("if node %s already has a running standby or a pre-seeded data directory when it joins, ram uses that instead", n.Name)}
+		s.Details = []string{fmt.Sprintf("if node %s already has a running standby or a pre-seeded data directory "+
+			"when it joins, ram uses that instead", n.Name)}
 	}
 	if len(d.cloneSteps) >= MaxClones {
 		s.After = append(s.After, d.cloneSteps[len(d.cloneSteps)-MaxClones])
@@ -181,7 +186,8 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 		// An agent inspects the data directory before its first report, unless its node was
 		// a witness when ramd was started.
 		s.WaitingFor = fmt.Sprintf("ramd on node %s to be restarted with this spec", n.Name)
-		d.out.block(state.CodeRamdRestartRequired, n.Name, "ramd on node %s was started when the node was a witness: restart ramd there with this spec", n.Name)
+		d.out.block(state.CodeRamdRestartRequired, n.Name, "ramd on node %s was started when the node was a "+
+			"witness: restart ramd there with this spec", n.Name)
 	case !d.readyToClone(n.Name):
 		s.WaitingFor = fmt.Sprintf("replication slot %s on node %s", pg.SlotName(n.Name), d.primary.Name)
 	case current.Generation > data.Generation && current.Equal(a):
@@ -250,7 +256,11 @@ func (d *cluster) readyToClone(node string) bool {
 		return false
 	}
 	slot := pg.SlotName(node)
-	i, found := slices.BinarySearchFunc(view.Report.Server.Slots, slot, func(s pg.Slot, name string) int { return strings.Compare(s.Name, name) })
+	i, found := slices.BinarySearchFunc(view.Report.Server.Slots, slot, func(s pg.Slot,
+		name string,
+	) int {
+		return strings.Compare(s.Name, name)
+	})
 	return found && view.Report.Server.Slots[i].WALStatus != "lost"
 }
 
@@ -266,5 +276,6 @@ func NoRoomToClone(rec *state.Record, obs state.Observed, node string) string {
 	if !known || size <= free {
 		return ""
 	}
-	return fmt.Sprintf("node %s has no room for a clone beside its current data directory: it needs %s, and %s are free: free some space first", node, size.Human(), free.Human())
+	return fmt.Sprintf("node %s has no room for a clone beside its current data directory: "+
+		"it needs %s, and %s are free: free some space first", node, size.Human(), free.Human())
 }

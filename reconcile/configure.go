@@ -66,7 +66,8 @@ func (d *serverPlanner) planConfigure(n spec.Node, view state.NodeView, current,
 		s.Reason = d.describeChanges(current, target)
 		replay := d.awaitsReplay(n, target)
 		if replay {
-			s.WaitingFor = cmp.Or(d.rec.AwaitedReplication(n.Name), fmt.Sprintf("standby %s to replay the WAL in which primary %s lowered these settings", n.Name, d.primary.Name))
+			s.WaitingFor = cmp.Or(d.rec.AwaitedReplication(n.Name), fmt.Sprintf("standby %s to replay the WAL in "+
+				"which primary %s lowered these settings", n.Name, d.primary.Name))
 		} else if d.awaitsSlots(current, target) {
 			s.WaitingFor = "all logical replication slots to be dropped"
 		}

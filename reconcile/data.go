@@ -69,7 +69,8 @@ func (d *dataPlanner) planInit() {
 	source := state.BootstrapSource(d.desired)
 	if source != nil {
 		s.Kind, s.From = state.StepRestore, "repository "+source.Repository
-		s.Summary = fmt.Sprintf("restore node %s from backup %s of repository %s to %s and start it as primary", name, source.Backup, source.Repository, source.Target)
+		s.Summary = fmt.Sprintf("restore node %s from backup %s of repository %s to %s and start it as primary",
+			name, source.Backup, source.Repository, source.Target)
 		if source.IfExists {
 			s.Summary += "; initialize it if the repository has no backup"
 		}
@@ -119,9 +120,11 @@ func (d *dataPlanner) continueInit(view state.NodeView, current state.Assignment
 // foreignData returns the blocker for a data directory that ramd did not create and must not touch (S6).
 func foreignData(n spec.Node, r state.Report) string {
 	if r.Data.State == pg.DirForeign {
-		return fmt.Sprintf("%s on node %s is not empty and is not a PostgreSQL data directory: empty it, or choose another data_dir, and run ramctrl apply", state.DataDirName(n), n.Name)
+		return fmt.Sprintf("%s on node %s is not empty and is not a PostgreSQL data directory: "+
+			"empty it, or choose another data_dir, and run ramctrl apply", state.DataDirName(n), n.Name)
 	}
-	return fmt.Sprintf("%s on node %s already holds a PostgreSQL cluster (system identifier %s): move it away, or choose another data_dir, and run ramctrl apply", state.DataDirName(n), n.Name, r.Data.SystemID)
+	return fmt.Sprintf("%s on node %s already holds a PostgreSQL cluster (system identifier %s): move it away, or "+
+		"choose another data_dir, and run ramctrl apply", state.DataDirName(n), n.Name, r.Data.SystemID)
 }
 
 // wrongData returns the reason why ramd must not touch a node's data directory (S6), or an
@@ -132,7 +135,8 @@ func wrongData(n spec.Node, view state.NodeView, id pg.SystemID) string {
 	case data.State == pg.DirForeign, data.State == pg.DirCluster && id == 0:
 		return foreignData(n, view.Report)
 	case data.State == pg.DirCluster && data.SystemID != id:
-		return fmt.Sprintf("node %s holds data of another PostgreSQL cluster (system identifier %s, this cluster has %s): move that data away, then ramd clones the node", n.Name, data.SystemID, id)
+		return fmt.Sprintf("node %s holds data of another PostgreSQL cluster (system identifier %s, this cluster "+
+			"has %s): move that data away, then ramd clones the node", n.Name, data.SystemID, id)
 	}
 	return ""
 }
@@ -145,11 +149,13 @@ func (d *serverPlanner) planExisting(n spec.Node) {
 		return
 	}
 	if n.Name == d.primary.Name && view.Reported && view.Report.Data.State == pg.DirAbsent {
-		d.out.block(state.CodeDataDirUnusable, n.Name, "the data directory of the primary %s is missing: restore it, or make another node the primary (ramctrl failover)", n.Name)
+		d.out.block(state.CodeDataDirUnusable, n.Name, "the data directory of the primary %s is missing: "+
+			"restore it, or make another node the primary (ramctrl failover)", n.Name)
 		return
 	}
 	if n.Name == d.primary.Name && current.Server.DataDir != n.DataDir {
-		d.out.block(state.CodeSwitchoverRequired, n.Name, "the data directory of node %s moves to %s when another node is the primary: run ramctrl switchover", n.Name, state.DataDirName(n))
+		d.out.block(state.CodeSwitchoverRequired, n.Name, "the data directory of node %s moves to %s when another "+
+			"node is the primary: run ramctrl switchover", n.Name, state.DataDirName(n))
 	}
 	if !view.Reachable {
 		d.blockUnreachable(n, view)
@@ -172,11 +178,13 @@ func (d *serverPlanner) planExisting(n spec.Node) {
 // state.FirstReportLimit to report.
 func (d *serverPlanner) blockUnreachable(n spec.Node, view state.NodeView) {
 	if view.Reported {
-		d.out.block(state.CodeNodeUnreachable, n.Name, "ramd on node %s is unreachable: check that the host is up and ramd is running", n.Name)
+		d.out.block(state.CodeNodeUnreachable, n.Name, "ramd on node %s is unreachable: "+
+			"check that the host is up and ramd is running", n.Name)
 		return
 	}
 	if view.SinceReport >= state.FirstReportLimit {
-		d.out.block(state.CodeNodeUnreachable, n.Name, "ramd on node %s has not reported to the new Raft leader yet: check that it is running", n.Name)
+		d.out.block(state.CodeNodeUnreachable, n.Name, "ramd on node %s has not reported to the new Raft leader "+
+			"yet: check that it is running", n.Name)
 	}
 }
 
@@ -187,10 +195,12 @@ func (d *serverPlanner) planStart(n spec.Node, view state.NodeView, current stat
 	serverState := r.Server.State
 	justStarted := r.Serial > 0 && r.StartedSerial == current.Serial && !view.HasApplied(current)
 	promotedByHand := current.Role == state.RoleStandby && serverState == pg.ServerRunning && !r.Server.Recovery
-	if d.restartInProgress(n, view, current) || !view.Reachable || serverState == pg.ServerRunning && !justStarted && !promotedByHand || r.Data.State != pg.DirCluster {
+	if d.restartInProgress(n, view, current) || !view.Reachable || serverState == pg.ServerRunning &&
+		!justStarted && !promotedByHand || r.Data.State != pg.DirCluster {
 		return
 	}
-	if promotedByHand || current.Role == state.RoleStandby && current.Upstream != nil && serverState == pg.ServerStopped && state.NeedsRewind(current, r.Data) {
+	if promotedByHand || current.Role == state.RoleStandby && current.Upstream != nil &&
+		serverState == pg.ServerStopped && state.NeedsRewind(current, r.Data) {
 		d.out.addStep(Step{
 			ID: state.StepRewind.ID(n.Name), Kind: state.StepRewind, Node: n.Name, From: d.primary.Name,
 			Summary: fmt.Sprintf("rewind node %s to follow primary %s", n.Name, d.primary.Name),

@@ -21,13 +21,17 @@ func hasNoData(rec *state.Record, node string) bool {
 // operator must apply the spec again.
 func (d *dataPlanner) awaitsApply(n spec.Node) bool {
 	if reason := d.inTheWay(n); reason != "" {
-		d.out.plan.Blocked = append(d.out.plan.Blocked, Obstacle{Code: state.CodeDataDirUnusable, Node: n.Name, Reason: reason, AwaitsApply: true})
+		d.out.plan.Blocked = append(d.out.plan.Blocked, Obstacle{
+			Code: state.CodeDataDirUnusable, Node: n.Name,
+			Reason: reason, AwaitsApply: true,
+		})
 		return true
 	}
 	if !slices.Contains(d.rec.AwaitingApply, n.Name) || d.obs.HostChecks != nil || d.obs.Nodes[n.Name].Report.Data.State == pg.DirCluster {
 		return false
 	}
-	d.out.block(state.CodeApplyRequired, n.Name, "node %s has no data yet, because its data directory was occupied; it is now free: run ramctrl apply to set up the node", n.Name)
+	d.out.block(state.CodeApplyRequired, n.Name, "node %s has no data yet, because its data directory was occupied; "+
+		"it is now free: run ramctrl apply to set up the node", n.Name)
 	return true
 }
 
@@ -47,9 +51,13 @@ func (d *cluster) inTheWay(n spec.Node) string {
 	switch reason := d.unusableCopy(data); {
 	case reason == "", d.isOutsideStandby(d.obs.Nodes[n.Name].Report):
 	case reason == noMarker && state.ExistingData(d.desired) != nil:
-		return fmt.Sprintf("%s on node %s belongs to a standby that ramd did not create and that is not replicating from this cluster: to have it adopted without cloning, start it as before, with the spec's host and port of node %s in primary_conninfo; or move it away, and run ramctrl apply", state.DataDirName(n), n.Name, d.rec.Primary)
+		return fmt.Sprintf("%s on node %s belongs to a standby that ramd did not create and that is not replicating "+
+			"from this cluster: to have it adopted without cloning, start it as before, with the spec's host and "+
+			"port of node %s in primary_conninfo; or move it away, and run ramctrl apply",
+			state.DataDirName(n), n.Name, d.rec.Primary)
 	default:
-		return fmt.Sprintf("%s on node %s holds a copy of this cluster's data that ramd did not create and cannot use, because %s: move it away, and run ramctrl apply", state.DataDirName(n), n.Name, reason)
+		return fmt.Sprintf("%s on node %s holds a copy of this cluster's data that ramd did not create and cannot "+
+			"use, because %s: move it away, and run ramctrl apply", state.DataDirName(n), n.Name, reason)
 	}
 	return ""
 }
@@ -68,7 +76,8 @@ func (d *cluster) unusableCopy(data pg.DataDirectory) string {
 	case primary.Timeline != 0 && data.Timeline > primary.Timeline:
 		return fmt.Sprintf("it is on timeline %d, which is not in the primary's history", data.Timeline)
 	case data.Timeline < primary.Timeline && primary.SwitchPoint != 0 && data.Checkpoint > primary.SwitchPoint:
-		return fmt.Sprintf("its latest checkpoint is at %s on timeline %d, which the primary left at %s", data.Checkpoint, data.Timeline, primary.SwitchPoint)
+		return fmt.Sprintf("its latest checkpoint is at %s on timeline %d, which the primary left at %s",
+			data.Checkpoint, data.Timeline, primary.SwitchPoint)
 	case d.rec.PredatesRestore(data):
 		return state.DataPredateRestore
 	case data.Generation == 0 && !data.BackupLabel:
@@ -154,7 +163,8 @@ func (d *dataPlanner) planUseOfCopy(n spec.Node, view state.NodeView, current st
 	a.Generation, a.CatchingUp, a.Rewind = max(1, data.Generation, current.Generation), true, false
 	d.addFirstAssignment(s, a)
 	if p := view.Report.Problem; view.Reachable && p != nil && p.Impossible {
-		d.out.block(p.Code, n.Name, "node %s: %s: move it away so that ram clones the node, or run ramctrl reinit %s to replace it", n.Name, p.Text, n.Name)
+		d.out.block(p.Code, n.Name, "node %s: %s: move it away so that ram clones the node, or run ramctrl reinit "+
+			"%s to replace it", n.Name, p.Text, n.Name)
 	} else if view.Reachable && p != nil {
 		d.out.block(p.Code, n.Name, "node %s: %s", n.Name, p.Text)
 	}
@@ -183,13 +193,17 @@ func (d *dataPlanner) addFirstAssignment(s Step, a state.Assignment) {
 func (d *dataPlanner) describeCopy(data pg.DataDirectory) (details []string) {
 	primary := d.obs.Nodes[d.primary.Name].Report.Server
 	if primary.LSN > data.Checkpoint && data.Checkpoint != 0 {
-		details = append(details, fmt.Sprintf("nothing is copied: its latest checkpoint is %s of WAL behind primary %s", data.Checkpoint.Behind(primary.LSN).Human(), d.primary.Name))
+		details = append(details, fmt.Sprintf("nothing is copied: its latest checkpoint is %s of WAL behind "+
+			"primary %s", data.Checkpoint.Behind(primary.LSN).Human(), d.primary.Name))
 	}
 	if data.NextWAL != 0 && data.NextWAL < primary.OldestWAL {
-		details = append(details, fmt.Sprintf("primary %s has removed the WAL from %s to %s, which the standby fetches from repository %s", d.primary.Name, data.NextWAL, primary.OldestWAL, d.desired.Archive.Repository))
+		details = append(details, fmt.Sprintf("primary %s has removed the WAL from %s to %s, which the standby "+
+			"fetches from repository %s", d.primary.Name, data.NextWAL, primary.OldestWAL,
+			d.desired.Archive.Repository))
 	}
 	if data.WasPrimary() {
-		details = append(details, fmt.Sprintf("it is a copy of a primary: ramd first compares its WAL with that of node %s, and leaves it untouched if it has writes of its own", d.primary.Name))
+		details = append(details, fmt.Sprintf("it is a copy of a primary: ramd first compares its WAL with that of "+
+			"node %s, and leaves it untouched if it has writes of its own", d.primary.Name))
 	}
 	return details
 }

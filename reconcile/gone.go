@@ -40,7 +40,9 @@ func (d *restartPlanner) explainHeldRestarts() {
 			continue
 		}
 		if waiting := d.restartsHeldBy(n.Name); len(waiting) > 0 {
-			d.out.block(state.CodeNodeUnreachable, n.Name, "node %s blocks the restart of node %s, because only one server may be down at a time: bring node %[1]s back, or remove it from the spec to continue without it", n.Name, strings.Join(waiting, " and node "))
+			d.out.block(state.CodeNodeUnreachable, n.Name, "node %s blocks the restart of node %s, because only one "+
+				"server may be down at a time: bring node %[1]s back, or remove it from the spec to continue "+
+				"without it", n.Name, strings.Join(waiting, " and node "))
 		}
 	}
 }

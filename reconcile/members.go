@@ -30,9 +30,10 @@ func (d *memberPlanner) planMembers() {
 		if !d.isMember(n.Name) {
 			d.out.addStep(Step{
 				ID: state.StepJoin.ID(n.Name), Kind: state.StepJoin, Node: n.Name,
-				Summary:    fmt.Sprintf("node %s joins the cluster", n.Name),
-				Reason:     "it is in the spec and not a member yet",
-				WaitingFor: fmt.Sprintf("ramd on host %s to join once this spec is applied (start it there: ramd start --node %s)", n.Host, n.Name) + d.addressConflict(n),
+				Summary: fmt.Sprintf("node %s joins the cluster", n.Name),
+				Reason:  "it is in the spec and not a member yet",
+				WaitingFor: fmt.Sprintf("ramd on host %s to join once this spec is applied (start it there: "+
+					"ramd start --node %s)", n.Host, n.Name) + d.addressConflict(n),
 			})
 		}
 	}

@@ -111,7 +111,10 @@ func (d *operationPlanner) addResult(op state.Operation, r operation.Result) {
 		})
 	}
 	for _, b := range r.Blocked {
-		d.out.plan.Blocked = append(d.out.plan.Blocked, Obstacle{Code: state.CodeOperationBlocked, Node: b.Node, Reason: b.Reason, Refused: b.Refused})
+		d.out.plan.Blocked = append(d.out.plan.Blocked, Obstacle{
+			Code: state.CodeOperationBlocked, Node: b.Node,
+			Reason: b.Reason, Refused: b.Refused,
+		})
 	}
 	d.out.plan.Warnings = append(d.out.plan.Warnings, r.Warnings...)
 	if r.Change == nil {

@@ -30,15 +30,19 @@ func Refusals(rec *state.Record, desired *spec.Cluster) []Obstacle {
 		refused = append(refused, Obstacle{Code: code, Node: node, Refused: true, Reason: fmt.Sprintf(format, args...)})
 	}
 	if rec.Formed() && desired.Name != rec.Cluster {
-		refuse(state.CodeWrongCluster, "", "the spec is for cluster %q, but this cluster is %q: check --addr, or the name in the spec", desired.Name, rec.Cluster)
+		refuse(state.CodeWrongCluster, "", "the spec is for cluster %q, but this cluster is %q: "+
+			"check --addr, or the name in the spec", desired.Name, rec.Cluster)
 		return refused
 	}
 	if before := rec.Spec; before != nil {
 		if before.Postgres.Version != desired.Postgres.Version && rec.SystemID != 0 {
-			refuse(state.CodeUnsupportedChange, "", "postgres.version cannot change from %d to %d: this version of ram does not support major upgrades; keep %d", before.Postgres.Version, desired.Postgres.Version, before.Postgres.Version)
+			refuse(state.CodeUnsupportedChange, "", "postgres.version cannot change from %d to %d: this version of "+
+				"ram does not support major upgrades; keep %d", before.Postgres.Version, desired.Postgres.Version,
+				before.Postgres.Version)
 		}
 		if before.Postgres.User != desired.Postgres.User && rec.SystemID != 0 {
-			refuse(state.CodeUnsupportedChange, "", "postgres.user cannot change from %q to %q, because the data directories belong to %[1]q", before.Postgres.User, desired.Postgres.User)
+			refuse(state.CodeUnsupportedChange, "", "postgres.user cannot change from %q to %q, because the data "+
+				"directories belong to %[1]q", before.Postgres.User, desired.Postgres.User)
 		}
 	}
 	if rec.Spec != nil {
@@ -47,7 +51,8 @@ func Refusals(rec *state.Record, desired *spec.Cluster) []Obstacle {
 		}
 	}
 	if primary, there := keepRemovedPrimary(rec, desired).Node(rec.Primary); rec.Primary != "" && !there && !adopt.Pending(rec, desired) {
-		refuse(state.CodeSwitchoverRequired, rec.Primary, "node %s is the primary and cannot be removed: make another node the primary first (ramctrl switchover)", rec.Primary)
+		refuse(state.CodeSwitchoverRequired, rec.Primary, "node %s is the primary and cannot be removed: "+
+			"make another node the primary first (ramctrl switchover)", rec.Primary)
 	} else if rec.Primary != "" && primary.Witness {
 		refuse(state.CodeSwitchoverRequired, rec.Primary, "node %s is the primary and cannot become a witness", rec.Primary)
 	}
@@ -122,7 +127,8 @@ func tooFewSyncCandidates(rec *state.Record, desired *spec.Cluster) string {
 	if k <= possible {
 		return ""
 	}
-	return fmt.Sprintf("replication.sync_standbys is %d, but only %s can become primary (nodes with priority 0 do not count): lower sync_standbys, raise a priority, or add nodes", k, state.Count(possible, "standby"))
+	return fmt.Sprintf("replication.sync_standbys is %d, but only %s can become primary (nodes with priority 0 do "+
+		"not count): lower sync_standbys, raise a priority, or add nodes", k, state.Count(possible, "standby"))
 }
 
 // hasSuccessor reports whether a node other than primary can be promoted.
@@ -139,7 +145,8 @@ func refuseNode(rec *state.Record, before spec.Node, had bool, n spec.Node, repl
 		return reasons
 	}
 	if before.DataDir != n.DataDir && !hasNoData(rec, n.Name) && !replaceable {
-		reasons = append(reasons, fmt.Sprintf("data_dir of node %s cannot change, because no other node can become primary in the meantime: add one first", n.Name))
+		reasons = append(reasons, fmt.Sprintf("data_dir of node %s cannot change, because no other node can become "+
+			"primary in the meantime: add one first", n.Name))
 	}
 	if n.Witness && !before.Witness {
 		reasons = append(reasons, fmt.Sprintf("node %s holds data and cannot become a witness: %s", n.Name, again))
@@ -192,7 +199,11 @@ func (d *reviewer) refusedByHosts() (refused []Obstacle) {
 		}
 		for _, r := range d.desired.Repositories {
 			if text := d.unreadableBackups(n.Name, r); text != "" {
-				add(n.Name, text, hasNoData(d.rec, n.Name) || d.changes(state.HostFinding{Object: "repository " + r.Name, Attributes: []string{"encryption.key_file"}}))
+				add(n.Name, text, hasNoData(d.rec, n.Name) ||
+					d.changes(state.HostFinding{
+						Object:     "repository " + r.Name,
+						Attributes: []string{"encryption.key_file"},
+					}))
 			}
 		}
 		if o := d.placeRefused(n, check); o.Refused {
@@ -221,7 +232,8 @@ func (d *reviewer) unreadableBackups(node string, r spec.Repository) string {
 	for _, other := range d.nodes {
 		keys := d.obs.HostChecks[other.Name].Keys[r.Name]
 		if len(own) > 0 && len(keys) > 0 && !slices.Contains(own, keys[0]) {
-			return fmt.Sprintf("repository %s: %s lacks the key with which node %s encrypts: copy the same file to all nodes", r.Name, r.Encryption.KeyFile, other.Name)
+			return fmt.Sprintf("repository %s: %s lacks the key with which node %s encrypts: "+
+				"copy the same file to all nodes", r.Name, r.Encryption.KeyFile, other.Name)
 		}
 	}
 	return ""
@@ -245,7 +257,11 @@ func (d *reviewer) placeRefused(n spec.Node, check state.HostCheck) Obstacle {
 		return Obstacle{}
 	}
 	if moves && check.Data.State != pg.DirAbsent {
-		return Obstacle{Code: state.CodeDataDirUnusable, Node: n.Name, Refused: true, AwaitsApply: true, Reason: fmt.Sprintf("the data of node %s cannot move to %s, which is not empty: empty it, or choose another data_dir", n.Name, check.DataDir)}
+		return Obstacle{
+			Code: state.CodeDataDirUnusable, Node: n.Name, Refused: true, AwaitsApply: true,
+			Reason: fmt.Sprintf("the data of node %s cannot move to %s, which is not empty: "+
+				"empty it, or choose another data_dir", n.Name, check.DataDir),
+		}
 	}
 	if reason := d.inTheWay(n); !moves && reason != "" {
 		return Obstacle{Code: state.CodeDataDirUnusable, Node: n.Name, Refused: true, AwaitsApply: true, Reason: reason}
@@ -254,8 +270,12 @@ func (d *reviewer) placeRefused(n spec.Node, check state.HostCheck) Obstacle {
 	if check.Data.State != pg.DirAbsent || check.FreeSpace == 0 || check.FreeSpace >= size {
 		return Obstacle{}
 	}
-	return Obstacle{Code: state.CodeInsufficientSpace, Node: n.Name, Refused: true, Reason: fmt.Sprintf("node %s has %s of free space at %s, and a clone needs %s: free some space, or choose another data_dir",
-		n.Name, check.FreeSpace.Human(), check.DataDir, size.Human())}
+	return Obstacle{
+		Code: state.CodeInsufficientSpace, Node: n.Name, Refused: true,
+		Reason: fmt.Sprintf("node %s has %s of free space at %s, and a clone needs %s: "+
+			"free some space, or choose another data_dir",
+			n.Name, check.FreeSpace.Human(), check.DataDir, size.Human()),
+	}
 }
 
 // withoutPreparedStatements returns the nodes whose PgBouncer is too old for prepared statements in transaction mode.
@@ -292,7 +312,8 @@ func (d *reviewer) addWarnings() {
 		i := slices.IndexFunc(before.Repositories, func(old spec.Repository) bool { return old.Name == r.Name && old.URL == r.URL })
 		stored := slices.ContainsFunc(d.rec.Catalogs[r.Name].Backups, state.CatalogBackup.Useful)
 		if i >= 0 && stored && before.Repositories[i].Encryption == nil && r.Encryption != nil {
-			warn("the existing backups in repository %s can no longer be restored, because they are not encrypted: take a new one with ramctrl backup create", r.Name)
+			warn("the existing backups in repository %s can no longer be restored, because they are not encrypted: "+
+				"take a new one with ramctrl backup create", r.Name)
 		}
 	}
 	was := map[string]spec.Node{}
@@ -322,7 +343,8 @@ func (d *reviewer) endsArchiving(n spec.Node) string {
 	if known.Normalize(d.desired.Parameter(n, "archive_mode")) == "off" || d.archivesByOther(n) {
 		return ""
 	}
-	return "this spec would stop WAL archiving and leave a gap in the archive: add the current archive_mode and archive_command to parameters, add an archive block, or set archive_mode = \"off\" to stop archiving"
+	return "this spec would stop WAL archiving and leave a gap in the archive: add the current archive_mode and " +
+		"archive_command to parameters, add an archive block, or set archive_mode = \"off\" to stop archiving"
 }
 
 // noRoomForSlots returns why the primary cannot have one more replication slot for each standby, or an empty string.
@@ -337,7 +359,8 @@ func (d *cluster) noRoomForSlots(primary spec.Node) string {
 		}
 	}
 	if limit := d.settingValue(pgconf.SettingsFor(d.desired, primary)[name], name); int64(have+standbys) > limit {
-		return fmt.Sprintf("PostgreSQL on node %s has %s, and temporarily needs %d more, which %s = %d does not allow: raise it to %d in parameters, and apply the spec",
+		return fmt.Sprintf("PostgreSQL on node %s has %s, and temporarily needs %d more, which %s = %d does not "+
+			"allow: raise it to %d in parameters, and apply the spec",
 			primary.Name, state.Count(have, "replication slot"), standbys, name, limit, have+standbys)
 	}
 	return ""

@@ -28,7 +28,10 @@ func startRefusals(before, desired *spec.Cluster, obs state.Observed) []Obstacle
 			})
 		}
 		for _, reason := range pgconf.StartObstacles(pgconf.SettingsFor(desired, n), server, desired.Postgres.Version) {
-			refused = append(refused, Obstacle{Code: state.CodeSettingsRejected, Node: n.Name, Refused: true, Reason: fmt.Sprintf("node %s: %s", n.Name, reason)})
+			refused = append(refused, Obstacle{
+				Code: state.CodeSettingsRejected, Node: n.Name, Refused: true,
+				Reason: fmt.Sprintf("node %s: %s", n.Name, reason),
+			})
 		}
 	}
 	return refused
@@ -53,7 +56,8 @@ func (d *restartPlanner) planRejected(n spec.Node, s Step, rejected state.Reject
 	}
 	s.Reason = what
 	s.WaitingFor = fmt.Sprintf("corrected settings, or ramctrl restart %s", n.Name)
-	d.out.block(state.CodeSettingsRejected, n.Name, "node %s: %s; %s: change the spec, or repair the host and then run ramctrl restart %s", n.Name, rejected.Reason, kept, n.Name)
+	d.out.block(state.CodeSettingsRejected, n.Name, "node %s: %s; %s: change the spec, or repair the host and then "+
+		"run ramctrl restart %s", n.Name, rejected.Reason, kept, n.Name)
 	d.out.plan.Blocked[len(d.out.plan.Blocked)-1].StartFails = true
 	d.out.addStep(s)
 	if n.Name != d.primary.Name {
@@ -85,7 +89,11 @@ func StartTrials(desired *spec.Cluster, rec *state.Record, obs state.Observed) m
 func Refuse(p Plan, reasons map[string]string) Plan {
 	p.Steps = []Step{}
 	for _, node := range slices.Sorted(maps.Keys(reasons)) {
-		p.Blocked = append(p.Blocked, Obstacle{Code: state.CodeSettingsRejected, Node: node, Refused: true, StartFails: true, Reason: fmt.Sprintf("node %s: %s: change the spec, or repair the host", node, reasons[node])})
+		p.Blocked = append(p.Blocked, Obstacle{
+			Code: state.CodeSettingsRejected, Node: node, Refused: true,
+			StartFails: true, Reason: fmt.Sprintf("node %s: %s: change the spec, or repair the host",
+				node, reasons[node]),
+		})
 	}
 	p.Summary = Summary{Create: p.Summary.Create, Update: p.Summary.Update, Destroy: p.Summary.Destroy}
 	return p

@@ -23,15 +23,20 @@ func (d *reviewer) refusedRelease() []Obstacle {
 	if given := d.rec.ToRelease(); len(given) > 0 {
 		released := slices.DeleteFunc(slices.Clone(given), func(name string) bool { return d.obs.Nodes[name].Report.ReleasedTo == "" })
 		if len(released) == 0 {
-			return refuse("ram has begun to release PostgreSQL on %s, which cannot be rolled back: fix any blocker that ramctrl status shows, and run ramctrl release again", strings.Join(given, ", "))
+			return refuse("ram has begun to release PostgreSQL on %s, which cannot be rolled back: "+
+				"fix any blocker that ramctrl status shows, and run ramctrl release again", strings.Join(given, ", "))
 		}
-		return refuse("PostgreSQL on %s is no longer managed by ram, so the spec has no effect: to adopt the servers again, stop ramd on all nodes, and start over with ramctrl import and new directories for ramd. KEEP the old ones as long as they contain a PostgreSQL data directory, as they do by default", strings.Join(released, ", "))
+		return refuse("PostgreSQL on %s is no longer managed by ram, so the spec has no effect: to adopt the "+
+			"servers again, stop ramd on all nodes, and start over with ramctrl import and new directories for "+
+			"ramd. KEEP the old ones as long as they contain a PostgreSQL data directory, as they do by default",
+			strings.Join(released, ", "))
 	}
 	if d.desired.ReleaseTo == "" {
 		return nil
 	}
 	if adopt.Pending(d.rec, d.desired) {
-		return refuse("ram has not adopted the primary yet: complete the adoption with ramctrl apply (ramctrl status shows any blocker), and then release the servers")
+		return refuse("ram has not adopted the primary yet: " +
+			"complete the adoption with ramctrl apply (ramctrl status shows any blocker), and then release the servers")
 	}
 	if d.rec.SystemID == 0 || d.rec.Primary == "" || d.rec.Failover != nil {
 		return refuse("the cluster has no primary: see ramctrl status")
@@ -50,10 +55,12 @@ func (d *reviewer) refusedRelease() []Obstacle {
 	case len(now.Blocked) > 0:
 		return refuse("the cluster must be healthy first: %s", now.Blocked[0].Reason)
 	case len(now.Steps) > 0:
-		return refuse("the cluster must match its spec first, and this step remains: %s. Retry when ramctrl status shows converged", now.Steps[0].Summary)
+		return refuse("the cluster must match its spec first, and this step remains: %s. "+
+			"Retry when ramctrl status shows converged", now.Steps[0].Summary)
 	}
 	if a, b, found := sharedSocket(d.desired); found {
-		return refuse("without ram, PostgreSQL on node %s and on node %s would need the same Unix socket, since they share a machine and a port: "+
+		return refuse("without ram, PostgreSQL on node %s and on node %s would need the same Unix socket, since "+
+			"they share a machine and a port: "+
 			"first apply a spec in which each node has its own ports.postgres, or its own unix_socket_directories in parameters", a, b)
 	}
 	if primary, _ := d.desired.Node(d.rec.Primary); d.rec.Spec.ReleaseTo == "" && d.noRoomForSlots(primary) != "" {
@@ -90,7 +97,10 @@ func withSpec(rec *state.Record, c *spec.Cluster) *state.Record {
 
 // releasedEvent returns the event for a released server. Its reason names the remaining work on the host.
 func releasedEvent(node, to string) state.Event {
-	e := state.Event{Kind: state.EventMember, Severity: state.Info, Node: node, Planned: true, Message: fmt.Sprintf("PostgreSQL on node %s is no longer managed by ram", node)}
+	e := state.Event{
+		Kind: state.EventMember, Severity: state.Info, Node: node, Planned: true,
+		Message: fmt.Sprintf("PostgreSQL on node %s is no longer managed by ram", node),
+	}
 	switch {
 	case strings.HasSuffix(to, ".service"):
 		e.Reason = fmt.Sprintf("it runs as %s, which starts it at boot unless start.conf disables that", to)

@@ -54,7 +54,8 @@ func RemovedNodes(rec *state.Record, obs state.Observed) []string {
 func (d *memberPlanner) addressConflict(n spec.Node) string {
 	for _, name := range d.removedNodes() {
 		if m := d.rec.Members[name]; m.Host == n.Host && (m.APIPort == n.Ports.API || m.RaftPort == n.Ports.Raft) {
-			return fmt.Sprintf("; node %s, which is being removed, still uses this address: when it has left the cluster, stop its ramd (ramd stop)", name)
+			return fmt.Sprintf("; node %s, which is being removed, still uses this address: "+
+				"when it has left the cluster, stop its ramd (ramd stop)", name)
 		}
 	}
 	return ""
@@ -67,7 +68,8 @@ func (d *cluster) canBeDropped(name string) bool {
 	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
 	data := view.Report.Data
 	foreign := data.State == pg.DirForeign || data.State == pg.DirCluster && data.SystemID != d.rec.SystemID
-	return current.Role == "" || current.Role == state.RoleRetired && view.Report.Retired || foreign || d.notAdopted(name) || removalTimedOut(view)
+	return current.Role == "" || current.Role == state.RoleRetired && view.Report.Retired || foreign ||
+		d.notAdopted(name) || removalTimedOut(view)
 }
 
 // notAdopted reports whether a node has an externally created server, which is left unchanged when the node is removed.
@@ -88,7 +90,8 @@ func (d *memberPlanner) planRemovals() {
 		}
 		d.planLeave(name)
 		d.out.plan.Warnings = append(d.out.plan.Warnings, fmt.Sprintf(
-			"the host of node %s keeps the cluster's tokens, passwords and key, which stay valid: when the node has left, replace them with ramctrl secrets rotate, and the key with ramctrl keygen --rotate", name))
+			"the host of node %s keeps the cluster's tokens, passwords and key, which stay valid: when the node has "+
+				"left, replace them with ramctrl secrets rotate, and the key with ramctrl keygen --rotate", name))
 	}
 }
 
@@ -115,7 +118,8 @@ func (d *memberPlanner) planRetire(name string) {
 		current.Role = state.RoleRetired
 		s.change = &state.StateChange{Assignments: []state.NodeAssignment{{Node: name, Assignment: current}}}
 	case !view.Reachable:
-		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond; after %s without a report, the node is removed anyway", name, RemovalTimeout)
+		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond; "+
+			"after %s without a report, the node is removed anyway", name, RemovalTimeout)
 	}
 	d.out.addStep(s)
 }
@@ -159,7 +163,8 @@ func (d *memberPlanner) planLeave(name string) {
 	case d.notAdopted(name):
 		s.Details = []string{fmt.Sprintf("PostgreSQL on node %s was not adopted and is left unchanged", name)}
 	case d.rec.Assignments[name].Role != "" && removalTimedOut(d.obs.Nodes[name]):
-		s.Destroys = fmt.Sprintf("the data on node %s: when ramd runs there again, it stops PostgreSQL and renames the data directory", name)
+		s.Destroys = fmt.Sprintf("the data on node %s: when ramd runs there again, it stops PostgreSQL and renames "+
+			"the data directory", name)
 	}
 	if d.inSyncSet(name) && len(s.After) == 0 {
 		s.WaitingFor, s.change = outOfSyncNames(name), nil
@@ -174,7 +179,8 @@ func (d *memberPlanner) planLeave(name string) {
 // remains describes the secrets and files that a departing node leaves on its host, and the commands that clean them
 // up.
 func (d *memberPlanner) remains(name string) string {
-	return "it still has the cluster's tokens and passwords, which ramctrl secrets rotate replaces, and its key, which ramctrl keygen --rotate replaces; " + d.remainingFiles(name)
+	return "it still has the cluster's tokens and passwords, which ramctrl secrets rotate replaces, and its key, " +
+		"which ramctrl keygen --rotate replaces; " + d.remainingFiles(name)
 }
 
 func (d *memberPlanner) remainingFiles(name string) string {
@@ -183,7 +189,8 @@ func (d *memberPlanner) remainingFiles(name string) string {
 	case left != nil:
 		return left.Describe(host)
 	case d.rec.Assignments[name].Role != "" && !view.Reachable && !d.notAdopted(name):
-		return fmt.Sprintf("ramd on host %s was unreachable: when it runs again, it stops PostgreSQL and renames the data directory; ramd status there shows how to remove what is left", host)
+		return fmt.Sprintf("ramd on host %s was unreachable: when it runs again, it stops PostgreSQL and renames "+
+			"the data directory; ramd status there shows how to remove what is left", host)
 	}
 	return fmt.Sprintf("its ramd on host %s waits to be added again: to stop it, run ramd stop there", host)
 }

@@ -129,7 +129,8 @@ func (d *restartPlanner) planRestart(n spec.Node, view state.NodeView, current, 
 			s.WaitingFor = fmt.Sprintf("node %s to reload its configuration", n.Name)
 		}
 	case len(pending) > 0:
-		d.out.block(state.CodeRestartIneffective, n.Name, "PostgreSQL on node %s was restarted and still reports settings that need a restart: %s", n.Name, strings.Join(pending, ", "))
+		d.out.block(state.CodeRestartIneffective, n.Name, "PostgreSQL on node %s was restarted and still reports "+
+			"settings that need a restart: %s", n.Name, strings.Join(pending, ", "))
 		return
 	case d.rec.Requests[n.Name].Restart:
 		s.Reason = "an operator requested it"
@@ -218,5 +219,6 @@ func (d *cluster) endedTransaction(node string) []string {
 	if t.PID == 0 || t.Age < failover.LongTransaction {
 		return nil
 	}
-	return []string{fmt.Sprintf("rolls back open transactions: the oldest, of user %s (pid %d), has been open for %s; let it finish first", t.User, t.PID, t.Age.Truncate(time.Second))}
+	return []string{fmt.Sprintf("rolls back open transactions: the oldest, of user %s (pid %d), has been open for "+
+		"%s; let it finish first", t.User, t.PID, t.Age.Truncate(time.Second))}
 }

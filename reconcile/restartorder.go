@@ -69,7 +69,8 @@ func (d *restartPlanner) scheduleRestart(n spec.Node, s *Step) {
 		d.held[other] = append(d.held[other], s.ID)
 		s.WaitingFor, s.change = fmt.Sprintf("node %s to be healthy, because only one server may be down at a time", other), nil
 	case n.Name == d.primary.Name && !d.out.isPreview() && d.obs.Postponed.Waits(d.obs.Now): // a new spec is attempted immediately
-		s.WaitingFor, s.change = fmt.Sprintf("the retry at %s, because %s", d.obs.Postponed.Until.UTC().Format(time.RFC3339), d.obs.Postponed.Reason), nil
+		s.WaitingFor, s.change = fmt.Sprintf("the retry at %s, because %s",
+			d.obs.Postponed.Until.UTC().Format(time.RFC3339), d.obs.Postponed.Reason), nil
 	case len(s.After) == 0 && !(s.elective && d.out.closedWindow() != nil):
 		d.restartsNow = append(d.restartsNow, s.ID)
 	}

@@ -28,7 +28,10 @@ func ReadySteps(p Plan) []Step {
 func StepsOfRun(p Plan) []state.RunStep {
 	steps := make([]state.RunStep, len(p.Steps))
 	for i, s := range p.Steps {
-		steps[i] = state.RunStep{ID: s.ID, Kind: s.Kind, Node: s.Node, Summary: s.Summary, Reason: s.Reason, From: s.From, State: state.StepPending}
+		steps[i] = state.RunStep{
+			ID: s.ID, Kind: s.Kind, Node: s.Node, Summary: s.Summary,
+			Reason: s.Reason, From: s.From, State: state.StepPending,
+		}
 	}
 	return steps
 }
@@ -126,7 +129,10 @@ func newlyAwaitingApply(rec *state.Record, obs state.Observed, p Plan) (nodes []
 
 // needsNoCommand has the kinds of steps that agents carry out without a command of the leader.
 // Such a step may be done before the leader has seen it begin.
-var needsNoCommand = map[state.StepKind]bool{state.StepJoin: true, state.StepStart: true, state.StepFollow: true, state.StepSlots: true, state.StepFailover: true, state.StepRewind: true}
+var needsNoCommand = map[state.StepKind]bool{
+	state.StepJoin: true, state.StepStart: true, state.StepFollow: true,
+	state.StepSlots: true, state.StepFailover: true, state.StepRewind: true,
+}
 
 // outcomeSeen reports whether the latest observation shows the outcome of a step. A step's absence from the plan is not
 // enough: the node may have become unreachable, or a failover may have intervened.

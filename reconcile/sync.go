@@ -139,7 +139,8 @@ func (d *syncPlanner) nextSyncSet(full state.SyncSet) (next state.SyncSet, ready
 // lacks. One that has diverged also streams for a moment, but on the timeline of its own.
 func (d *cluster) streamsOnTimeline(name string) bool {
 	view := d.obs.Nodes[name]
-	return view.StreamingFrom(d.rec.Assignments[name].Upstream) && view.Report.Server.Receiver.Timeline == d.obs.Nodes[d.primary.Name].Report.Server.Timeline
+	return view.StreamingFrom(d.rec.Assignments[name].Upstream) &&
+		view.Report.Server.Receiver.Timeline == d.obs.Nodes[d.primary.Name].Report.Server.Timeline
 }
 
 // isNamed reports whether a standby is connected under the application_name that sync sets use. An adopted standby has
@@ -196,7 +197,8 @@ func (d *syncPlanner) standbyStepIDs() []string {
 	var ids []string
 	for _, n := range d.nodes {
 		if n.Promotable() && n.Name != d.primary.Name {
-			ids = append(ids, state.StepJoin.ID(n.Name), state.StepAdopt.ID(n.Name), state.StepClone.ID(n.Name), state.StepStart.ID(n.Name), state.StepFollow.ID(n.Name))
+			ids = append(ids, state.StepJoin.ID(n.Name), state.StepAdopt.ID(n.Name), state.StepClone.ID(n.Name),
+				state.StepStart.ID(n.Name), state.StepFollow.ID(n.Name))
 		}
 	}
 	return ids
@@ -259,6 +261,8 @@ func WhyReplicationGoesOn(rec *state.Record, obs state.Observed, node string) st
 	if left >= r.SyncStandbys {
 		return ""
 	}
-	return fmt.Sprintf("commits would wait forever: replication.sync_standbys is %d, and without node %s there would be %s. Wait until another standby streams, or allow fewer with on_standby_loss = \"degrade\" in the spec",
+	return fmt.Sprintf("commits would wait forever: replication.sync_standbys is %d, and without node %s there "+
+		"would be %s. Wait until another standby streams, or allow fewer with on_standby_loss = \"degrade\" "+
+		"in the spec",
 		r.SyncStandbys, node, state.Count(left, "standby"))
 }

@@ -240,7 +240,8 @@ func (a *Agent) follow(in Instructions) {
 			a.abortAction()
 		}
 	}
-	if a.confirmed == (next.Serial > 0) && next.Serial == a.assignment.Serial && next.SystemID == a.assignment.SystemID && a.paused == in.Paused {
+	if a.confirmed == (next.Serial > 0) && next.Serial == a.assignment.Serial &&
+		next.SystemID == a.assignment.SystemID && a.paused == in.Paused {
 		return
 	}
 	if a.cancelAction != nil && !stillWanted(a.assignment, next, in.Paused) {

@@ -124,7 +124,8 @@ func (a *Agent) renewLease(ctx context.Context) {
 // needsLease reports whether the server runs as the primary, or is starting or being
 // promoted. Both replay WAL first, which may take longer than a lease. The caller holds mu.
 func (a *Agent) needsLease() bool {
-	if r := a.action; r != nil && (r.step == state.StepStart || r.step == state.StepAdopt || r.step == state.StepRelease || r.step == state.StepFailover) {
+	if r := a.action; r != nil && (r.step == state.StepStart || r.step == state.StepAdopt ||
+		r.step == state.StepRelease || r.step == state.StepFailover) {
 		return true
 	}
 	// A server in an unknown state may be the only working primary. The leader decides whether to replace it.
@@ -132,7 +133,8 @@ func (a *Agent) needsLease() bool {
 	return s.State == pg.ServerUnknown || s.PID != 0 && !s.Recovery
 }
 
-var errNoLease = errors.New("no lease: neither the leader nor a majority of the voters confirms that this node is the primary; check that ramd runs on the other nodes and can be reached")
+var errNoLease = errors.New("no lease: neither the leader nor a majority of the voters confirms that this node is " +
+	"the primary; check that ramd runs on the other nodes and can be reached")
 
 // requestLease requests a lease for a term from all voters and returns its expiry time. The lease counts from before
 // the requests were sent (rule S5).

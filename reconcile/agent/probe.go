@@ -24,7 +24,8 @@ func (a *Agent) probeLoop(ctx context.Context) error {
 				a.recordAnswer()
 			}
 			if hangs && ctx.Err() == nil {
-				a.cfg.Logger.Warn().Err(err).Msg("the local PostgreSQL does not respond to a new session, or cannot write; if this persists, a failover begins")
+				a.cfg.Logger.Warn().Err(err).Msg("the local PostgreSQL does not respond to a new session, or cannot " +
+					"write; if this persists, a failover begins")
 			}
 			a.recordProbe(!hangs)
 		} else {

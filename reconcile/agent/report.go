@@ -80,8 +80,10 @@ func (a *Agent) CurrentReport() state.Report {
 		Data: l.Data, Server: l.Server, UsedStartPermit: l.UsedStartPermit, SyncEffectiveLSN: l.SyncEffectiveLSN,
 		UnresponsiveFor: a.unresponsiveFor(), NotStreamingFor: a.notStreamingFor(time.Now()),
 		WrittenSerial: l.WrittenSerial, LoadedSerial: l.LoadedSerial, StartedSerial: l.StartedSerial,
-		Drift: l.Drift, KeptDrift: l.KeptDrift, Rejected: l.Rejected, PromotedByHand: l.PromotedByHand, SpecFileProblem: a.specFileProblem, ReleasedTo: l.ReleasedTo,
-		Retired: a.hasObserved && a.assignment.Role == state.RoleRetired && l.Data.State == pg.DirAbsent && l.Server.State == pg.ServerStopped,
+		Drift: l.Drift, KeptDrift: l.KeptDrift, Rejected: l.Rejected, PromotedByHand: l.PromotedByHand,
+		SpecFileProblem: a.specFileProblem, ReleasedTo: l.ReleasedTo,
+		Retired: a.hasObserved && a.assignment.Role == state.RoleRetired && l.Data.State == pg.DirAbsent &&
+			l.Server.State == pg.ServerStopped,
 	}
 	if a.action != nil {
 		r.Activity = &state.Activity{

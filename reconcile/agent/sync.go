@@ -270,7 +270,8 @@ func (a *Agent) execute(ctx context.Context, assignment state.Assignment, action
 
 // isStopToRestart reports whether an action stops a server that is to be started again at once.
 func isStopToRestart(action nodeplan.Action) bool {
-	return action.Kind == nodeplan.ActAdopt || action.Kind == nodeplan.ActStop && (action.Step == state.StepRestart || action.Step == state.StepStart)
+	return action.Kind == nodeplan.ActAdopt || action.Kind == nodeplan.ActStop &&
+		(action.Step == state.StepRestart || action.Step == state.StepStart)
 }
 
 type committedKey struct{}
@@ -317,5 +318,6 @@ func (a *Agent) recordProgress(done, total pg.Bytes) {
 // hasFollowerBehind reports whether a standby has yet to receive WAL that was written before
 // the current sync set took effect. The leader waits for that.
 func hasFollowerBehind(l nodeplan.HostState) bool {
-	return l.SyncEffectiveLSN != 0 && slices.ContainsFunc(l.Server.Senders, func(s pg.WALSender) bool { return s.FlushLSN < l.SyncEffectiveLSN })
+	return l.SyncEffectiveLSN != 0 && slices.ContainsFunc(l.Server.Senders,
+		func(s pg.WALSender) bool { return s.FlushLSN < l.SyncEffectiveLSN })
 }

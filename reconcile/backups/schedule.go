@@ -65,7 +65,10 @@ func jobEnd(rec *state.Record, obs state.Observed) *state.EndJob {
 	case !v.Reachable && v.SinceReport > nodeTimeout && job.Cancelled != "":
 		return &state.EndJob{ID: job.ID, State: state.JobCancelled}
 	case !v.Reachable && v.SinceReport > nodeTimeout:
-		return &state.EndJob{ID: job.ID, State: state.JobFailed, Error: fmt.Sprintf("node %s has been unreachable for %s", job.Node, nodeTimeout)}
+		return &state.EndJob{
+			ID: job.ID, State: state.JobFailed,
+			Error: fmt.Sprintf("node %s has been unreachable for %s", job.Node, nodeTimeout),
+		}
 	}
 	return nil
 }
@@ -138,7 +141,10 @@ func dueVerify(rec *state.Record, obs state.Observed, b spec.Backup) *state.Begi
 		return nil
 	}
 	return &state.BeginJob{
-		Job:          state.Job{Kind: state.JobVerify, Schedule: b.Name, Backup: newest.ID, Repository: b.Repository, Node: node, Attempt: attempt, By: "schedule"},
+		Job: state.Job{
+			Kind: state.JobVerify, Schedule: b.Name, Backup: newest.ID,
+			Repository: b.Repository, Node: node, Attempt: attempt, By: "schedule",
+		},
 		ScheduleName: name, Until: obs.Now,
 	}
 }

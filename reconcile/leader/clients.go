@@ -132,7 +132,8 @@ func (l *leadership) endForgottenHold(ctx context.Context, rec *state.Record, ob
 		}
 		held = held || v.Reachable && v.Report.PoolerHook != nil && v.Report.PoolerHook.Held
 	}
-	if !held || l.cfg.Poolers == nil || l.checkpoint != nil || l.holds.Load() > 0 || changingPrimary(rec, obs) || time.Since(l.resumedAt) < resumeInterval {
+	if !held || l.cfg.Poolers == nil || l.checkpoint != nil || l.holds.Load() > 0 || changingPrimary(rec, obs) ||
+		time.Since(l.resumedAt) < resumeInterval {
 		return
 	}
 	l.resumedAt = time.Now()
@@ -145,7 +146,8 @@ const resumeInterval = 2 * time.Second
 // changingPrimary reports whether the primary is being replaced or restarted.
 func changingPrimary(rec *state.Record, obs state.Observed) bool {
 	primary := obs.Nodes[rec.Primary]
-	return rec.Failover != nil || !primary.Running() || primary.Report.Server.Recovery || primary.Report.StartedSerial < rec.Assignments[rec.Primary].Restart
+	return rec.Failover != nil || !primary.Running() || primary.Report.Server.Recovery ||
+		primary.Report.StartedSerial < rec.Assignments[rec.Primary].Restart
 }
 
 func (l *leadership) resumeClients(ctx context.Context) {

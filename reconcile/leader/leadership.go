@@ -240,7 +240,8 @@ func (l *leadership) logError(ctx context.Context, action string, err error) {
 	switch {
 	case errors.Is(err, ErrLeadershipTransferred), ctx.Err() != nil:
 	case errors.Is(err, state.ErrStale):
-		l.cfg.Logger.Debug().Err(err).Str("action", action).Msg("the cluster state changed before this decision was committed; planning again")
+		l.cfg.Logger.Debug().Err(err).Str("action", action).Msg("the cluster state changed before this decision was " +
+			"committed; planning again")
 	default:
 		l.cfg.Logger.Warn().Err(err).Str("action", action).Msg("a decision of the leader could not be committed; planning again")
 	}

@@ -149,7 +149,8 @@ const (
 func (m *primaryMonitor) revokeLeases(ctx context.Context, rec *state.Record, voters []string) {
 	now := time.Now()
 	m.mu.Lock()
-	busy := m.peers == nil || m.revoking || !m.leasesRevokedAt.IsZero() || m.failoverTerm != rec.Term || now.Sub(m.lastRevocation) < revocationRetryDelay
+	busy := m.peers == nil || m.revoking || !m.leasesRevokedAt.IsZero() || m.failoverTerm != rec.Term ||
+		now.Sub(m.lastRevocation) < revocationRetryDelay
 	if !busy {
 		m.revoking, m.lastRevocation = true, now
 	}

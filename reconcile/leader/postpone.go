@@ -44,7 +44,8 @@ func (l *leadership) postpone(ctx context.Context, rec *state.Record, reason str
 	}
 	next := &postponement{state.Postponed{At: now, Until: now.Add(pause), Reason: reason}, rec.Revision, rec.Term}
 	l.postponed.Store(next)
-	l.cfg.Logger.Warn().Str("primary", rec.Primary).Str("reason", reason).Time("again", next.Until).Msg("a planned change of the primary was aborted; resuming clients")
+	l.cfg.Logger.Warn().Str("primary", rec.Primary).Str("reason", reason).Time("again",
+		next.Until).Msg("a planned change of the primary was aborted; resuming clients")
 	if before != nil {
 		return
 	}

@@ -145,7 +145,10 @@ func NextAction(a state.Assignment, host HostState) Action {
 	switch host.Server.State {
 	case pg.ServerStarting, pg.ServerUnresponsive:
 		if a.Role == state.RoleStandby && host.Data.State == pg.DirCluster && !host.Data.Standby {
-			return Action{Kind: ActKill, Step: state.StepFailover, Reason: "the server is starting as a primary, but this node is a standby now"}
+			return Action{
+				Kind: ActKill, Step: state.StepFailover,
+				Reason: "the server is starting as a primary, but this node is a standby now",
+			}
 		}
 	}
 	switch host.Server.State {
@@ -158,9 +161,15 @@ func NextAction(a state.Assignment, host HostState) Action {
 		return adjustServer(a, host)
 	case pg.ServerUnresponsive:
 		if !host.Server.Guarded {
-			return Action{Kind: ActStop, Step: state.StepStart, Reason: "PostgreSQL does not respond, and it was not started by ramd's guard"}
+			return Action{
+				Kind: ActStop, Step: state.StepStart,
+				Reason: "PostgreSQL does not respond, and it was not started by ramd's guard",
+			}
 		}
-		return Action{Kind: ActFail, Step: state.StepStart, Reason: "PostgreSQL accepts connections but does not respond: check its log and the host's disk"}
+		return Action{
+			Kind: ActFail, Step: state.StepStart,
+			Reason: "PostgreSQL accepts connections but does not respond: check its log and the host's disk",
+		}
 	case pg.ServerStarting:
 		if a.Role == state.RoleStandby && !a.Detached() && !a.StopReceiver && host.mustWrite(a) {
 			// It may need WAL from its new upstream to become consistent.
@@ -179,13 +188,17 @@ func foreignData(a state.Assignment, host HostState) string {
 	case host.Data.State == pg.DirForeign:
 		return "the data directory is not empty and is not a PostgreSQL data directory: empty it, or choose another data_dir"
 	case host.Data.State == pg.DirCluster && a.SystemID != 0 && host.Data.SystemID != a.SystemID:
-		return fmt.Sprintf("the data directory belongs to another PostgreSQL cluster (system identifier %s, this cluster has %s): move it away", host.Data.SystemID, a.SystemID)
+		return fmt.Sprintf("the data directory belongs to another PostgreSQL cluster (system identifier %s, this "+
+			"cluster has %s): move it away", host.Data.SystemID, a.SystemID)
 	case host.Data.State == pg.DirCluster && a.Adoption != nil && host.Data.SystemID != a.Adoption.SystemID:
-		return fmt.Sprintf("the data directory has the system identifier %s, but the spec expects %s: choose another data_dir, or correct bootstrap.existing", host.Data.SystemID, a.Adoption.SystemID)
+		return fmt.Sprintf("the data directory has the system identifier %s, but the spec expects %s: "+
+			"choose another data_dir, or correct bootstrap.existing", host.Data.SystemID, a.Adoption.SystemID)
 	case host.Data.State == pg.DirCluster && a.SystemID == 0 && a.Adoption == nil && host.Data.Generation != a.Generation:
-		return fmt.Sprintf("the data directory already holds a PostgreSQL cluster (system identifier %s): move it away, or choose another data_dir", host.Data.SystemID)
+		return fmt.Sprintf("the data directory already holds a PostgreSQL cluster (system identifier %s): "+
+			"move it away, or choose another data_dir", host.Data.SystemID)
 	case host.Data.State == pg.DirCluster && a.Server.Version != 0 && host.Data.Version != a.Server.Version:
-		return fmt.Sprintf("the data directory was created by PostgreSQL %d, but the spec has version %d: move it away, or correct postgres.version", host.Data.Version, a.Server.Version)
+		return fmt.Sprintf("the data directory was created by PostgreSQL %d, but the spec has version %d: "+
+			"move it away, or correct postgres.version", host.Data.Version, a.Server.Version)
 	}
 	return ""
 }
@@ -209,7 +222,11 @@ func provideData(a state.Assignment, host HostState) Action {
 	}
 	if a.Role == state.RolePrimary {
 		if a.SystemID != 0 {
-			return Action{Kind: ActFail, Reason: "the data directory of the primary is missing: restore it, or make another node the primary (ramctrl failover)"}
+			return Action{
+				Kind: ActFail,
+				Reason: "the data directory of the primary is missing: " +
+					"restore it, or make another node the primary (ramctrl failover)",
+			}
 		}
 		if host.Server.State != pg.ServerStopped {
 			return Action{Kind: ActStop, Step: state.StepInit, Reason: "data_dir changed before the cluster was initialized"}
@@ -236,17 +253,29 @@ func startServer(a state.Assignment, host HostState) Action {
 		// it may start again (S4).
 		return Action{}
 	case a.Role == state.RoleStandby && host.Data.Rewinding:
-		return Action{Kind: ActFail, Step: state.StepRewind, Reason: "pg_rewind was interrupted, which leaves the data unusable: ramd re-clones the node"}
+		return Action{
+			Kind: ActFail, Step: state.StepRewind,
+			Reason: "pg_rewind was interrupted, which leaves the data unusable: ramd re-clones the node",
+		}
 	case a.Role == state.RoleStandby && a.Upstream != nil && host.NoSpace != "":
 		// PostgreSQL would exit at the first WAL record that needs space, and pg_rewind would leave the data unusable.
 		// During a failover the node is started regardless.
-		return Action{Kind: ActFail, Step: state.StepStart, Reason: "no space is left on " + host.NoSpace + ": free some, and PostgreSQL starts automatically"}
+		return Action{
+			Kind: ActFail, Step: state.StepStart,
+			Reason: "no space is left on " + host.NoSpace + ": free some, and PostgreSQL starts automatically",
+		}
 	case a.Role == state.RoleStandby && state.NeedsRewind(a, host.Data) && a.Upstream == nil:
 		return Action{} // there is no new primary yet from which it could replicate
 	case a.Role == state.RoleStandby && state.NeedsRewind(a, host.Data) && host.PromotedByHand != nil:
-		return Action{Kind: ActFail, Step: state.StepRewind, Reason: state.DescribePromotedByHand(a.Node, a.Upstream.Node, *host.PromotedByHand)}
+		return Action{
+			Kind: ActFail, Step: state.StepRewind,
+			Reason: state.DescribePromotedByHand(a.Node, a.Upstream.Node, *host.PromotedByHand),
+		}
 	case a.Role == state.RoleStandby && state.NeedsRewind(a, host.Data):
-		return Action{Kind: ActRewind, Step: state.StepRewind, Reason: "its data may have writes that node " + a.Upstream.Node + " does not have"}
+		return Action{
+			Kind: ActRewind, Step: state.StepRewind,
+			Reason: "its data may have writes that node " + a.Upstream.Node + " does not have",
+		}
 	case host.mustWrite(a) || len(host.Drift) > 0 || a.Role == state.RoleStandby && !host.Data.Standby:
 		return Action{Kind: ActWrite, Step: state.StepConfigure, Reason: "the server is about to start"}
 	}
@@ -297,13 +326,19 @@ func adjustServer(a state.Assignment, host HostState) Action {
 		// After the restart the server no longer reports how much it had acknowledged, so CatchingUp comes first.
 		return Action{Kind: ActStop, Step: state.StepStart, Reason: "its WAL is damaged, and is received again after a restart"}
 	case host.HasReplacedCopy && (a.Role == state.RolePrimary || host.Server.Receiver.Streaming()):
-		return Action{Kind: ActDeleteReplaced, Step: state.StepClone, Reason: "the new data directory works, so the old one is no longer needed"}
+		return Action{
+			Kind: ActDeleteReplaced, Step: state.StepClone,
+			Reason: "the new data directory works, so the old one is no longer needed",
+		}
 	}
 	if action := dropUndeclared(a, host); action.Kind != ActNone {
 		return action
 	}
 	if host.ManagerReturns && !a.FollowsAsBefore() && !a.Detached() {
-		return Action{Kind: ActEndManager, Step: state.StepAdopt, Reason: "the server's previous manager has exited, but may start again at the next boot"}
+		return Action{
+			Kind: ActEndManager, Step: state.StepAdopt,
+			Reason: "the server's previous manager has exited, but may start again at the next boot",
+		}
 	}
 	return Action{}
 }
@@ -320,7 +355,10 @@ func adjustUnseen(a state.Assignment, host HostState) Action {
 	case !host.Server.Guarded:
 		return Action{Kind: ActStop, Step: state.StepStart, Reason: "the server was not started by ramd's guard"}
 	case host.mustWrite(a) || len(host.Drift) > 0:
-		return Action{Kind: ActWrite, Step: state.StepConfigure, Reason: "the server rejects ramd's queries, and its configuration files are not as assigned"}
+		return Action{
+			Kind: ActWrite, Step: state.StepConfigure,
+			Reason: "the server rejects ramd's queries, and its configuration files are not as assigned",
+		}
 	case host.StartedSerial != 0 && host.StartedSerial < a.Restart:
 		return Action{Kind: ActStop, Step: state.StepRestart, Reason: "the server has to be restarted"}
 	}
@@ -340,7 +378,10 @@ func awaitsPromotion(a state.Assignment, host HostState) bool {
 // finish returns the last actions for an assignment, which need a running server: the
 // replication slots, and on the primary the replication role.
 func finish(a state.Assignment, host HostState) Action {
-	action := Action{Kind: ActSlots, Step: state.StepConfigure, Reason: "the replication slots are not as assigned", Drop: a.UnwantedSlots(host.Server)}
+	action := Action{
+		Kind: ActSlots, Step: state.StepConfigure,
+		Reason: "the replication slots are not as assigned", Drop: a.UnwantedSlots(host.Server),
+	}
 	for _, name := range a.Slots {
 		if !slices.ContainsFunc(host.Server.Slots, func(s pg.Slot) bool { return s.Name == name && s.WALStatus != "lost" }) {
 			action.Create = append(action.Create, name)

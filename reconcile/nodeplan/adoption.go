@@ -15,7 +15,8 @@ func isBeingAdopted(a state.Assignment) bool { return a.Adoption != nil && a.Sys
 // isLatecomer reports whether a node of an already managed cluster has an externally created standby that ramd has yet
 // to restart. An assignment for a clone has no Adoption.
 func isLatecomer(a state.Assignment, host HostState) bool {
-	return a.Adoption != nil && a.SystemID != 0 && a.Role == state.RoleStandby && host.Data.State == pg.DirCluster && host.Data.Generation < a.Generation && !host.Server.Guarded
+	return a.Adoption != nil && a.SystemID != 0 && a.Role == state.RoleStandby &&
+		host.Data.State == pg.DirCluster && host.Data.Generation < a.Generation && !host.Server.Guarded
 }
 
 // adopt returns the next action to adopt an externally started server. Its data directory is never initialized or
@@ -33,9 +34,11 @@ func adopt(a state.Assignment, host HostState) (next Action, begun bool) {
 	case host.AdoptionFailed != "" && !host.GivenBack:
 		return Action{Kind: ActGiveBack, Step: state.StepAdopt, Reason: host.AdoptionFailed}, false
 	case host.AdoptionFailed != "" && stopped:
-		return fail("PostgreSQL has its previous configuration and is not running: start it as you did before. It did not start with the configuration of the spec: " + host.AdoptionFailed)
+		return fail("PostgreSQL has its previous configuration and is not running: start it as you did before. " +
+			"It did not start with the configuration of the spec: " + host.AdoptionFailed)
 	case host.AdoptionFailed != "":
-		return fail("PostgreSQL runs as it did before, because it did not start with the configuration of the spec: " + host.AdoptionFailed + "; correct that, and run ramctrl apply")
+		return fail("PostgreSQL runs as it did before, because it did not start with the configuration of " +
+			"the spec: " + host.AdoptionFailed + "; correct that, and run ramctrl apply")
 	}
 	if reason := OtherRole(a, host); reason != "" {
 		return fail(reason)
@@ -52,7 +55,10 @@ func adopt(a state.Assignment, host HostState) (next Action, begun bool) {
 	case host.Server.State != pg.ServerRunning:
 		return Action{}, false // it is starting or stopping
 	}
-	return Action{Kind: ActAdopt, Step: state.StepAdopt, Reason: "the spec has bootstrap.existing, and ramd did not start this server"}, false
+	return Action{
+		Kind: ActAdopt, Step: state.StepAdopt,
+		Reason: "the spec has bootstrap.existing, and ramd did not start this server",
+	}, false
 }
 
 // OtherRole returns why a server must not be adopted: it was promoted, or made a standby, after the leader assigned its
@@ -61,9 +67,12 @@ func OtherRole(a state.Assignment, host HostState) string {
 	answers := host.Server.State == pg.ServerRunning && host.Refusal == ""
 	switch {
 	case a.Role == state.RoleStandby && (!host.Data.Standby || answers && !host.Server.Recovery):
-		return fmt.Sprintf("PostgreSQL is a primary now, but was to be adopted as a standby of %s: ram leaves it untouched. Decide which of the two has the right data, and remove the other node from the spec", upstreamName(a))
+		return fmt.Sprintf("PostgreSQL is a primary now, but was to be adopted as a standby of %s: ram leaves it "+
+			"untouched. Decide which of the two has the right data, and remove the other node from the spec",
+			upstreamName(a))
 	case a.Role == state.RolePrimary && (host.Data.Standby || answers && host.Server.Recovery):
-		return "PostgreSQL is a standby now, but was to be adopted as the primary: ram leaves it untouched. Make it the primary again, as you did before"
+		return "PostgreSQL is a standby now, but was to be adopted as the primary: ram leaves it untouched. " +
+			"Make it the primary again, as you did before"
 	}
 	return ""
 }

@@ -7,7 +7,8 @@ import (
 
 // isCopied reports whether a standby has a pre-seeded data directory that the leader has not decided to replace.
 func isCopied(a state.Assignment, host HostState) bool {
-	return a.Role == state.RoleStandby && host.Data.Copied && !host.Data.Rewinding && host.Server.State == pg.ServerStopped && a.Restore == nil && !a.ReplacesCopy
+	return a.Role == state.RoleStandby && host.Data.Copied && !host.Data.Rewinding &&
+		host.Server.State == pg.ServerStopped && a.Restore == nil && !a.ReplacesCopy
 }
 
 // useCopy returns the next action for a pre-seeded data directory. The directory may lack commits that this node has

@@ -15,7 +15,11 @@ func release(a state.Assignment, host HostState) Action {
 	case host.Data.State != pg.DirCluster:
 		return Action{Kind: ActFail, Step: state.StepRelease, Reason: "the data directory is missing: restore it"}
 	case host.ReleaseFailed != "" && host.Server.State == pg.ServerRunning:
-		return Action{Kind: ActFail, Step: state.StepRelease, Reason: "PostgreSQL is still managed by ramd, because it failed to start on its own: " + host.ReleaseFailed + "; correct that, and run ramctrl release again"}
+		return Action{
+			Kind: ActFail, Step: state.StepRelease,
+			Reason: "PostgreSQL is still managed by ramd, because it failed to start " +
+				"on its own: " + host.ReleaseFailed + "; correct that, and run ramctrl release again",
+		}
 	case host.Server.State == pg.ServerStopped && !host.ReleasePrepared:
 		return startServer(a, host)
 	case host.Server.State == pg.ServerStopped && a.Role == state.RolePrimary && !a.MayStart(host.UsedStartPermit):

@@ -16,13 +16,19 @@ type ChangedSetting struct{ Name, From, To string }
 
 // notShown lists the settings that depend on the location of the configuration files, and those that identify a
 // standby's upstream.
-var notShown = []string{"config_file", "data_directory", "external_pid_file", "hba_file", "ident_file", "primary_conninfo", "primary_slot_name"}
+var notShown = []string{
+	"config_file", "data_directory", "external_pid_file", "hba_file", "ident_file",
+	"primary_conninfo", "primary_slot_name",
+}
 
 // Adopted returns the settings that change when an externally created server is restarted with an assignment, in the
 // order of running.
 func Adopted(a state.Assignment, running []pg.RunningSetting) []ChangedSetting {
 	const ownCertificate = "a certificate of the cluster"
-	entries, err := pg.ParseConf(FilesFor(a, HostValues{Certificate: ownCertificate, ArchiveCommand: "ramd", RestoreCommand: "ramd"}).Managed)
+	entries, err := pg.ParseConf(FilesFor(a, HostValues{
+		Certificate: ownCertificate, ArchiveCommand: "ramd",
+		RestoreCommand: "ramd",
+	}).Managed)
 	if err != nil {
 		panic("reconcile: what RenderConf wrote always parses: " + err.Error())
 	}
@@ -71,7 +77,8 @@ func AroundServer(a state.Assignment, found pg.ExistingServer) (lines []string) 
 		lines = append(lines, line)
 	}
 	if lost := lostVariables(found.Environment); len(lost) > 0 && found.Archives() && a.Settings[archiveCommandSetting] != "" {
-		lines = append(lines, "archive_command loses the environment variables "+strings.Join(lost, ", ")+": set those that it needs in the command itself")
+		lines = append(lines, "archive_command loses the environment variables "+strings.Join(lost,
+			", ")+": set those that it needs in the command itself")
 	}
 	if found.StartConf != "" {
 		lines = append(lines, "writes disabled into "+found.StartConf+": from then on only ram starts PostgreSQL at boot")
@@ -93,7 +100,8 @@ func lostVariables(names []string) []string {
 // ram's own roles.
 func addedRules(a state.Assignment, running []string) (added []string) {
 	for _, line := range a.HBA {
-		if !hbaNames(line, pg.OwnSuperuser) && !hbaNames(line, state.ReplicationRole) && !hbaNames(line, pooling.LoginRole) && !slices.ContainsFunc(running, func(rule string) bool { return repeats(line, rule) }) {
+		if !hbaNames(line, pg.OwnSuperuser) && !hbaNames(line, state.ReplicationRole) && !hbaNames(line,
+			pooling.LoginRole) && !slices.ContainsFunc(running, func(rule string) bool { return repeats(line, rule) }) {
 			added = append(added, line)
 		}
 	}

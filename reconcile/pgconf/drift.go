@@ -51,7 +51,10 @@ func FindDrift(a state.Assignment, host HostValues, have pg.ConfigFiles) (revert
 		orEdited(inHBA, want.HBA, have.HBA, lineDrift(inHBA, spec.HBAPath, want.HBA, have.HBA)),
 		orEdited(inIdent, want.Ident, have.Ident, lineDrift(inIdent, spec.IdentPath, want.Ident, have.Ident)))
 	if have.Standby != want.Standby {
-		revert = append(revert, state.Drift{Where: "file", Name: "standby.signal", Have: presence(have.Standby), Want: presence(want.Standby)})
+		revert = append(revert, state.Drift{
+			Where: "file", Name: "standby.signal",
+			Have: presence(have.Standby), Want: presence(want.Standby),
+		})
 	}
 	return revert, keep
 }

@@ -209,7 +209,8 @@ func archivesWAL(a state.Assignment) bool {
 // ArchivedByOther reports whether a server uses a WAL archiver other than ramd.
 func ArchivedByOther(a state.Assignment) bool {
 	mode := a.Settings[archiveModeSetting]
-	return mode != "" && !sameValue(archiveModeSetting, mode, "off", a.Server.Version) && a.Settings[archiveCommandSetting]+a.Settings["archive_library"] != ""
+	return mode != "" && !sameValue(archiveModeSetting, mode, "off", a.Server.Version) &&
+		a.Settings[archiveCommandSetting]+a.Settings["archive_library"] != ""
 }
 
 func confValues(entries []pg.ConfEntry) map[string]string {

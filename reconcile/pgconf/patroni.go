@@ -87,9 +87,11 @@ func patroniConfig(a state.Assignment, c *spec.Cluster, host ReleasedHost, setti
 	addReplication(dcs, c)
 	addSlots(dcs, c, host.Patroni.Slots)
 	var text strings.Builder
-	fmt.Fprintf(&text, "# With this file, Patroni takes over PostgreSQL on node %s as it runs. It has a password: keep it from others.\n", a.Node)
+	fmt.Fprintf(&text, "# With this file, Patroni takes over PostgreSQL on node %s as it runs. It has a password: "+
+		"keep it from others.\n", a.Node)
 	writeYAML(&text, "", map[string]any{"scope": c.Name, "name": a.Node})
-	fmt.Fprintf(&text, "\n# Write the addresses of your etcd here, such as 10.0.0.21:2379,10.0.0.22:2379.\netcd3:\n  hosts: %s\n\n", PatroniStore)
+	fmt.Fprintf(&text, "\n# Write the addresses of your etcd here, such as 10.0.0.21:2379,10.0.0.22:2379.\netcd3:\n "+
+		" hosts: %s\n\n", PatroniStore)
 	writeYAML(&text, "", map[string]any{"restapi": map[string]any{"listen": api, "connect_address": api}})
 	text.WriteString("\n# This goes into etcd when Patroni starts for the first time. The pause lasts until patronictl resume.\n")
 	writeYAML(&text, "", map[string]any{"bootstrap": map[string]any{"dcs": dcs}})
@@ -99,8 +101,12 @@ func patroniConfig(a state.Assignment, c *spec.Cluster, host ReleasedHost, setti
 	}
 	writeYAML(&text, "", map[string]any{"postgresql": map[string]any{
 		"listen": running[ListenSetting] + ":" + running[PortSetting], "connect_address": hostPort(node.Host, node.Ports.Postgres),
-		"data_dir": host.Patroni.DataDir, "bin_dir": host.Patroni.BinDir, "use_unix_socket": true, "use_unix_socket_repl": true, "parameters": own,
-		"authentication": map[string]any{"superuser": map[string]any{"username": a.Release.Superuser}, "replication": login, "rewind": login},
+		"data_dir": host.Patroni.DataDir, "bin_dir": host.Patroni.BinDir, "use_unix_socket": true,
+		"use_unix_socket_repl": true, "parameters": own,
+		"authentication": map[string]any{
+			"superuser":   map[string]any{"username": a.Release.Superuser},
+			"replication": login, "rewind": login,
+		},
 	}})
 	return text.String()
 }

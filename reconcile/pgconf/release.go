@@ -131,14 +131,18 @@ func proveUpstream(info pg.Conninfo, a state.Assignment) {
 }
 
 // notReleased lists the settings that belong to ram, and those that depend on the location of the configuration files.
-var notReleased = append([]string{"cluster_name", "restore_command", "recovery_target_timeline", SocketDirsSetting, SyncNamesSetting, standbySlotsSetting}, notShown...)
+var notReleased = append([]string{
+	"cluster_name", "restore_command", "recovery_target_timeline",
+	SocketDirsSetting, SyncNamesSetting, standbySlotsSetting,
+}, notShown...)
 
 func releasedSettings(a state.Assignment, host ReleasedHost) map[string]string {
 	settings := map[string]string{}
 	for _, s := range withAssigned(host.Running, a) {
 		name := strings.ToLower(s.Name)
 		_, inFormer := host.formerValue(name)
-		ofRam := slices.Contains(notReleased, name) || strings.HasPrefix(name, "ram.") || archivesWAL(a) && strings.HasPrefix(name, "archive_")
+		ofRam := slices.Contains(notReleased, name) || strings.HasPrefix(name, "ram.") || archivesWAL(a) &&
+			strings.HasPrefix(name, "archive_")
 		unset := s.Value == "" && strings.HasPrefix(name, "lc_") // the default, which is not valid in a file
 		if !ofRam && !unset && (s.Configured || inFormer) {
 			settings[name] = s.Value
@@ -173,7 +177,10 @@ func withAssigned(running []pg.RunningSetting, a state.Assignment) []pg.RunningS
 
 // HasOwnCertificate reports whether the server uses ramd's certificate, and so needs a copy.
 func (h ReleasedHost) HasOwnCertificate() bool {
-	return slices.ContainsFunc(h.Running, func(s pg.RunningSetting) bool { return s.Name == "ssl_cert_file" && s.Value == h.OwnCertificate })
+	return slices.ContainsFunc(h.Running, func(s pg.RunningSetting) bool {
+		return s.Name == "ssl_cert_file" &&
+			s.Value == h.OwnCertificate
+	})
 }
 
 func (h ReleasedHost) formerValue(name string) (value string, set bool) {
@@ -206,7 +213,8 @@ func releasedAccess(a state.Assignment, c *spec.Cluster, host ReleasedHost) (hba
 	}
 	ofRam := []string{state.StandbyRole, state.ReplicationRole, pg.OwnSuperuser, pooling.LoginRole}
 	rest := slices.DeleteFunc(slices.Clone(a.HBA), func(line string) bool {
-		return strings.Contains(line, "map="+pg.IdentMap) || slices.ContainsFunc(ofRam, func(role string) bool { return hbaNames(line, role) })
+		return strings.Contains(line, "map="+pg.IdentMap) || slices.ContainsFunc(ofRam,
+			func(role string) bool { return hbaNames(line, role) })
 	})
 	return hba + peer + "\n" + joinLines(rest), ident
 }

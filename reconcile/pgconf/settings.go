@@ -45,7 +45,10 @@ const (
 // WatchedSettings returns the names of the settings whose current values agents read from the
 // running server.
 func WatchedSettings() []string {
-	return append([]string{SyncNamesSetting, PortSetting, ListenSetting, SlotSetting, SerialSetting, StartedSetting, walLevelSetting}, HotStandbyMinimums...)
+	return append([]string{
+		SyncNamesSetting, PortSetting, ListenSetting, SlotSetting, SerialSetting,
+		StartedSetting, walLevelSetting,
+	}, HotStandbyMinimums...)
 }
 
 // SettingsFor returns the settings of one node's postgresql.conf. FilesFor adds those that depend on the node's role or

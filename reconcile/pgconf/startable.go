@@ -21,14 +21,19 @@ func StartObstacles(settings map[string]string, s pg.Server, major int) []string
 	var reasons []string
 	tooSmall := func(name string, needed int, what, instead string) {
 		if limit, known := limitOf(settings, name, major); known && limit < int64(needed) {
-			reasons = append(reasons, fmt.Sprintf("PostgreSQL would not start with %s = %d, because there are %d %s: %s", name, limit, needed, what, instead))
+			reasons = append(reasons, fmt.Sprintf("PostgreSQL would not start with %s = %d, because there "+
+				"are %d %s: %s", name, limit, needed, what, instead))
 		}
 	}
 	if level, ok := settings["wal_level"]; ok && strings.EqualFold(level, "replica") && len(s.LogicalSlots) > 0 && major < dynamicWALLevel {
-		reasons = append(reasons, fmt.Sprintf("PostgreSQL would not start with wal_level = %s, because logical replication slots need logical: keep wal_level = logical, or first drop the slots (%s)", level, dropSlots(s.LogicalSlots)))
+		reasons = append(reasons, fmt.Sprintf("PostgreSQL would not start with wal_level = %s, because logical "+
+			"replication slots need logical: keep wal_level = logical, or first drop the slots (%s)",
+			level, dropSlots(s.LogicalSlots)))
 	}
-	tooSmall("max_replication_slots", len(s.Slots)+len(s.LogicalSlots), "replication slots", "keep a higher value, or first drop unused slots")
-	tooSmall("max_prepared_transactions", s.Transactions.Prepared, "prepared transactions", "keep a higher value, or first finish them (COMMIT PREPARED)")
+	tooSmall("max_replication_slots", len(s.Slots)+len(s.LogicalSlots), "replication slots",
+		"keep a higher value, or first drop unused slots")
+	tooSmall("max_prepared_transactions", s.Transactions.Prepared, "prepared transactions",
+		"keep a higher value, or first finish them (COMMIT PREPARED)")
 	return reasons
 }
 

@@ -18,7 +18,8 @@ func ClientsNotice(c *spec.Cluster) string {
 	if c.Pooler.HoldTimeoutAction == spec.HoldGiveUp {
 		late = "continue, and the change is aborted"
 	}
-	notice := fmt.Sprintf("clients of the poolers wait, usually for less than a second, and at most for %s; transactions that take longer than %s %s",
+	notice := fmt.Sprintf("clients of the poolers wait, usually for less than a second, and at most for %s; "+
+		"transactions that take longer than %s %s",
 		2*c.Pooler.HoldTimeout.Std(), c.Pooler.HoldTimeout, late)
 	if c.Pooler.Mode == spec.PoolSessions {
 		notice = "new clients of the poolers wait, usually for less than a second; those in a session are disconnected"
@@ -35,7 +36,8 @@ func Warnings(before, after *spec.Cluster, tooOld []string) (warnings []string) 
 	was, will := ownPooler(before), ownPooler(after)
 	for i, port := range ports(was) {
 		if port != 0 && port != ports(will)[i] {
-			warnings = append(warnings, fmt.Sprintf("pooler: connections to port %d are closed, and the port is no longer served as before: give its clients another address first", port))
+			warnings = append(warnings, fmt.Sprintf("pooler: connections to port %d are closed, and the port is no "+
+				"longer served as before: give its clients another address first", port))
 		}
 	}
 	if tooMany := whyTooManyConnections(after); tooMany != "" && tooMany != whyTooManyConnections(before) {
@@ -50,7 +52,8 @@ func Warnings(before, after *spec.Cluster, tooOld []string) (warnings []string) 
 	warnings = append(warnings, `pooler: in transaction mode, clients cannot use session state (SET, LISTEN, session-level advisory locks, temporary tables), `+
 		`and get no error if they try: connect those that need it directly to PostgreSQL`)
 	if len(tooOld) > 0 {
-		warnings = append(warnings, fmt.Sprintf("pooler: prepared statements fail with the PgBouncer on %s: turn them off in the drivers, or install version 1.21 or later", strings.Join(tooOld, ", ")))
+		warnings = append(warnings, fmt.Sprintf("pooler: prepared statements fail with the PgBouncer on %s: "+
+			"turn them off in the drivers, or install version 1.21 or later", strings.Join(tooOld, ", ")))
 	}
 	return warnings
 }
@@ -86,5 +89,6 @@ func whyTooManyConnections(c *spec.Cluster) string {
 	if err != nil || pools*p.PoolSize < limit {
 		return ""
 	}
-	return fmt.Sprintf("pooler: the nodes may open %d connections for each pair of a role and a database, and max_connections is %d: lower pool_size, or raise max_connections", pools*p.PoolSize, limit)
+	return fmt.Sprintf("pooler: the nodes may open %d connections for each pair of a role and a database, and "+
+		"max_connections is %d: lower pool_size, or raise max_connections", pools*p.PoolSize, limit)
 }

@@ -17,7 +17,10 @@ import (
 
 func (d *planner) planAdoption(existing state.Adoption) {
 	if reason := d.obstacle(existing); reason != "" {
-		d.Blocked = append(d.Blocked, operation.Obstacle{Node: d.primary.Name, Reason: reason, Refused: d.obs.HostChecks != nil && d.unreported() == ""})
+		d.Blocked = append(d.Blocked, operation.Obstacle{
+			Node:   d.primary.Name,
+			Reason: reason, Refused: d.obs.HostChecks != nil && d.unreported() == "",
+		})
 		return
 	}
 	d.warnOfOtherStandbys()
@@ -36,7 +39,8 @@ func (d *planner) obstacle(existing state.Adoption) string {
 	n := d.primary
 	if _, stays := d.desired.Node(d.rec.Primary); !stays && !d.isExistingPrimary(n) {
 		if missing := d.unreported(); missing != "" {
-			return fmt.Sprintf("ramd on node %s has not yet reported whether it has the primary of the existing cluster: check that it runs", missing)
+			return fmt.Sprintf("ramd on node %s has not yet reported whether it has the primary of the existing "+
+				"cluster: check that it runs", missing)
 		}
 		if reason := Mismatch(n, d.obs.Nodes[n.Name].Report.Data, existing); reason != "" {
 			return reason
@@ -45,11 +49,15 @@ func (d *planner) obstacle(existing state.Adoption) string {
 	}
 	for _, other := range d.nodes {
 		if other.Name != n.Name && d.isExistingPrimary(other) {
-			return fmt.Sprintf("%s on node %s and %s on node %s both belong to a primary: decide which has the right data, and move the other one away", state.DataDirName(n), n.Name, state.DataDirName(other), other.Name)
+			return fmt.Sprintf("%s on node %s and %s on node %s both belong to a primary: decide which has the "+
+				"right data, and move the other one away", state.DataDirName(n), n.Name, state.DataDirName(other),
+				other.Name)
 		}
 	}
-	if to, wanted := d.desired.Node(d.successor()); wanted && d.rec.Primary != n.Name && d.obs.Nodes[to.Name].Report.Data.State != "" && !d.isExisting(to) {
-		return fmt.Sprintf("node %s has no data of the existing cluster, but switchover_to in bootstrap.existing names it: name an existing standby, or remove switchover_to", to.Name)
+	if to, wanted := d.desired.Node(d.successor()); wanted && d.rec.Primary != n.Name &&
+		d.obs.Nodes[to.Name].Report.Data.State != "" && !d.isExisting(to) {
+		return fmt.Sprintf("node %s has no data of the existing cluster, but switchover_to in bootstrap.existing "+
+			"names it: name an existing standby, or remove switchover_to", to.Name)
 	}
 	if !n.Promotable() {
 		return fmt.Sprintf("node %s has the primary of the existing cluster, and priority 0 in the spec: raise its priority", n.Name)
@@ -67,9 +75,11 @@ func Mismatch(n spec.Node, data pg.DataDirectory, existing state.Adoption) strin
 	case data.State == "":
 		return ""
 	case data.State != pg.DirCluster:
-		return place + " holds no PostgreSQL cluster, but the spec expects one: correct data_dir, or remove bootstrap.existing to begin with an empty cluster"
+		return place + " holds no PostgreSQL cluster, but the spec expects one: " +
+			"correct data_dir, or remove bootstrap.existing to begin with an empty cluster"
 	case data.SystemID != existing.SystemID:
-		return fmt.Sprintf("%s has the system identifier %s, but the spec expects %s: correct data_dir, or bootstrap.existing", place, data.SystemID, existing.SystemID)
+		return fmt.Sprintf("%s has the system identifier %s, but the spec expects %s: "+
+			"correct data_dir, or bootstrap.existing", place, data.SystemID, existing.SystemID)
 	}
 	return ""
 }
@@ -166,7 +176,8 @@ func (d *planner) planPrimary(existing state.Adoption, before []string) {
 	}
 	if existing.SwitchoverTo = d.successor(); existing.SwitchoverTo != "" {
 		s.Summary = fmt.Sprintf("adopt PostgreSQL on node %s: stop it, and make node %s the primary", name, existing.SwitchoverTo)
-		s.Interrupts = fmt.Sprintf("writes, until node %s is the primary: about a second, and up to ten behind a load balancer with health checks", existing.SwitchoverTo)
+		s.Interrupts = fmt.Sprintf("writes, until node %s is the primary: "+
+			"about a second, and up to ten behind a load balancer with health checks", existing.SwitchoverTo)
 	}
 	a := d.in.Planner.TargetAssignment(d.primary)
 	if existing.SyncStandbys = d.standbysToWaitFor(current); existing.SyncStandbys > 0 {
@@ -198,7 +209,9 @@ func (d *planner) planPrimary(existing state.Adoption, before []string) {
 	}
 	d.Add(s)
 	if other, certain := OtherPrimary(d.rec, d.obs, name); other != "" && !certain {
-		d.Block(name, "PostgreSQL on node %s is not started, because node %[2]s may have a primary now and its ramd is unreachable: start ramd on node %[2]s, or remove node %[2]s from the spec if its host is lost", name, other)
+		d.Block(name, "PostgreSQL on node %s is not started, because node %[2]s may have a primary now and its ramd "+
+			"is unreachable: start ramd on node %[2]s, or remove node %[2]s from the spec if its host is lost",
+			name, other)
 	}
 	if p := view.Report.Problem; view.Reachable && p != nil {
 		d.Block(name, "node %s: %s", name, p.Text)
@@ -211,13 +224,18 @@ func (d *planner) whyThisWay(successor string) []string {
 	standby := slices.IndexFunc(d.nodes, func(n spec.Node) bool { return n.Name != d.primary.Name && n.Promotable() && d.isExisting(n) })
 	switch {
 	case successor != "":
-		why := []string{fmt.Sprintf("node %s becomes the primary, because the spec sets switchover_to = %[1]q: otherwise node %s is restarted in place, which is less disruptive for clients behind a load balancer", successor, d.primary.Name)}
+		why := []string{fmt.Sprintf("node %s becomes the primary, because the spec sets switchover_to = %[1]q: "+
+			"otherwise node %s is restarted in place, which is less disruptive for clients behind a load balancer",
+			successor, d.primary.Name)}
 		if lost := d.logicalSlotsWithout(successor); len(lost) > 0 {
-			why = append(why, fmt.Sprintf("node %s does not have the logical slots of node %s: their consumers may miss changes (%s)", successor, d.primary.Name, strings.Join(lost, ", ")))
+			why = append(why, fmt.Sprintf("node %s does not have the logical slots of node %s: "+
+				"their consumers may miss changes (%s)", successor, d.primary.Name, strings.Join(lost, ", ")))
 		}
 		return why
 	case standby >= 0:
-		return []string{fmt.Sprintf("restarts in place, which is least disruptive for clients that use one address or a load balancer: to promote a standby instead, set switchover_to = %q in bootstrap.existing", d.nodes[standby].Name)}
+		return []string{fmt.Sprintf("restarts in place, which is least disruptive for clients that use one address "+
+			"or a load balancer: to promote a standby instead, set switchover_to = %q in bootstrap.existing",
+			d.nodes[standby].Name)}
 	}
 	return nil
 }
@@ -289,7 +307,8 @@ func (d *planner) continueAdoption(view state.NodeView, current, target state.As
 	switch {
 	case !current.Equal(target):
 		return operation.Reissue(target.Node, target)
-	case data.State == pg.DirCluster && data.Generation >= current.Generation && (belongsToRam(view, current) || failover.HasMadeWay(d.rec, d.obs)):
+	case data.State == pg.DirCluster && data.Generation >= current.Generation && (belongsToRam(view, current) ||
+		failover.HasMadeWay(d.rec, d.obs)):
 		return d.complete(data.SystemID)
 	}
 	return nil
@@ -323,14 +342,17 @@ func Describe(obs state.Observed, a state.Assignment) ([]string, []pgconf.Change
 	}
 	lines := []string{"keeps all data, the WAL, the replication slots and the roles; nothing is copied"}
 	if len(found.Files) > 0 {
-		lines = append(lines, fmt.Sprintf("replaces in the data directory: %s; the originals are kept in %s", strings.Join(found.Files, ", "), found.KeptIn))
+		lines = append(lines, fmt.Sprintf("replaces in the data directory: %s; the originals are kept in %s",
+			strings.Join(found.Files, ", "), found.KeptIn))
 	}
 	lines = append(lines, pgconf.AroundServer(a, *found)...)
 	if found.Unarchived > 0 {
-		lines = append(lines, fmt.Sprintf("first waits until archive_command has archived %s", state.Count(found.Unarchived, "WAL segment")))
+		lines = append(lines, fmt.Sprintf("first waits until archive_command has archived %s",
+			state.Count(found.Unarchived, "WAL segment")))
 	}
 	if found.Manager != "" {
-		lines = append(lines, fmt.Sprintf("leaves %s paused until all servers are adopted; then stops it, and prevents it from starting at boot", found.Manager))
+		lines = append(lines, fmt.Sprintf("leaves %s paused until all servers are adopted; "+
+			"then stops it, and prevents it from starting at boot", found.Manager))
 	}
 	if a.Role == state.RolePrimary {
 		lines = append(lines, "adds the roles "+pg.OwnSuperuser+" and "+state.ReplicationRole)
@@ -369,10 +391,14 @@ func (d *planner) warnOfOtherStandbys() {
 	if len(others) <= unnamed {
 		return
 	}
-	d.Warnings = append(d.Warnings, fmt.Sprintf("the spec has no node for %s of WAL among %s: such a receiver is left unchanged. ram never promotes it or points it to a new primary, and after a failover its replication slot is gone unless the spec has a slot block for it. Add the node of a standby now or later, and it is adopted without cloning",
+	d.Warnings = append(d.Warnings, fmt.Sprintf("the spec has no node for %s of WAL among %s: such a receiver is "+
+		"left unchanged. ram never promotes it or points it to a new primary, and after a failover its replication "+
+		"slot is gone unless the spec has a slot block for it. "+
+		"Add the node of a standby now or later, and it is adopted without cloning",
 		state.Count(len(others)-unnamed, "receiver"), strings.Join(others, ", ")))
 	if len(awaited) > 0 && unnamed == 0 {
-		d.Warnings = append(d.Warnings, fmt.Sprintf("commits wait for %s now, and with ram only for nodes of the spec: if a standby has to have every commit, add its node", strings.Join(awaited, ", ")))
+		d.Warnings = append(d.Warnings, fmt.Sprintf("commits wait for %s now, and with ram only for nodes of the "+
+			"spec: if a standby has to have every commit, add its node", strings.Join(awaited, ", ")))
 	}
 }
 
@@ -384,7 +410,8 @@ func (d *planner) warnOfStandbysWithoutArchive() {
 	}
 	for _, n := range d.nodes {
 		if n.Promotable() && !d.in.Planner.ArchivesByOther(n) {
-			d.Warnings = append(d.Warnings, fmt.Sprintf("node %s archives its WAL, but node %s would not after a failover: give both the same archive_mode and archive_command in parameters", d.primary.Name, n.Name))
+			d.Warnings = append(d.Warnings, fmt.Sprintf("node %s archives its WAL, but node %s would not after a "+
+				"failover: give both the same archive_mode and archive_command in parameters", d.primary.Name, n.Name))
 		}
 	}
 }
@@ -397,7 +424,9 @@ func (d *planner) delayedStandby() string {
 	for _, n := range d.nodes {
 		delay := d.desired.Parameter(n, name)
 		if n.Name != d.primary.Name && d.isExisting(n) && d.rec.Assignments[n.Name].Role == "" && delay != "" && !known.Equal(delay, "0") {
-			return fmt.Sprintf("PostgreSQL on node %s replays WAL %s late, and would not replicate for that long after its restart: remove its node from the spec, which leaves it unchanged; or remove %s, which makes it catch up", n.Name, delay, name)
+			return fmt.Sprintf("PostgreSQL on node %s replays WAL %s late, and would not replicate for that long "+
+				"after its restart: remove its node from the spec, which leaves it unchanged; "+
+				"or remove %s, which makes it catch up", n.Name, delay, name)
 		}
 	}
 	return ""

@@ -105,7 +105,8 @@ func (d *planner) planRelease() {
 	switch {
 	case d.obs.Nodes[d.primary.Name].Report.ReleasedTo != "":
 	case promoted != "":
-		d.Block(d.primary.Name, "PostgreSQL on node %s is a primary now, so node %s is left unchanged: make one of them a standby of the other", promoted, d.primary.Name)
+		d.Block(d.primary.Name, "PostgreSQL on node %s is a primary now, so node %s is left unchanged: "+
+			"make one of them a standby of the other", promoted, d.primary.Name)
 	default:
 		d.planReleaseOf(d.primary, before, standbys)
 	}
@@ -123,7 +124,8 @@ const lostStandbyLimit = 10 * time.Minute
 // streamsReleased reports whether a standby was released, and replicates. That counts until the primary is restarted.
 func (d *planner) streamsReleased(name string) bool {
 	v := d.obs.Nodes[name]
-	return v.Report.ReleasedTo != "" && (v.Reachable && v.Report.Server.Receiver.Streaming() || d.rec.Assignments[d.primary.Name].Release != nil)
+	return v.Report.ReleasedTo != "" && (v.Reachable && v.Report.Server.Receiver.Streaming() ||
+		d.rec.Assignments[d.primary.Name].Release != nil)
 }
 
 // planPermanentReplication plans to give the primary the role and slots that released standbys need. It returns the ID
@@ -208,7 +210,8 @@ func (d *planner) planReleaseOf(n spec.Node, before []string, standbys []spec.No
 	case d.desired.ReleaseTo == spec.ReleaseToPatroni:
 		s.Details = append(s.Details, "writes a configuration for Patroni, whose path ramctrl prints at the end")
 	case state.ExistingData(d.desired) != nil:
-		s.Details = append(s.Details, "restores the original postgresql.conf; if the original pg_hba.conf or pg_ident.conf differs from the spec, it is kept beside the new one as NAME.before-ram")
+		s.Details = append(s.Details, "restores the original postgresql.conf; if the original pg_hba.conf or "+
+			"pg_ident.conf differs from the spec, it is kept beside the new one as NAME.before-ram")
 	}
 	a := current
 	a.Release = &state.Release{Superuser: superuserOf(d.desired), Run: operation.LastApplied(d.rec)}
@@ -220,7 +223,8 @@ func (d *planner) planReleaseOf(n spec.Node, before []string, standbys []spec.No
 	case current.Release == nil && (view.Reachable || lost), again:
 		s.Change = operation.Reissue(n.Name, a)
 	case !view.Reachable:
-		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond; the release continues without a standby that is unreachable for %d minutes", n.Name, lostStandbyLimit/time.Minute)
+		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond; the release continues without a standby that is "+
+			"unreachable for %d minutes", n.Name, lostStandbyLimit/time.Minute)
 	case view.Report.ReleasedTo != "":
 		s.WaitingFor = fmt.Sprintf("PostgreSQL on node %s to replicate", n.Name)
 		if promoted := failover.PromotedDuringRelease(d.rec, d.obs); promoted != "" {
