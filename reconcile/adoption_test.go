@@ -395,7 +395,7 @@ func TestOnlyOnePrimaryIsTakenOver(t *testing.T) {
 		want   string
 	}{
 		{"two servers that take writes are left alone", func(c *adopted) { c.obs.Nodes["b"] = outsideView("a") }, "both belong to a primary"},
-		{"standbys are left alone while the primary is unknown", func(c *adopted) { c.obs.Nodes["a"] = state.NodeView{} }, "ramd on node a has yet to say"},
+		{"standbys are left alone while the primary is unknown", func(c *adopted) { c.obs.Nodes["a"] = state.NodeView{} }, "ramd on node a has not yet reported"},
 		{"standbys are left alone without their primary", func(c *adopted) { c.obs.Nodes["a"] = outsideView("b") }, "add its node to the spec"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {

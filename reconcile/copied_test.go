@@ -26,14 +26,14 @@ var copies = map[string]struct {
 	"a base backup from before ram": {func(d *pg.DataDirectory) { d.Generation, d.BackupLabel = 0, true }, "", ""},
 	"a snapshot of the primary": {func(d *pg.DataDirectory) {
 		d.ControlState, d.Standby = "in production", false
-	}, "compares its WAL with that of a", ""},
+	}, "compares its WAL with that of node a", ""},
 	"a primary that was shut down": {func(d *pg.DataDirectory) {
 		d.ControlState, d.Standby = "shut down", false
-	}, "compares its WAL with that of a", ""},
+	}, "compares its WAL with that of node a", ""},
 	"from before the last failover": {func(d *pg.DataDirectory) { d.Timeline, d.Checkpoint = 2, 0x4000000 }, "", ""},
 
 	"without ram.json":           {func(d *pg.DataDirectory) { d.Generation = 0 }, "", "neither ram.json nor backup_label"},
-	"of another version":         {func(d *pg.DataDirectory) { d.Version = 13 }, "", "of PostgreSQL 13"},
+	"of another version":         {func(d *pg.DataDirectory) { d.Version = 13 }, "", "created by PostgreSQL 13"},
 	"of a later timeline":        {func(d *pg.DataDirectory) { d.Timeline = 9 }, "", "on timeline 9, which is not in the primary's history"},
 	"beyond the end of timeline": {func(d *pg.DataDirectory) { d.Timeline = 2 }, "", "on timeline 2, which the primary left at 0/5000000"},
 	"too old":                    {func(d *pg.DataDirectory) { d.NextWAL = 0x3000000 }, "", "a has removed the WAL from 0/3000000 to 0/6000000"},

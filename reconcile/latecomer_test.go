@@ -37,7 +37,7 @@ func TestStandbyIsTakenOverAfterItsPrimary(t *testing.T) {
 	stopped.Report.Server = pg.Server{State: pg.ServerStopped}
 	running := c.obs.Nodes["c"]
 	c.obs.Nodes["c"] = stopped
-	if lines := strings.Join(sim.PlanLines(reconcile.Diff(desired, c.rec, c.obs)), "\n"); !strings.Contains(lines, "start it as you did before") || strings.Contains(lines, "clone") {
+	if lines := strings.Join(sim.PlanLines(reconcile.Diff(desired, c.rec, c.obs)), "\n"); !strings.Contains(lines, "start it as before") || strings.Contains(lines, "clone") {
 		t.Errorf("while it is stopped:\n%s", lines)
 	}
 	c.obs.Nodes["c"] = running

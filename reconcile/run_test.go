@@ -142,7 +142,7 @@ func TestARunThatEndsSaysWhatItHasNotCompleted(t *testing.T) {
 	}
 	after := reconciletest.Apply(t, &rec, state.Command{Progress: &got})
 	steps := after.Runs[len(after.Runs)-1].Steps
-	if !strings.HasPrefix(steps[0].Incomplete, "node c does not answer") || steps[1].Incomplete != "" {
+	if !strings.HasPrefix(steps[0].Incomplete, "node c is unreachable") || steps[1].Incomplete != "" {
 		t.Errorf("steps: %+v", steps)
 	}
 	if e := after.Events[len(after.Events)-2]; e.Node != "c" || e.Severity != state.Warning || e.Reason != steps[0].Incomplete {

@@ -18,7 +18,7 @@ func checkLowered(t *testing.T, c *cluster.Cluster, spec, before, after string) 
 	c.TryApply(spec, "--detach")
 	c.Until("the plan says that b has to replay first", cluster.Patience, func() bool {
 		return slices.ContainsFunc(c.Plan("").Steps, func(s reconcile.Step) bool {
-			return s.Node == "b" && strings.Contains(s.WaitingFor, "replay the WAL in which a lowered these settings")
+			return s.Node == "b" && strings.Contains(s.WaitingFor, "replay the WAL in which primary a lowered these settings")
 		})
 	})
 	if got := c.Query("a", "SHOW max_connections"); got[0] != after {

@@ -32,7 +32,7 @@ func TestWhatRamSaysIsSo(t *testing.T) {
 	})
 	c.Part("a release that would stop halfway is refused", func(t *testing.T) {
 		c.AwaitConverged()
-		if r := c.Ctl("release", "--auto-approve"); r.Code != 1 || !strings.Contains(r.Stdout, "on a and on b would need the same Unix socket") {
+		if r := c.Ctl("release", "--auto-approve"); r.Code != 1 || !strings.Contains(r.Stdout, "on node a and on node b would need the same Unix socket") {
 			t.Fatalf("release: %s", r)
 		}
 	})

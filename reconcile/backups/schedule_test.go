@@ -149,7 +149,7 @@ func TestAJobOfALostNodeEndsAndIsDoneElsewhere(t *testing.T) {
 	c.want("after a short silence", c.look(), "")
 	v.SinceReport = 31 * time.Second
 	c.obs.Nodes["b"] = v
-	c.want("after a long one", c.look(), "ended: failed node b has not answered for 30s")
+	c.want("after a long one", c.look(), "ended: failed node b has been unreachable for 30s")
 	c.want("the next attempt", c.at("2026-11-23 02:02:00"), "backup nightly on a, attempt 2")
 	if note := c.rec.Job.Note; !strings.Contains(note, "no standby is streaming") {
 		t.Errorf("the note is %q", note)

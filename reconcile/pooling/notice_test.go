@@ -28,11 +28,11 @@ func TestAPlanSaysWhatClientsOfPoolersCannotDo(t *testing.T) {
 		{"session mode has prepared statements", none, sessions, []string{"a"}, []string{"disconnects existing clients"}},
 		{"another mode", sessions, usual, nil, []string{"LISTEN"}},
 		{"it is said once", usual, with(func(p *spec.Pooler) { p.PoolSize = 5 }), []string{"a"}, nil},
-		{"another port", usual, with(func(p *spec.Pooler) { p.Port = 6000 }), nil, []string{"port 6432 end"}},
-		{"no poolers any more", with(func(p *spec.Pooler) { p.ReadPort = 6433 }), none, nil, []string{"port 6432 end", "port 6433 end"}},
-		{"the ports are swapped", with(func(p *spec.Pooler) { p.ReadPort = 6433 }), with(func(p *spec.Pooler) { p.Port, p.ReadPort = 6433, 6432 }), nil, []string{"port 6432 end", "port 6433 end"}},
+		{"another port", usual, with(func(p *spec.Pooler) { p.Port = 6000 }), nil, []string{"port 6432 are closed"}},
+		{"no poolers any more", with(func(p *spec.Pooler) { p.ReadPort = 6433 }), none, nil, []string{"port 6432 are closed", "port 6433 are closed"}},
+		{"the ports are swapped", with(func(p *spec.Pooler) { p.ReadPort = 6433 }), with(func(p *spec.Pooler) { p.Port, p.ReadPort = 6433, 6432 }), nil, []string{"port 6432 are closed", "port 6433 are closed"}},
 		{"pools that take all connections", usual, with(func(p *spec.Pooler) { p.PoolSize = 50 }), nil, []string{"100 connections"}},
-		{"the operator's poolers take their place", usual, hook, nil, []string{"port 6432 end"}},
+		{"the operator's poolers take their place", usual, hook, nil, []string{"port 6432 are closed"}},
 		{"nothing is known of the operator's poolers", none, hook, nil, nil},
 	} {
 		got := pooling.Warnings(test.before, test.after, test.tooOld)
