@@ -8,7 +8,7 @@
 //  2. A commit with a bad signature or an invalid spec is rejected.
 //  3. An override lasts until a commit changes the spec.
 //  4. A spec with which PostgreSQL did not start is not tried again.
-//  5. A commit whose plan is refused is rejected, and checked again after the next fetch.
+//  5. A commit whose spec cannot be accepted is rejected, and checked again after the next fetch.
 //  6. Rewritten history, the effects that require_approval_for selects, and weaker rules for approval need an approval
 //     of that commit.
 //
@@ -57,12 +57,12 @@ type Candidate struct {
 	Signers string
 }
 
-// Current reports whether the inspection of the candidate is valid for the record.
+// Current reports whether the inspection of the candidate is valid for the cluster state.
 func (c Candidate) Current(rec *state.Record) bool {
 	return c.Base == rec.Source.Applied.ID || c.Commit.ID == rec.Source.Applied.ID
 }
 
-// Applied reports whether the candidate is the applied commit, and the record still has its spec.
+// Applied reports whether the candidate is the applied commit, and its spec is still current.
 func (c Candidate) Applied(rec *state.Record) bool {
 	return c.Commit.ID == rec.Source.Applied.ID && rec.Spec != nil && rec.Spec.Digest() == rec.Source.Digest
 }
@@ -71,7 +71,7 @@ func (c Candidate) Applied(rec *state.Record) bool {
 type Planner func(*spec.Cluster) reconcile.Plan
 
 // Decide returns the consequence of a successful fetch, or nil if nothing changes. The candidate must have been inspected
-// under the record's Rules.
+// under the current Rules.
 func Decide(rec *state.Record, c Candidate, plan Planner, now time.Time) *state.UpdateSource {
 	if !c.Current(rec) {
 		return nil
@@ -101,7 +101,7 @@ func Decide(rec *state.Record, c Candidate, plan Planner, now time.Time) *state.
 	return u.command()
 }
 
-// FetchFailed returns the consequence of a failed fetch, or nil if the record has that failure already.
+// FetchFailed returns the consequence of a failed fetch, or nil if that failure is already recorded.
 func FetchFailed(rec *state.Record, message string, unreachable bool, now time.Time) *state.UpdateSource {
 	u, before := newUpdate(rec), rec.Source.FetchError
 	u.Source.FetchError = &state.FetchError{Message: message, Unreachable: unreachable, Since: now}
