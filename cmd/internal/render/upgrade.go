@@ -76,12 +76,12 @@ func programsTable(out *strings.Builder, s status.Status, style Style) error {
 
 func upgradeSteps(s status.Status, u minorupgrade.Plan, p *failover.Preview) (steps []string) {
 	for _, standby := range u.Standbys {
-		steps = append(steps, "restart PostgreSQL on "+standby)
+		steps = append(steps, "restart PostgreSQL on node "+standby)
 	}
 	switch {
 	case u.Primary == "":
 	case u.InPlace:
-		steps = append(steps, fmt.Sprintf("restart PostgreSQL on %s: clients wait or are disconnected until it is "+
+		steps = append(steps, fmt.Sprintf("restart PostgreSQL on node %s: clients wait or are disconnected until it is "+
 			"back, because no standby can be promoted", u.Primary))
 	default:
 		to := "the best standby"
