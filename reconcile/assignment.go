@@ -1,7 +1,6 @@
 package reconcile
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 	"strconv"
@@ -305,28 +304,6 @@ func (d *assigner) formerSlots(node string) (names []string) {
 		}
 	}
 	return names
-}
-
-// planLogicalSlots shows the logical slots that the primary lacks. Its agent creates them as soon as the server
-// runs with the settings that they need.
-func (d *serverPlanner) planLogicalSlots(n spec.Node, view state.NodeView, target state.Assignment) {
-	missing := target.MissingLogicalSlots(view.Report.Server)
-	if !view.Reachable || len(missing) == 0 {
-		return
-	}
-	names := make([]string, len(missing))
-	for i, s := range missing {
-		names[i] = s.Name
-	}
-	d.out.addStep(Step{
-		ID: state.StepSlots.ID(n.Name), Kind: state.StepSlots, Node: n.Name,
-		Summary: fmt.Sprintf("create %s on %s: %s", state.Count(len(names), "logical slot"), n.Name, strings.Join(names, ", ")),
-		Reason:  "the spec declares them, and every primary has them",
-		After:   d.out.planned(state.StepConfigure.ID(n.Name), state.StepRestart.ID(n.Name)),
-	})
-	if problem := view.Report.SlotProblem; problem != "" {
-		d.out.block(state.CodeActionFailed, n.Name, "node %s: %s", n.Name, problem)
-	}
 }
 
 // slotsToDrop returns those of an assignment's DropSlots that were not seen to be gone.

@@ -31,8 +31,10 @@ func newBuilder(c *cluster) *builder {
 		Changes:  []Change{}, Steps: []Step{}, Blocked: []Obstacle{}, Warnings: []string{},
 	}
 	if applied := c.rec.Spec; applied == nil || applied != c.desired && applied.Digest() != plan.Spec {
-		plan.Changes = append(plan.Changes, specChanges(applied, c.desired)...)
 		plan.Revision++
+		objects, warnings := objectChanges(applied, c.desired, plan.Revision)
+		plan.Changes = append(append(plan.Changes, specChanges(applied, c.desired)...), objects...)
+		plan.Warnings = append(plan.Warnings, warnings...)
 	}
 	return &builder{cluster: c, plan: plan, ids: map[string]bool{}, accepted: c.desired}
 }

@@ -166,7 +166,6 @@ func (d *serverPlanner) planExisting(n spec.Node) {
 	d.restarts.planRestart(n, view, current, target)
 	d.planFollow(n, view, current)
 	d.planCatchUp(n, view, current)
-	d.planLogicalSlots(n, view, target)
 }
 
 // blockUnreachable tells the operator that a node does not answer. After a change of leader

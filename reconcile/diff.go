@@ -21,7 +21,7 @@ func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 	out := newBuilder(c)
 	review := &reviewer{cluster: c, out: out}
 	refused := append(Refusals(rec, desired), review.refusedByHosts()...)
-	refused = append(refused, review.refusedRelease()...)
+	refused = slices.Concat(refused, review.refusedRelease(), out.refusedObjects())
 	if out.isPreview() {
 		refused = append(refused, startRefusals(rec.Spec, desired, obs)...)
 	}
@@ -86,6 +86,7 @@ func planSteps(c *cluster, out *builder) {
 	restarts.orderSteps()
 	restarts.explainHeldRestarts()
 	(&syncPlanner{cluster: c, out: out}).planSync()
+	out.planObjects()
 	members.planRemovals()
 	operations.planOperations(func(activeOperation) bool { return true })
 	out.planPrune()

@@ -29,6 +29,9 @@ func fingerprint(p Plan, rec *state.Record, obs state.Observed) string {
 	}
 	for _, s := range p.Steps {
 		fmt.Fprintf(hash, "step %q %q %q %q %t\n", s.ID, s.After, s.From, s.Destroys, s.Interrupts != "")
+		for _, c := range s.SQL {
+			fmt.Fprintf(hash, "sql %q %q\n", c.Database, c.SQL)
+		}
 	}
 	for _, b := range p.Blocked {
 		fmt.Fprintf(hash, "blocked %q %t %t\n", b.Node, b.Refused, b.AwaitsApply)

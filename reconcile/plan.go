@@ -29,6 +29,8 @@ type Plan struct {
 	// Blocked has what cannot be done now, with reasons for the operator.
 	Blocked  []Obstacle `json:"blocked"`
 	Warnings []string   `json:"warnings"`
+	// Undeclared has the paths of the roles and databases without a block, and of such objects in declared databases.
+	Undeclared []string `json:"undeclared,omitempty"`
 	// Window is the maintenance window for which the deferred steps wait; nil if no step is deferred.
 	Window *state.WindowWait `json:"window,omitempty"`
 	// NotSurviving is what does not survive the restart of the primary, if the plan has that. Diff leaves
@@ -145,6 +147,8 @@ type Step struct {
 	Destroys string `json:"destroys,omitempty"`
 	// Details are what else an operator should know before the step.
 	Details []string `json:"details,omitempty"`
+	// SQL are the statements of a step for roles, databases or logical slots, in order.
+	SQL []state.ObjectChange `json:"sql,omitempty"`
 	// After has the IDs of the steps that have to be done first.
 	After []string `json:"after,omitempty"`
 	// WaitingFor says what else the step waits for. It completes the sentence "The step waits

@@ -48,6 +48,7 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 		return state.Progress{Operations: slices.DeleteFunc(slices.Clone(p.operationChanges), advances)}
 	}
 	progress := state.Progress{AwaitApply: newlyAwaitingApply(rec, obs, p), Operations: p.operationChanges}
+	progress.Objects = rec.NewObjectProgress(obs.Nodes[rec.Primary].Report.Objects)
 	trackWindow(&progress, rec, p)
 	known := []state.RunStep{}
 	switch {
@@ -128,7 +129,7 @@ func newlyAwaitingApply(rec *state.Record, obs state.Observed, p Plan) (nodes []
 
 // needsNoCommand has the kinds of steps that agents carry out without a command of the leader.
 // Such a step may be done before the leader has seen it begin.
-var needsNoCommand = map[state.StepKind]bool{state.StepJoin: true, state.StepStart: true, state.StepFollow: true, state.StepSlots: true, state.StepFailover: true, state.StepRewind: true}
+var needsNoCommand = map[state.StepKind]bool{state.StepJoin: true, state.StepStart: true, state.StepFollow: true, state.StepSlots: true, state.StepObjects: true, state.StepFailover: true, state.StepRewind: true}
 
 // outcomeSeen reports whether the latest observation shows what a step was to bring about. That a
 // step is gone from the plan does not show it: the node may have stopped answering, or a failover
@@ -165,6 +166,8 @@ func outcomeSeen(s state.RunStep, rec *state.Record, obs state.Observed) bool {
 		return view.Follows(assigned)
 	case state.StepSlots:
 		return view.Running() && len(assigned.MissingLogicalSlots(view.Report.Server)) == 0
+	case state.StepObjects:
+		return s.Node == rec.Primary && currentObjects(rec, obs) != nil
 	case state.StepSync:
 		return s.Node == rec.Primary && rec.Sync.InForceAlone()
 	case state.StepRetire:

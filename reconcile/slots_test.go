@@ -116,7 +116,9 @@ func TestThePrimaryGetsTheLogicalSlotsThatItLacks(t *testing.T) {
 		t.Errorf("the slot is there: %+v", plan.Steps)
 	}
 	primary := obs.Nodes["a"]
-	primary.Report.Server.LogicalSlots, primary.Report.SlotProblem = nil, "there is no database app"
+	primary.Report.Server.LogicalSlots, primary.Report.Objects = nil, &state.ObjectReport{
+		Revision: w.Record.Revision, Problems: []string{"there is no database app"},
+	}
 	obs.Nodes["a"] = primary
 	plan := reconcile.Diff(w.Record.Spec, w.Record, obs)
 	if len(plan.Steps) != 1 || plan.Steps[0].Summary != "create 1 logical slot on a: changes" {

@@ -47,11 +47,14 @@ type Cluster struct {
 	Bootstrap    *Bootstrap   `json:"bootstrap,omitempty"`
 	Notify       []Notify     `json:"notify,omitempty"`
 
+	Roles     []Role     `json:"roles,omitempty"`
+	Databases []Database `json:"databases,omitempty"`
+
 	MaintenanceWindows []MaintenanceWindow `json:"maintenance_windows,omitempty"`
 	Drift              *Drift              `json:"drift,omitempty"`
 
 	// Protect is what a plan must not destroy unless it is applied with --allow-destroy: data
-	// directories and replication slots ("data"), backups, or both.
+	// directories, replication slots and SQL objects ("data"), backups, or both.
 	//
 	// Allowed: "data", "backups"
 	//

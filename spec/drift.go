@@ -9,7 +9,8 @@ import (
 )
 
 // Drift selects the manual changes to the servers that ram leaves in place. All others are reverted. Patterns match
-// the attribute paths postgres.parameters.NAME, postgres.hba, postgres.ident and slot.NAME, and * matches any
+// the attribute paths postgres.parameters.NAME, postgres.hba, postgres.ident, slot.NAME, role.NAME, database.NAME and
+// database.NAME.KIND.NAME (for a grant, the name of its role), and * matches any
 // characters. If both lists match, the longer pattern wins. Parameters that need a restart, or that replication,
 // failover or durability depend on, are always reverted.
 type Drift struct {
@@ -104,7 +105,9 @@ var criticalParameters = []struct {
 func whyAlwaysReverted(attribute string, major int) string {
 	name, isParameter := strings.CutPrefix(strings.ToLower(attribute), ParametersPath)
 	switch {
-	case attribute == HBAPath, attribute == IdentPath:
+	case attribute == HBAPath, attribute == IdentPath, strings.HasPrefix(attribute, DatabasePath("")):
+		return ""
+	case strings.HasPrefix(attribute, RolePath("")) && !ReservedRole(strings.TrimPrefix(attribute, RolePath(""))):
 		return ""
 	case strings.HasPrefix(attribute, SlotsPath) && !strings.HasPrefix(attribute, SlotsPath+pg.SlotPrefix):
 		return ""
@@ -139,6 +142,9 @@ func (c *Cluster) validateDrift(p *problems) {
 		if !s.Logical() {
 			attributes = append(attributes, SlotsPath+s.Name)
 		}
+	}
+	for _, o := range c.Objects() {
+		attributes = append(attributes, o.Path)
 	}
 	for i, pattern := range c.Drift.Report {
 		c.validateDriftPattern(p, indexPath("drift.report", i), pattern, attributes)

@@ -36,6 +36,7 @@ func (c *Cluster) Validate() []Problem {
 	c.validateAPI(&p)
 	c.validatePooler(&p)
 	c.validateSlots(&p)
+	c.validateObjects(&p)
 	c.validateRepositories(&p)
 	c.validateArchive(&p)
 	c.validateBackups(&p)

@@ -28,7 +28,7 @@ var levels = [][]string{
 	1:  {"spec", "reconcile/access", "pg/clock", "pg/internal/...", "pg/backup/ident", "pg/backup/internal/manifest", "pg/backup/objstore/..."},
 	2:  {"reconcile/state", "reconcile/pooling"},
 	3:  {"reconcile/pgconf"},
-	4:  {"reconcile/backups", "reconcile/failover", "reconcile/filechange", "reconcile/nodeplan", "reconcile/notify"},
+	4:  {"reconcile/backups", "reconcile/failover", "reconcile/filechange", "reconcile/nodeplan", "reconcile/notify", "reconcile/objects"},
 	5:  {"reconcile/operation"},
 	6:  {"reconcile/operation/..."},
 	7:  {"reconcile"},
@@ -75,7 +75,7 @@ var testOnly = []string{"reconcile/sim", "reconcile/reconciletest", "pg/pgtest",
 var pure = map[string]bool{
 	"spec": false, "pg": false, "pg/backoff": false, "reconcile": false, "reconcile/access": false, "reconcile/state": false, "reconcile/pooling": false, "reconcile/pgconf": false, "reconcile/nodeplan": false,
 	"reconcile/backups": false, "reconcile/failover": false, "reconcile/filechange": false, "reconcile/notify": false, "reconcile/status": false, "reconcile/preview": false, "reconcile/sim": true,
-	"reconcile/gitsync": false, "reconcile/operation": false, "reconcile/operation/minorupgrade": false, "reconcile/operation/restore": false,
+	"reconcile/gitsync": false, "reconcile/objects": false, "reconcile/operation": false, "reconcile/operation/minorupgrade": false, "reconcile/operation/restore": false,
 	"reconcile/operation/secrets": false, "reconcile/operation/tlsrollout": false,
 	"reconcile/operation/release": false, "reconcile/operation/adopt": false, "reconcile/operation/switchover": false,
 }

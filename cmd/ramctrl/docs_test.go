@@ -140,6 +140,14 @@ func TestSpecsInPagesAreValid(t *testing.T) {
 				if strings.HasPrefix(text, "variable ") || strings.HasPrefix(text, "locals ") {
 					outside, text = text, ""
 				}
+				for _, role := range []string{"app", "readers"} {
+					if strings.Contains(text, `= "`+role+`"`) && !strings.Contains(text, `role "`+role+`"`) {
+						text += "\nrole \"" + role + "\" {}\n"
+					}
+				}
+				if strings.Contains(text, `role "`) && !strings.Contains(text, "postgres {") { // some attributes need it
+					text += "\npostgres {\n  version = 17\n}\n"
+				}
 				if !strings.Contains(text, "postgres {") {
 					text += "\npostgres {\n  version = 15\n}\n"
 				}

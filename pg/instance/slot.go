@@ -56,30 +56,6 @@ func (sl *Slots) createSlot(ctx context.Context, name string, keepsWAL bool) err
 	})
 }
 
-// LogicalSlot describes a logical replication slot that is to be created.
-type LogicalSlot struct{ Name, Plugin, Database string }
-
-// CreateLogicalSlot creates a logical replication slot on a primary. From PostgreSQL 17 on, standbys can keep
-// a copy of it. It waits until the transactions that run now have ended, or ctx does.
-func (sl *Slots) CreateLogicalSlot(ctx context.Context, s LogicalSlot) error {
-	conn, err := sl.sessions.ConnectTo(ctx, s.Database)
-	if err != nil {
-		return fmt.Errorf("connect to database %s: %w", s.Database, err)
-	}
-	defer conn.Close(context.WithoutCancel(ctx))
-	options := ""
-	if sl.cfg.Major >= 17 {
-		options = ", failover => true"
-	}
-	// The server may have become a standby since the caller has looked.
-	create := "SELECT pg_create_logical_replication_slot($1, $2" + options + ") WHERE NOT pg_is_in_recovery()"
-	if _, err := conn.Exec(ctx, create, s.Name, s.Plugin); err != nil {
-		return fmt.Errorf("create logical replication slot %s: %w", s.Name, err)
-	}
-	sl.logger.Info().Str("slot", s.Name).Msg("logical replication slot created")
-	return nil
-}
-
 // findSlot returns nil if there is no such slot.
 func findSlot(ctx context.Context, conn *pgx.Conn, name string) (*slotState, error) {
 	var s slotState

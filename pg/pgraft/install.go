@@ -24,7 +24,7 @@ var files embed.FS
 // bring them along. Until version 17, PostgreSQL looks for extensions in this one directory only. Nothing but the two files
 // is touched, and a file that is the same is left alone.
 func Install(ctx context.Context, postgres program.Runner) error {
-	dir, err := directory(ctx, postgres)
+	dir, err := Directory(ctx, postgres)
 	if err != nil {
 		return err
 	}
@@ -51,9 +51,9 @@ func Install(ctx context.Context, postgres program.Runner) error {
 	return nil
 }
 
-// directory returns the directory in which an installation has its extensions. Only initdb is there on every distribution to
+// Directory returns the directory in which an installation has its extensions. Only initdb is there on every distribution to
 // tell it.
-func directory(ctx context.Context, postgres program.Runner) (string, error) {
+func Directory(ctx context.Context, postgres program.Runner) (string, error) {
 	share := ""
 	err := postgres.Run(ctx, program.Command{Program: "initdb", Args: []string{"--show", "--pgdata", "/nonexistent"}, Line: func(line string) bool {
 		if path, ok := strings.CutPrefix(line, "share_path="); ok {

@@ -69,6 +69,8 @@ type Instructions struct {
 	PrimarySlots map[string]pg.LSN `json:"primary_slots,omitempty"`
 	// PrimaryLSN is the end of the primary's WAL, or zero when that is not known.
 	PrimaryLSN pg.LSN `json:"primary_lsn,omitempty"`
+	// Revision is the revision of the spec that the leader has.
+	Revision uint64 `json:"revision,omitempty"`
 	// Job is the backup job of the node, or nil.
 	Job *state.Job `json:"job,omitempty"`
 }

@@ -72,6 +72,9 @@ func overrideOf(c *spec.Cluster, s pg.RoleSetting) (o Override, matters bool) {
 		setByRamd := s.Role == pg.OwnSuperuser && s.Database == "" && name == "role"
 		return Override{RoleSetting: s, Revert: true}, !setByRamd
 	}
+	if c.DeclaresSetting(s) {
+		return o, false
+	}
 	o = Override{RoleSetting: s, ReadOnly: IsReadOnly(name, s.Value, major)}
 	inSpec := false
 	for _, n := range spec.NodesByID(c.Nodes) {

@@ -89,6 +89,7 @@ func SettingsFor(c *spec.Cluster, n spec.Node) map[string]string {
 			}
 		}
 	}
+	setForExtensions(s, c)
 	if _, archives := s[archiveModeSetting]; archives && c.Archive == nil && s[archiveCommandSetting] == "" {
 		s[archiveCommandSetting] = "" // PostgreSQL's default; see archivesWAL
 	}

@@ -20,9 +20,6 @@ const (
 	standbySlotsSetting = "synchronized_standby_slots"
 )
 
-// AllowsLogicalSlots reports whether a running server can have logical slots.
-func AllowsLogicalSlots(s pg.Server) bool { return s.Settings[walLevelSetting] == logicalLevel }
-
 // setForSlots sets what the logical slots of a spec need. Standbys copy slots only if they send feedback.
 func setForSlots(settings map[string]string, c *spec.Cluster) {
 	if c.HasLogicalSlots() {

@@ -92,6 +92,9 @@ func (m *Model) Converge(c *spec.Cluster) error {
 		for _, a := range m.Record.Assignments {
 			m.obey(a)
 		}
+		if err := m.apply(state.Command{Progress: &state.Progress{Objects: &state.ObjectProgress{Revision: m.Record.Revision}}}); err != nil {
+			return err
+		}
 	}
 	switch {
 	case len(plan.Blocked) > 0:

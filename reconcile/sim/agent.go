@@ -63,6 +63,9 @@ func (h *host) report() state.Report {
 	h.secretsVersion = max(h.secretsVersion, h.appliedRecord().Rotation.Version)
 	r.SecretsVersion, r.ReleasedTo = h.secretsVersion, l.ReleasedTo
 	r.Diagnostics = h.diagnostics()
+	if rec := h.appliedRecord(); rec.Primary == h.name && l.Server.State == pg.ServerRunning && !l.Server.Recovery && rec.Spec.HasObjects() {
+		r.Objects = &state.ObjectReport{Revision: rec.Revision, Run: rec.LastRun} // SQL takes no time here
+	}
 	r.TLSVerified = h.server != nil && h.server.settings["ssl"] == "on"
 	switch {
 	case h.ramd.running != nil:

@@ -179,6 +179,8 @@ type Progress struct {
 	// Window sets Run.Window, and Resumed clears it.
 	Window  *WindowWait `json:"window,omitempty"`
 	Resumed bool        `json:"resumed,omitempty"`
+	// Objects is what the primary has done to the declared SQL objects; nil for nothing new.
+	Objects *ObjectProgress `json:"objects,omitempty"`
 	// RolledOut clears Record.Rollout if it is the current revision.
 	RolledOut uint64 `json:"rolled_out,omitempty"`
 }
@@ -209,7 +211,7 @@ type RequestAction struct {
 
 // Empty reports whether the progress changes nothing.
 func (p Progress) Empty() bool {
-	return p.BeginRun == "" && len(p.AddSteps) == 0 && len(p.Started) == 0 && len(p.Done) == 0 &&
+	return p.BeginRun == "" && p.Objects == nil && len(p.AddSteps) == 0 && len(p.Started) == 0 && len(p.Done) == 0 &&
 		len(p.Dropped) == 0 && !p.Finish && len(p.Events) == 0 && len(p.AwaitApply) == 0 &&
 		p.Window == nil && !p.Resumed && p.RolledOut == 0 && len(p.Operations) == 0
 }

@@ -18,6 +18,8 @@ type HostCheck struct {
 	Existing *pg.ExistingServer `json:"existing,omitempty"`
 	// PgBouncer is the one that the spec's pooler block would run; nil if it runs none.
 	PgBouncer *InstalledPooler `json:"pgbouncer,omitempty"`
+	// Objects is the comparison of the SQL objects with the spec; nil except on a running primary.
+	Objects *ObjectReport `json:"objects,omitempty"`
 	// Unchecked is why the host was not tried; empty if it was.
 	Unchecked string `json:"unchecked,omitempty"`
 }

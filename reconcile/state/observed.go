@@ -65,9 +65,8 @@ type Report struct {
 	// SuperuserRole is the role with which people get a superuser's session by the password in
 	// Secrets. Only the primary reports it.
 	SuperuserRole string `json:"superuser_role,omitempty"`
-	// SlotProblem is why the primary could not create a logical slot that the spec declares; empty if it
-	// has all of them.
-	SlotProblem string `json:"slot_problem,omitempty"`
+	// Objects is the latest comparison of the SQL objects with the spec; nil except on a primary whose spec declares some.
+	Objects *ObjectReport `json:"objects,omitempty"`
 	// TLSVerified is set if the running server has proved by its certificate that it is this node's.
 	TLSVerified bool `json:"tls_verified,omitempty"`
 	// CertificateProblem is what is wrong with a certificate of the operator's on this node, or soon will be; empty if nothing is.

@@ -60,6 +60,7 @@ func (r *Record) recordProgress(at time.Time, p Progress) error {
 			return err
 		}
 	}
+	r.recordObjects(at, p.Objects)
 	for _, e := range p.Events {
 		r.addEvent(at, e)
 	}

@@ -37,6 +37,9 @@ type Record struct {
 	Rollout *Rollout `json:"rollout,omitempty"`
 	// Source is the state of the spec's Git source.
 	Source Source `json:"source,omitzero"`
+	// PendingObjects has the paths of the SQL objects whose declaration the primary has yet to apply; see
+	// spec.PendingObjects. Any other difference is drift, and no other object is dropped.
+	PendingObjects []string `json:"pending_objects,omitempty"`
 	// PendingSpec is a changed spec file that would destroy something. It waits until an operator
 	// runs ramctrl apply --allow-destroy.
 	PendingSpec *ProposedSpec `json:"pending_spec,omitempty"`

@@ -20,6 +20,7 @@ const (
 	StepRestart    StepKind = "restart"    // PostgreSQL is restarted
 	StepFollow     StepKind = "follow"     // a standby streams again
 	StepSlots      StepKind = "slots"      // the primary gets the logical slots of the spec
+	StepObjects    StepKind = "objects"    // the primary gets the roles and databases of the spec
 	StepSync       StepKind = "sync"       // synchronous_standby_names changes
 	StepRetire     StepKind = "retire"     // PostgreSQL is stopped, its data put aside
 	StepLeave      StepKind = "leave"      // a member leaves the Raft group

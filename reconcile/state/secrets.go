@@ -23,6 +23,9 @@ type Secrets struct {
 	// pg.Superuser. Replication is that of ReplicationRole.
 	Superuser   string `json:"superuser"`
 	Replication string `json:"replication"`
+	// PasswordKey is the age identity that decrypts the passwords in the spec. A rotation keeps it, because specs in
+	// Git depend on it.
+	PasswordKey string `json:"password_key,omitempty"`
 }
 
 // String masks the secrets.

@@ -139,7 +139,13 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 	}
 	redact := s.redactor.Redact
 	r.TLSProblem, r.CertificateProblem = redact(r.TLSProblem), redact(r.CertificateProblem)
-	r.SlotProblem, r.SpecFileProblem = redact(r.SlotProblem), redact(r.SpecFileProblem)
+	r.SpecFileProblem = redact(r.SpecFileProblem)
+	r.Objects = edited(r.Objects, func(o *ObjectReport) {
+		o.Problems = slices.Clone(o.Problems)
+		for i, text := range o.Problems {
+			o.Problems[i] = redact(text)
+		}
+	})
 	r.Problem = edited(r.Problem, func(p *Problem) { p.Text = redact(p.Text) })
 	r.Rejected = edited(r.Rejected, func(p *RejectedSettings) { p.Reason = redact(p.Reason) })
 	r.Job = edited(r.Job, func(j *JobReport) { j.Error = redact(j.Error) })

@@ -126,7 +126,7 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 		r.passOverOthers()
 		r.forgetCatalogs(cmd.Spec)
 		before := r.Spec
-		r.Spec = cmd.Spec
+		r.Spec, r.PendingObjects = cmd.Spec, spec.PendingObjects(before, cmd.Spec, r.PendingObjects)
 		r.History = forgetOldSources(appendBounded(r.History, maxHistory, Revision{
 			Number: r.Revision, Digest: digest, Spec: cmd.Spec, Source: cmd.Source,
 			By: by, At: at, Message: cmd.Message, Origin: cmd.Origin, Inputs: cmd.Inputs,

@@ -52,6 +52,7 @@ func Encode(c *spec.Cluster) []byte {
 		slot.textUnlessDefault("plugin", s.Plugin, "")
 		slot.textUnlessDefault("database", s.Database, "")
 	}
+	encodeObjects(w, c)
 	for _, r := range c.Repositories {
 		encodeRepository(w.block("repository", r.Name), r, spec.NewRepository(r.Name))
 	}

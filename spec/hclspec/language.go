@@ -42,6 +42,7 @@ func (r *reader) readCluster(name string, b *block) *spec.Cluster {
 		b.text("database", &slot.Database)
 		c.Slots = append(c.Slots, slot)
 	})
+	readObjects(b, c)
 	b.named("repository", func(name string, b *block) {
 		repository := spec.NewRepository(name)
 		readRepository(b, &repository)

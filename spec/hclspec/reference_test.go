@@ -177,6 +177,8 @@ func attributeNames(text string, owner reflect.Type, but string) string {
 
 func typeName(t reflect.Type) string {
 	switch {
+	case t.Kind() == reflect.Pointer:
+		return typeName(t.Elem())
 	case t == reflect.TypeFor[spec.Duration]():
 		return "time"
 	case t == reflect.TypeFor[pg.Bytes]():

@@ -54,6 +54,9 @@ func (d dice) cluster() *spec.Cluster {
 	if d.chance() {
 		c.Slots = []spec.Slot{{Name: "barman"}, {Name: "debezium_1", Plugin: "pgoutput", Database: "app"}}
 	}
+	if d.chance() {
+		d.objects(c)
+	}
 	c.Failover.Automatic = d.chance()
 	c.Failover.Detect = spec.Duration(time.Duration(100+d.IntN(2000)) * time.Millisecond)
 	c.Failover.Lease = c.Failover.Detect + spec.Duration(time.Second)
@@ -258,4 +261,38 @@ func TestEncodeLeavesOutDefaults(t *testing.T) {
 	if diff := cmp.Diff(want, string(hclspec.Encode(c))); diff != "" {
 		t.Error(diff)
 	}
+}
+
+// objects adds roles and databases, with the attributes that the cluster's version has.
+func (d dice) objects(c *spec.Cluster) {
+	parameters := map[string]string{"search_path": `"$user", sales`}
+	app := spec.Role{
+		Name: `the "app"`, RenamedFrom: "former", Login: true, Superuser: d.chance(), CreateDB: d.chance(), CreateRole: d.chance(),
+		Replication: d.chance(), BypassRLS: d.chance(), Inherit: pick(d, nil, new(false)), ConnectionLimit: pick(d, nil, new(0)),
+		ValidUntil: "2030-01-01T00:00:00Z", PasswordFile: "/etc/ram/app.password", MemberOf: []string{"pg_monitor"},
+		Memberships: []spec.Membership{{Name: "readers", Admin: true}}, Parameters: parameters,
+	}
+	db := spec.Database{
+		Name: "app", Ensure: spec.Present, RenamedFrom: "former", Owner: app.Name, Encoding: "UTF8", Locale: "C", LCCollate: "C",
+		LCCtype: "C", Tablespace: "fast", ConnectionLimit: new(10), Parameters: parameters,
+		Schemas:    []spec.Schema{{Name: "sales", Ensure: spec.Present, RenamedFrom: "former", Owner: "readers"}},
+		Extensions: []spec.Extension{{Name: "x", Ensure: spec.Present, Version: "1.0", Schema: "sales", Preload: "x"}},
+		Grants: []spec.Grant{
+			{Role: spec.Public, On: spec.OnFunctions, Schema: "sales", NoDefaults: true},
+			{Role: "readers", On: spec.OnTables, Schema: "sales", Privileges: []string{"all"}, GrantOption: true, Creators: []string{app.Name}},
+		},
+		Publications: []spec.Publication{
+			{Name: "all", Ensure: spec.Present, AllTables: true, Publish: []string{"insert"}, ViaPartitionRoot: true},
+			{Name: "some", Tables: []string{"sales.orders"}},
+		},
+	}
+	if c.Postgres.Version >= 17 {
+		app.Memberships[0].Inherit, app.Memberships[0].Set, db.BuiltinLocale = new(d.chance()), new(d.chance()), "C"
+	} else if c.Postgres.Version >= 15 {
+		db.ICULocale, db.Publications[1].Schemas = "sv-SE", []string{"public"}
+	}
+	c.Roles = []spec.Role{
+		app, {Name: "readers", Password: "age:YWdlLWVuY3J5cHRpb24ub3JnL3Yx"}, {Name: "gone", Ensure: spec.Absent, ReassignTo: "readers"},
+	}
+	c.Databases = []spec.Database{db}
 }

@@ -109,6 +109,8 @@ type SpecAnswer struct {
 	Waiting *state.ProposedSpec `json:"waiting,omitempty"`
 	// TLS is set if every PostgreSQL server proves who it is, with a certificate of the authorities in ca.crt.
 	TLS bool `json:"tls,omitempty"`
+	// PublicKey is the age recipient for which the passwords of roles are encrypted.
+	PublicKey string `json:"public_key,omitempty"`
 }
 
 // EventsAnswer lists events, oldest first.

@@ -201,6 +201,7 @@ func (r *planText) step(lead string, s reconcile.Step, numbers map[string]int) {
 	if after := afterNumbers(s.After, numbers); after != "" {
 		r.printf("%s%s\n", pad, r.style.Faint("after "+after))
 	}
+	r.sql(pad, s.SQL)
 	for _, line := range s.Details {
 		r.printf("%s%s\n", pad, oneLine(line))
 	}
@@ -212,6 +213,24 @@ func (r *planText) step(lead string, s reconcile.Step, numbers map[string]int) {
 	}
 	if s.Destroys != "" {
 		r.printf("%s%s\n", pad, r.style.Bad("destroys: "+oneLine(s.Destroys)))
+	}
+}
+
+// sql writes statements as a script, with comments for their database and their consequences.
+func (r *planText) sql(pad string, statements []state.ObjectChange) {
+	database := ""
+	for _, s := range statements {
+		if s.Database != database {
+			place := "in database " + oneLine(s.Database)
+			if database = s.Database; database == "" {
+				place = "in any database"
+			}
+			r.printf("%s%s\n", pad, r.style.Faint("-- "+place))
+		}
+		r.printf("%s%s;\n", pad, oneLine(s.SQL))
+		for _, line := range s.Details {
+			r.printf("%s%s\n", pad, r.style.Bad("--   "+oneLine(line)))
+		}
 	}
 }
 

@@ -21,8 +21,13 @@ const (
 	// and nobody guesses one of 256 random bits. But they also take a third of the time in which a standby connects to the
 	// new primary, and commits wait for that.
 	replicationIterations = 1
-	scramSaltSize         = 16
+	// maxIterations limits the work of Verifies, because every role can store any verifier as its own password.
+	maxIterations = 100_000
+	scramSaltSize = 16
 )
+
+// Verifier returns the SCRAM verifier of a password, with a random salt and PostgreSQL's default iteration count.
+func Verifier(password string) (string, error) { return makeVerifier(password, scramIterations) }
 
 // makeVerifier returns what PostgreSQL stores for a password:
 // SCRAM-SHA-256$iterations:salt$StoredKey:ServerKey (RFC 5803).
@@ -69,7 +74,7 @@ func Verifies(verifier, password string) bool {
 	parameters, _, _ := strings.Cut(rest, "$")
 	count, saltText, _ := strings.Cut(parameters, ":")
 	iterations, err := strconv.Atoi(count)
-	if err != nil || iterations < 1 {
+	if err != nil || iterations < 1 || iterations > maxIterations {
 		return false
 	}
 	salt, err := base64.StdEncoding.DecodeString(saltText)

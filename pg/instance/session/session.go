@@ -136,11 +136,11 @@ func (c Config) open(ctx context.Context, role, database string) (*pgx.Conn, err
 	return pgx.ConnectConfig(ctx, config)
 }
 
-// ConnectTo opens a session in any database. The caller closes it.
+// ConnectTo opens a session in a database, or where Connect does if the name is empty. The caller closes it.
 func (c Config) ConnectTo(ctx context.Context, database string) (*pgx.Conn, error) {
 	known, err := c.Connect(ctx)
-	if err != nil {
-		return nil, err
+	if err != nil || database == "" {
+		return known, err
 	}
 	defer Close(known)
 	return c.open(ctx, known.Config().User, database)

@@ -19,10 +19,10 @@ func Commands(of *cli.App) []*cobra.Command {
 	}
 }
 
-// SecretsCommands returns keygen, secrets and token.
+// SecretsCommands returns keygen, secrets, encrypt and token.
 func SecretsCommands(of *cli.App) []*cobra.Command {
 	a := app{of}
-	return []*cobra.Command{a.keygenCommand(), a.secretsCommand(), a.tokenCommand()}
+	return []*cobra.Command{a.keygenCommand(), a.secretsCommand(), a.encryptCommand(), a.tokenCommand()}
 }
 
 // PauseCommands returns replication, pause and resume.

@@ -56,6 +56,8 @@ keepalives_interval, keepalives_count and tcp_user_timeout.`,
 	cmd.Flags().BoolVar(&f.pooled, "pooled", false, "connect through the poolers (pooler block of the spec)")
 	cmd.Flags().StringVar(&f.user, "user", "", "`ROLE` to connect as (default: what the client chooses)")
 	cmd.Flags().StringVar(&f.dbname, "dbname", "postgres", "`NAME` of the database")
+	cmd.Flags().StringVar(&f.user, "role", "", "`ROLE` to connect as; the same as --user")
+	cmd.Flags().StringVar(&f.dbname, "database", "postgres", "`NAME` of the database; the same as --dbname")
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
 		client, err := a.Client()
 		if err != nil {

@@ -18,6 +18,7 @@ import (
 type importFlags struct {
 	name, dynamic string
 	version       int
+	objects       bool
 }
 
 func (a app) importCommand() *cobra.Command {
@@ -36,9 +37,13 @@ asks Patroni and the servers for the rest. If they do not answer, name the files
 what patronictl show-config printed. A ramd.conf of the older ramd gives the spec of a new cluster.
 
 The spec has the parameters and the lines of pg_hba.conf as they are now. Its comments say where
-each of them comes from, what could not be carried over, and why. Passwords are never in it.`,
+each of them comes from, what could not be carried over, and why. Passwords are never in it.
+
+With --objects, ramctrl prints the role and database blocks of one server instead, with its
+schemas, extensions, grants and publications. Put them into the cluster block.`,
 		Example: `  ramctrl import "host=10.0.0.11 user=postgres" > orders.hcl
   ramctrl import postgresql://postgres@10.0.0.11,10.0.0.12/ --name orders
+  ramctrl import --objects "host=10.0.0.11 user=postgres"
   ramctrl import /etc/patroni/config.yml > orders.hcl
   ramctrl import a/config.yml b/config.yml --dynamic show-config.yml`,
 		Args: func(_ *cobra.Command, args []string) error {
@@ -54,7 +59,11 @@ each of them comes from, what could not be carried over, and why. Passwords are 
 	cmd.Flags().StringVar(&f.name, "name", "", "`NAME` of the cluster in the spec (default made from cluster_name)")
 	cmd.Flags().StringVar(&f.dynamic, "dynamic", "", "`FILE` with the output of patronictl show-config (default: ask Patroni)")
 	cmd.Flags().IntVar(&f.version, "postgres-version", 0, "major `VERSION` of PostgreSQL, if files do not say it")
+	cmd.Flags().BoolVar(&f.objects, "objects", false, "print the role and database blocks of a server")
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
+		if f.objects {
+			return a.importObjects(ctx, args[0])
+		}
 		if !specimport.IsConninfo(args[0]) {
 			return a.importFiles(ctx, args, f)
 		}
@@ -65,6 +74,33 @@ each of them comes from, what could not be carried over, and why. Passwords are 
 		return a.showDraft(draft)
 	})
 	return cmd
+}
+
+// objectsOutput is import --objects -o json.
+type objectsOutput struct {
+	Format int `json:"format"`
+	// Blocks is the text of the role and database blocks.
+	Blocks string `json:"blocks"`
+	// Notes describe what the blocks cannot express.
+	Notes []string `json:"notes"`
+}
+
+func (a app) importObjects(ctx context.Context, conninfo string) error {
+	if !specimport.IsConninfo(conninfo) {
+		return cli.Usagef("import --objects takes a connection string, such as \"host=10.0.0.11 user=postgres\"")
+	}
+	blocks, notes, err := specimport.Objects(ctx, conninfo)
+	if err != nil {
+		return err
+	}
+	if a.JSON() {
+		return a.PrintJSON(objectsOutput{cli.OutputFormat, string(blocks), append([]string{}, notes...)})
+	}
+	for _, note := range notes {
+		a.Warn("Note: %s.", note)
+	}
+	_, err = a.Sys.Stdout.Write(blocks)
+	return err
 }
 
 // importFiles makes a spec from files of Patroni, or from one of the older ramd.

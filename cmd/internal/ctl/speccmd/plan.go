@@ -19,6 +19,7 @@ import (
 )
 
 type planFlags struct {
+	undeclared bool
 	specFlags
 	fleet                       fleet.Flags
 	base                        string
@@ -69,6 +70,7 @@ error, or changes of which none can be made now.`,
 	cmd.Flags().StringVar(&f.observed, "observed", "", "plan without a cluster, from a `FILE` that --save-observed has written")
 	cmd.Flags().StringVar(&f.saveObserved, "save-observed", "", "save the state of the cluster, from which plans are made, to `FILE`")
 	cmd.Flags().BoolVar(&f.detailed, "detailed-exitcode", false, "exit with 2 if there are changes")
+	cmd.Flags().BoolVar(&f.undeclared, "undeclared", false, "also list the roles, databases and their objects that have no block")
 	cmd.MarkFlagsMutuallyExclusive("observed", "save-observed")
 	cmd.Flags().StringVar(&f.base, "base", "", "plan without a cluster, from the specs in the Git commit `REF`")
 	f.fleet.Add(cmd)
@@ -101,6 +103,11 @@ func (a app) plan(ctx context.Context, f planFlags, args []string) error {
 	answer, err := a.planOf(ctx, f, p)
 	if err != nil {
 		return err
+	}
+	if f.undeclared {
+		for _, path := range answer.Plan.Undeclared {
+			answer.Plan.Warnings = append(answer.Plan.Warnings, path+" is not declared, and is left as it is")
+		}
 	}
 	if err := a.showPlan(answer.Plan); err != nil {
 		return err

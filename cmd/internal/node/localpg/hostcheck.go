@@ -26,8 +26,9 @@ const repositoryTrialTimeout = 4 * time.Second
 // Checker tests whether a spec or a restore would work on this host. It is safe for concurrent use.
 type Checker struct {
 	environment
-	server *Server
-	policy *hostPolicy
+	server  *Server
+	policy  *hostPolicy
+	objects *Objects
 }
 
 // CheckHost tries on this host what a spec asks for: the system user, PostgreSQL's programs, the place of
@@ -44,8 +45,12 @@ func (ck *Checker) CheckHost(ctx context.Context, c *spec.Cluster) state.HostChe
 		trials.Go(func() { repositories[i], keys[i] = ck.tryRepository(ctx, c, r) })
 	}
 	var found hostCheck
+	var objects *state.ObjectReport
+	trials.Go(func() { objects = ck.objects.plan(ctx, c) })
 	found.tryServer(ctx, ck, c, n)
+	found.tryPasswords(ck.objects, c)
 	trials.Wait()
+	found.Objects = objects
 	found.Findings = append(found.Findings, slices.Concat(repositories...)...)
 	found.Keys = map[string][]string{}
 	for i, r := range c.Repositories {
@@ -83,6 +88,9 @@ func (h *hostCheck) tryServer(ctx context.Context, ck *Checker, c *spec.Cluster,
 	}
 	programs.Binaries, err = ck.findPrograms(state.ServerOf(c, n), programs.User)
 	h.add(err, "postgres", "bin_dir", "version")
+	if err == nil {
+		h.tryExtensions(ctx, c, n, programs)
+	}
 	h.add(tryFiles(c, n, programs.User), "postgres", fileAttributes()...)
 	if authorities := c.Postgres.TLSCAFile; authorities != "" && c.ManagesTLS() {
 		_, err := readOwnCertificate(programs.User, c.Parameter(n, "ssl_cert_file"), authorities, n.Host)

@@ -1,7 +1,6 @@
 package localpg
 
 import (
-	"sync"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -35,6 +34,7 @@ type Manager struct {
 	Disks      *Disks
 	Backups    *Backups
 	Checker    *Checker
+	Objects    *Objects
 	PrimaryWAL *PrimaryWAL
 
 	// These parts carry out actions.
@@ -54,10 +54,6 @@ type Manager struct {
 	promotions   promotionWatcher
 	sync         syncWatcher
 	keptFiles    keptFiles
-
-	mu sync.Mutex // guards what follows
-
-	logicalSlots logicalSlots
 }
 
 // Config is the argument of New. All fields but Watchdog and Env are required.
@@ -112,7 +108,8 @@ func New(c Config) *Manager {
 		environment: env, archiveLog: c.ArchiveLogger, server: m.Server, latest: m.latest, lease: m.Lease,
 	}
 	m.Disks = &Disks{environment: env, server: m.Server}
-	m.Checker = &Checker{environment: env, server: m.Server, policy: policy}
+	m.Objects = &Objects{environment: env, server: m.Server, latest: m.latest, policy: policy}
+	m.Checker = &Checker{environment: env, server: m.Server, policy: policy, objects: m.Objects}
 	m.certificates = &certificateKeeper{environment: env, latest: m.latest}
 	m.control = &controller{
 		environment: env, watchdog: c.Watchdog, latest: m.latest, lease: m.Lease, clients: m.clients,

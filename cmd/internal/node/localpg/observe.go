@@ -21,8 +21,7 @@ import (
 )
 
 // Observe implements agent.Host. Besides observing, it does the small regular work that needs no
-// action of its own: it moves the slots of a standby forward, creates logical slots on the
-// primary, and tells the archive in which state the server is.
+// action of its own: it moves the slots of a standby forward, and tells the archive in which state the server is.
 func (m *Manager) Observe(ctx context.Context, a state.Assignment) (nodeplan.HostState, error) {
 	observed, err := m.observe(ctx, a)
 	if err != nil {
@@ -70,7 +69,6 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	observed.HasReplacedCopy = inst.Data.HasReplaced() || m.data.hasFormerData(a)
 	observed.AppliedSerial, observed.NoSpace = m.applied.serial(), m.Disks.full()
 	m.PrimaryWAL.advanceSlots(ctx, inst, a, observed)
-	m.createLogicalSlots(inst, a, observed)
 	rec := m.repositories.Record()
 	m.passwords.update(ctx, inst, rec, a, observed)
 	m.certificates.update(inst, rec, a, observed)
@@ -227,9 +225,7 @@ func (w *syncWatcher) syncEffectiveLSN(ctx context.Context, inst *instance.Insta
 // AddToReport adds to a report the state of the archive, backups that cannot be restored, the disk space, what is kept on disk, the
 // superuser role for people, and what a removed node leaves.
 func (m *Manager) AddToReport(r *state.Report) {
-	m.mu.Lock()
-	r.SlotProblem = m.logicalSlots.problem
-	m.mu.Unlock()
+	m.Objects.addToReport(r)
 	r.SuperuserRole, r.FileSystems, r.UnusableBackups = m.needs.superuserRole(), m.Disks.latest(), m.Backups.unusable()
 	r.Diagnostics = m.diagnoser.report(r.Server)
 	m.certificates.addToReport(r)

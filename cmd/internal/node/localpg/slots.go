@@ -37,57 +37,6 @@ func changeSlots(ctx context.Context, inst *instance.Instance, action nodeplan.A
 	return nil
 }
 
-// logicalSlots is the creation of the logical slots that the primary lacks. It waits for running transactions, so
-// it goes on beside the agent's work.
-type logicalSlots struct {
-	creating bool
-	tryAfter time.Time
-	problem  string
-}
-
-const (
-	logicalSlotTimeout = time.Minute
-	logicalSlotRetry   = 5 * time.Second
-)
-
-// createLogicalSlots begins to create the declared logical slots that the primary lacks, unless that is in
-// progress.
-func (m *Manager) createLogicalSlots(inst *instance.Instance, a state.Assignment, observed nodeplan.HostState) {
-	missing := a.MissingLogicalSlots(observed.Server)
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	slots := &m.logicalSlots
-	if len(missing) == 0 {
-		slots.problem, slots.tryAfter = "", time.Time{}
-		return
-	}
-	if slots.creating || time.Now().Before(slots.tryAfter) || observed.AppliedSerial < a.Serial || !pgconf.AllowsLogicalSlots(observed.Server) {
-		return
-	}
-	slots.creating = true
-	ctx, cancel := m.untilClosed(logicalSlotTimeout)
-	go func() {
-		defer cancel()
-		problem := ""
-		for _, s := range missing {
-			if err := inst.Slots.CreateLogicalSlot(ctx, instance.LogicalSlot(s)); err != nil {
-				m.log.Warn().Err(err).Msg("could not create a logical replication slot that the spec declares; trying again")
-				problem = slotProblem(err)
-			}
-		}
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		m.logicalSlots = logicalSlots{problem: problem, tryAfter: time.Now().Add(logicalSlotRetry)}
-	}()
-}
-
-func slotProblem(err error) string {
-	if errors.Is(err, context.DeadlineExceeded) {
-		return err.Error() + ": it waits for a transaction that has run for longer than a minute; end that transaction"
-	}
-	return err.Error()
-}
-
 // dropSlot drops a slot that no member uses any more. A node that was removed while its ramd
 // was down may still stream through the slot, and it reconnects whenever it is disconnected. So
 // dropSlot disconnects it and tries to drop the slot, up to 20 times.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/base/buildinfo"
+	"github.com/ramhq/ram/cmd/internal/base/password"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
@@ -340,6 +341,7 @@ func (j *joiner) createRecord(ctx context.Context) error {
 		Cluster: j.start.Spec.Name, ClusterID: id.ClusterID,
 		Secrets: state.Secrets{
 			AdminToken: peer.NewSecret(), PeerToken: id.PeerToken, Superuser: peer.NewSecret(), Replication: peer.NewSecret(),
+			PasswordKey: password.NewKey(),
 		},
 	}
 	for _, m := range j.raft.Members() {

@@ -29,6 +29,7 @@ func (m *membership) Report(ctx context.Context, r state.Report) (agent.Instruct
 	answer, err := m.sendReport(ctx, r)
 	if err == nil && m.host != nil {
 		m.host.PrimaryWAL.Set(answer.PrimarySlots, answer.PrimaryLSN)
+		m.host.Objects.SetLeaderRevision(answer.Revision)
 	}
 	return answer, err
 }
@@ -118,7 +119,7 @@ func (m *membership) takeReport(ctx context.Context, r state.Report) (agent.Inst
 // answerFor returns the instructions for a node. isAssigned is set if its agent has had an assignment since it was started.
 func (m *membership) answerFor(rec *state.Record, node string, isAssigned bool) agent.Instructions {
 	in := m.instructions(rec, node, rec.Assignments[node], isAssigned)
-	in.Paused, in.LatestRun = in.Paused || rec.Pause != nil, rec.LastRun
+	in.Paused, in.LatestRun, in.Revision = in.Paused || rec.Pause != nil, rec.LastRun, rec.Revision
 	return in
 }
 

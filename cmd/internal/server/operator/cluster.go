@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/base/password"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover"
@@ -83,6 +84,7 @@ func (b *Backend) Spec(context.Context) (api.SpecAnswer, error) {
 	return api.SpecAnswer{
 		Revision: rec.Revision, Source: sensitive.Source(desired, source), Spec: seal(desired),
 		Waiting: sensitive.Proposal(rec.PendingSpec, seal), TLS: rec.VerifiesServers(),
+		PublicKey: password.PublicKey(rec.Secrets.PasswordKey),
 	}, nil
 }
 

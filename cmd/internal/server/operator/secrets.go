@@ -24,6 +24,7 @@ func (b *Backend) RotateSecrets(ctx context.Context, r api.RotateSecretsRequest)
 		return api.RotationStarted{}, api.Errorf(http.StatusConflict, "%s has yet to leave the cluster, and would learn the new tokens and passwords: try again when ramctrl nodes no longer lists it", strings.Join(leaving, ", "))
 	}
 	next := state.Secrets{AdminToken: peer.NewSecret(), PeerToken: peer.NewSecret(), Superuser: peer.NewSecret(), Replication: peer.NewSecret()}
+	next.PasswordKey = b.Store.Record().Secrets.PasswordKey
 	authority, err := transport.AuthorityOf(next.PeerToken)
 	if err != nil {
 		return api.RotationStarted{}, err

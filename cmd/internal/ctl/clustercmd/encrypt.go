@@ -1,0 +1,96 @@
+package clustercmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/term"
+
+	"github.com/ramhq/ram/cmd/internal/base/password"
+	"github.com/ramhq/ram/cmd/internal/ctl/cli"
+)
+
+// encryptOutput is encrypt -o json.
+type encryptOutput struct {
+	Format    int    `json:"format"`
+	PublicKey string `json:"public_key"`
+	// Value is empty with --show-key.
+	Value string `json:"value,omitempty"`
+}
+
+func (a app) encryptCommand() *cobra.Command {
+	var key string
+	var showKey bool
+	cmd := &cobra.Command{
+		Use:   "encrypt",
+		Short: "Encrypt the password of a role for the spec",
+		Long: `Read a password from standard input, or prompt for it on a terminal, and print the value
+for the attribute password of a role block. The value is encrypted with age for the
+cluster's public key, and can be committed: only the cluster's nodes can decrypt it.
+
+ramctrl requests the public key from the cluster, which needs a viewer's token. With --key
+it contacts no cluster.`,
+		Example: `  ramctrl encrypt
+  ramctrl encrypt --show-key > orders.pub
+  ramctrl encrypt --key "$(cat orders.pub)" < app.password`,
+		Args: cobra.NoArgs,
+	}
+	cmd.Flags().StringVar(&key, "key", "", "encrypt for this public `KEY` (default: request it from the cluster)")
+	cmd.Flags().BoolVar(&showKey, "show-key", false, "print the cluster's public key, and encrypt nothing")
+	cmd.MarkFlagsMutuallyExclusive("key", "show-key")
+	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) (err error) {
+		if key == "" {
+			if key, err = a.publicKey(ctx); err != nil {
+				return err
+			}
+		}
+		out, line := encryptOutput{Format: cli.OutputFormat, PublicKey: key}, key
+		if !showKey {
+			if out.Value, err = a.encryptInput(key); err != nil {
+				return err
+			}
+			line = out.Value
+		}
+		if a.JSON() {
+			return a.PrintJSON(out)
+		}
+		_, err = fmt.Fprintln(a.Sys.Stdout, line)
+		return err
+	})
+	return cmd
+}
+
+func (a app) publicKey(ctx context.Context) (string, error) {
+	client, err := a.Client()
+	if err != nil {
+		return "", err
+	}
+	response, err := client.Spec(ctx)
+	if err == nil && response.PublicKey == "" {
+		err = errors.New("the cluster has no key for passwords; use password_file")
+	}
+	return response.PublicKey, err
+}
+
+func (a app) encryptInput(key string) (value string, err error) {
+	var text []byte
+	if terminal, isFile := a.Sys.Stdin.(*os.File); isFile && a.Sys.InteractiveIn {
+		fmt.Fprint(a.Sys.Stderr, "Password: ")
+		text, err = term.ReadPassword(int(terminal.Fd()))
+		fmt.Fprintln(a.Sys.Stderr)
+	} else {
+		text, err = io.ReadAll(a.Sys.Stdin)
+	}
+	if err != nil {
+		return "", fmt.Errorf("read the password: %w", err)
+	}
+	plain, err := password.Parse(text)
+	if err != nil {
+		return "", err
+	}
+	return password.Encrypt(key, plain)
+}

@@ -1,0 +1,323 @@
+package localpg
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/base/password"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/catalog"
+	"github.com/ramhq/ram/pg/instance/program"
+	"github.com/ramhq/ram/pg/instance/session"
+	"github.com/ramhq/ram/pg/pgraft"
+	"github.com/ramhq/ram/pg/secretfile"
+	"github.com/ramhq/ram/reconcile/objects"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+const (
+	// objectPoll is how often Run evaluates its inputs, which are all in memory.
+	objectPoll = 250 * time.Millisecond
+	// objectRetry is the delay after a failure.
+	objectRetry = 5 * time.Second
+	// The interval between checks for drift is driftCheckRatio times the duration of the last one, within these limits,
+	// so that checks use about 0.3 % of a core.
+	driftCheckRatio                    = 300
+	minDriftInterval, maxDriftInterval = 10 * time.Second, 5 * time.Minute
+	// objectPlanTimeout limits the comparison for an operator's plan, and is below the leader's timeout for a host check.
+	objectPlanTimeout = 5 * time.Second
+
+	// The number of statements in a report and in an operator's plan, and of reverted changes in a report.
+	reportedStatements, plannedStatements, reportedReverts = 20, 2000, 20
+)
+
+// Objects keeps the roles, databases and logical slots of the local server as the spec declares them, while it is the
+// primary. It shares no session with the agent, and so never delays a failover. It is safe for concurrent use.
+type Objects struct {
+	environment
+	server *Server
+	latest *latest
+	policy *hostPolicy
+
+	comparisons session.Comparisons
+	decrypted   sync.Map // passwords by their ciphertext
+
+	mu sync.Mutex // guards what follows
+	// leaderRevision is the revision in the leader's latest response.
+	leaderRevision uint64
+	report         *state.ObjectReport
+	kept           []state.Drift
+	reverted       []state.RevertedDrift
+}
+
+func (o *Objects) addToReport(r *state.Report) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	r.Objects, r.KeptDrift = o.report, slices.Concat(r.KeptDrift, o.kept)
+}
+
+// SetLeaderRevision stores the revision of the spec that the leader has. The local record can be older, for example while
+// ramd replays its log, and SQL is never executed for such a spec.
+func (o *Objects) SetLeaderRevision(revision uint64) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.leaderRevision = revision
+}
+
+// objectTask has the inputs whose change requires a new comparison at once. The zero value means that there is no work.
+type objectTask struct {
+	revision uint64
+	paused   bool
+	pid      int // of the server
+	// run and missingSlots do not invalidate a comparison in progress.
+	run          uint64
+	missingSlots int
+}
+
+func (t objectTask) continues(other objectTask) bool {
+	return t.revision == other.revision && t.paused == other.paused && t.pid == other.pid
+}
+
+// task returns the current task and the record that it is for.
+func (o *Objects) task() (objectTask, *state.Record) {
+	rec := o.repositories.Record()
+	a, observed, opened := o.latest.currentAssignment(), o.latest.observation(), o.server.opened() != nil
+	server := observed.Server
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	switch {
+	case rec.Spec == nil, rec.Primary != o.node, rec.SystemID == 0, rec.Revision != o.leaderRevision,
+		rec.Failover != nil, rec.PlanningBlocker() != nil, rec.Releasing(),
+		!rec.Spec.HasObjects() && !rec.Spec.HasLogicalSlots(),
+		a.Role != state.RolePrimary, !opened, server.State != pg.ServerRunning, server.Recovery:
+		return objectTask{}, rec
+	}
+	task := objectTask{revision: rec.Revision, paused: rec.Pause != nil, pid: server.PID, run: rec.LastRun}
+	if observed.AppliedSerial >= a.Serial {
+		task.missingSlots = len(a.MissingLogicalSlots(server))
+	}
+	return task, rec
+}
+
+// Run compares and changes the objects whenever that is due, until ctx ends.
+func (o *Objects) Run(ctx context.Context) error {
+	var last objectTask
+	var due, filesDue time.Time
+	var files string
+	for clock.Sleep(ctx, objectPoll) {
+		task, rec := o.task()
+		if task == (objectTask{}) {
+			last = task
+			o.setReport(nil, nil)
+			continue
+		}
+		if time.Now().After(filesDue) {
+			if now := passwordFileStamps(rec.Spec); now != files {
+				files, due = now, time.Time{}
+			}
+			filesDue = time.Now().Add(objectRetry)
+		}
+		if task != last || time.Now().After(due) {
+			delay := o.converge(ctx, task, rec)
+			last, due = task, time.Now().Add(delay)
+		}
+	}
+	return nil
+}
+
+func (o *Objects) setReport(r *state.ObjectReport, kept []state.Drift) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if r != nil {
+		r.Reverted = o.reverted
+	}
+	o.report, o.kept = r, kept
+}
+
+// passwordFileStamps returns a text that changes when a password file does.
+func passwordFileStamps(c *spec.Cluster) string {
+	var stamps strings.Builder
+	for _, r := range c.Roles {
+		if info, err := os.Stat(r.PasswordFile); err == nil {
+			fmt.Fprintln(&stamps, r.Name, info.ModTime(), info.Size(), info.Mode())
+		}
+	}
+	return stamps.String()
+}
+
+// converge performs one task, and returns the delay until it should be repeated.
+func (o *Objects) converge(ctx context.Context, task objectTask, rec *state.Record) time.Duration {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		defer cancel()
+		for clock.Sleep(ctx, objectPoll) {
+			if now, _ := o.task(); !now.continues(task) {
+				return
+			}
+		}
+	}()
+	c, a, applied := *rec.Spec, o.latest.currentAssignment(), o.latest.observation().AppliedSerial
+	// A slot that is not assigned yet could be dropped again as undeclared.
+	c.Slots = slices.DeleteFunc(slices.Clone(c.Slots), func(s spec.Slot) bool {
+		return applied < a.Serial || !slices.Contains(a.LogicalSlots, s)
+	})
+	server, began := o.catalogOf(o.server.opened(), rec), time.Now()
+	var plan objects.Plan
+	var done []objects.Statement
+	var err error
+	if task.paused {
+		plan, err = server.Plan(ctx, &c, rec.PendingObjects)
+	} else {
+		plan, done, err = server.Converge(ctx, &c, rec.PendingObjects)
+	}
+	o.recordStatements(done)
+	if ctx.Err() != nil {
+		return 0
+	}
+	if err != nil {
+		plan = objects.Plan{Problems: []string{"compare roles and databases with the spec: " + err.Error()}, Unfinished: rec.PendingObjects}
+	}
+	report := plan.Report(reportedStatements)
+	report.Revision, report.Run = task.revision, task.run
+	o.setReport(&report, plan.Kept)
+	if len(plan.Problems) > 0 || len(done) > 0 {
+		return objectRetry
+	}
+	return min(max(driftCheckRatio*time.Since(began), minDriftInterval), maxDriftInterval)
+}
+
+// recordStatements logs committed statements, and remembers the drift that they have reverted.
+func (o *Objects) recordStatements(done []objects.Statement) {
+	for _, s := range done {
+		o.log.Info().Str("object", s.Path).Str("database", s.Database).Str("sql", fmt.Sprintf("%.1000s", s.SQL)).Msg("executed SQL for the spec")
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, s := range done {
+		if s.Drift {
+			list := slices.DeleteFunc(slices.Clone(o.reverted), func(e state.RevertedDrift) bool { return e.Drift.Path == s.Path })
+			list = append(list, state.RevertedDrift{Node: o.node, At: time.Now().UTC(), Drift: s.ManualChange()})
+			o.reverted = list[max(len(list)-reportedReverts, 0):]
+		}
+	}
+}
+
+func (o *Objects) catalogOf(inst *instance.Instance, rec *state.Record) catalog.Server {
+	server := catalog.Server{Connect: inst.Sessions.ConnectTo, Password: o.rolePassword, Verifies: o.comparisons.Verifies}
+	if rec.Spec != nil && rec.Spec.Archive != nil {
+		server.BeforeDrop = func(ctx context.Context) error {
+			_, err := inst.Replication.RestorePoint(ctx, state.DropRestorePoint(rec.Revision))
+			return err
+		}
+	}
+	return server
+}
+
+// rolePassword returns the declared password of a role.
+func (o *Objects) rolePassword(r spec.Role) (string, error) {
+	if r.PasswordFile == "" {
+		if known, ok := o.decrypted.Load(r.Password); ok {
+			return known.(string), nil
+		}
+		plain, err := password.Decrypt(o.repositories.Record().Secrets.PasswordKey, r.Password)
+		if err == nil {
+			o.decrypted.Store(r.Password, plain)
+		}
+		return plain, err
+	}
+	if err := o.policy.allowed.CheckKeyFile(r.PasswordFile); err != nil {
+		return "", err
+	}
+	text, err := secretfile.Read(r.PasswordFile)
+	plain := ""
+	if err == nil {
+		plain, err = password.Parse(text)
+	}
+	if err != nil {
+		return "", fmt.Errorf("password_file %s: %w", r.PasswordFile, err)
+	}
+	return plain, nil
+}
+
+// plan returns the comparison of the local server with a spec, or nil if it is not a running primary.
+func (o *Objects) plan(ctx context.Context, c *spec.Cluster) *state.ObjectReport {
+	rec := o.repositories.Record()
+	inst, server := o.server.opened(), o.latest.observation().Server
+	if inst == nil || rec.Primary != o.node || rec.SystemID == 0 || rec.Releasing() || server.State != pg.ServerRunning || server.Recovery {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, objectPlanTimeout)
+	defer cancel()
+	plan, err := o.catalogOf(inst, rec).Plan(ctx, c, spec.PendingObjects(rec.Spec, c, rec.PendingObjects))
+	if err != nil || ctx.Err() != nil {
+		o.log.Debug().Err(err).Msg("could not compare roles and databases with a planned spec")
+		return nil
+	}
+	report := plan.Report(plannedStatements)
+	report.Undeclared = plan.Undeclared
+	return &report
+}
+
+// tryPasswords checks that this node could set the declared passwords.
+func (h *hostCheck) tryPasswords(o *Objects, c *spec.Cluster) {
+	for _, r := range c.Roles {
+		// A cluster that is restored from a backup has a new key, and must start nevertheless.
+		if !r.HasPassword() || r.PasswordFile == "" && o.repositories.Record().SystemID == 0 {
+			continue
+		}
+		if _, err := o.rolePassword(r); err != nil {
+			h.add(fmt.Errorf("role %s: %w", r.Name, err), "role "+r.Name, "password", "password_file")
+		}
+	}
+}
+
+// tryExtensions checks that the declared extensions are installed on this host. A standby without one would replicate,
+// and fail only after its promotion.
+func (h *hostCheck) tryExtensions(ctx context.Context, c *spec.Cluster, n spec.Node, programs program.Runner) {
+	var dirs []string
+	for _, o := range c.Objects() {
+		e, isExtension := o.Declaration.(spec.Extension)
+		if !isExtension || o.Absent {
+			continue
+		}
+		if dirs == nil {
+			dir, err := pgraft.Directory(ctx, programs)
+			if err != nil {
+				h.add(err, o.Title)
+				return
+			}
+			dirs = []string{dir}
+			for more := range strings.SplitSeq(c.Parameter(n, "extension_control_path"), ":") {
+				dirs = append(dirs, filepath.Join(more, "extension"))
+			}
+		}
+		h.add(findExtension(dirs, e), o.Title, "version", "ensure")
+	}
+}
+
+// findExtension looks for the control file of an extension, and for a script that leads to its version.
+func findExtension(dirs []string, e spec.Extension) error {
+	for _, dir := range dirs {
+		if _, err := os.Stat(filepath.Join(dir, e.Name+".control")); err != nil || !filepath.IsAbs(dir) {
+			continue
+		}
+		entries, _ := os.ReadDir(dir)
+		scripts := slices.DeleteFunc(entries, func(f os.DirEntry) bool { return !strings.HasPrefix(f.Name(), e.Name+"--") })
+		hasVersion := func(f os.DirEntry) bool { return strings.HasSuffix(f.Name(), "--"+e.Version+".sql") }
+		if e.Version != "" && len(scripts) > 0 && !slices.ContainsFunc(scripts, hasVersion) { // scripts can be elsewhere
+			return fmt.Errorf("extension %s has no version %s: upgrade its package, or correct the version", e.Name, e.Version)
+		}
+		return nil
+	}
+	return fmt.Errorf("extension %s is not installed in %s: install its package on every node", e.Name, dirs[0])
+}

@@ -1,0 +1,244 @@
+// Package catalog reads a server's catalogs for package objects, and executes the statements of its plans.
+//
+// The sessions are a superuser's, in databases that untrusted roles may own. They rely on pg.SessionSettings, which take
+// precedence over ALTER DATABASE SET and pin search_path.
+package catalog
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/instance/session"
+	"github.com/ramhq/ram/reconcile/objects"
+	"github.com/ramhq/ram/spec"
+)
+
+// Connect opens a superuser's session with pg.SessionSettings in a database. An empty name stands for any database.
+type Connect func(ctx context.Context, database string) (*pgx.Conn, error)
+
+// Server is a primary. Its methods may be called concurrently, and keep no session open, which would prevent dropping
+// or renaming a database.
+type Server struct {
+	Connect Connect
+	// Password returns the declared password of a role. Its errors must not contain it.
+	Password func(spec.Role) (string, error)
+	// Verifies is session.Verifies, or the method of session.Comparisons.
+	Verifies func(verifier, password string) bool
+	// BeforeDrop is called before the first destructive statement of a Converge, which does not run if it fails. It may be nil.
+	BeforeDrop func(context.Context) error
+}
+
+// prepareSession makes the bootstrap superuser the owner of new extensions and publications, instead of ramd's own role.
+// The lock timeout limits how long clients can queue behind a statement.
+const prepareSession = `SELECT set_config('lock_timeout', '2s', false),
+	(SELECT set_config('role', rolname, false) FROM pg_authid WHERE oid = 10 AND rolsuper)`
+
+func (c Connect) with(ctx context.Context, database string, use func(*pgx.Conn) error) error {
+	conn, err := c(ctx, database)
+	if err != nil {
+		return err
+	}
+	defer session.Close(conn)
+	if _, err = conn.Exec(ctx, prepareSession); err == nil {
+		err = use(conn)
+	}
+	if ctx.Err() != nil { // the server would continue the statement
+		stop, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+		defer cancel()
+		_ = conn.PgConn().CancelRequest(stop)
+	}
+	return err
+}
+
+// Reader returns an objects.Reader that uses one session for each call.
+func (c Connect) Reader(ctx context.Context) objects.Reader {
+	return func(database string, queries []objects.Query) error {
+		return c.with(ctx, database, func(conn *pgx.Conn) error {
+			for _, q := range queries {
+				var rows []byte
+				if err := conn.QueryRow(ctx, "SELECT coalesce(json_agg(q), '[]') FROM ("+q.SQL+") q", q.Args...).Scan(&rows); err != nil {
+					return fmt.Errorf("read the catalog: %w", err)
+				}
+				if err := json.Unmarshal(rows, q.Into); err != nil {
+					return fmt.Errorf("decode the catalog: %w", err)
+				}
+			}
+			return nil
+		})
+	}
+}
+
+// Plan returns the plan for a spec, and changes nothing. pending is objects.Input.Pending.
+func (s Server) Plan(ctx context.Context, c *spec.Cluster, pending []string) (objects.Plan, error) {
+	catalog, err := objects.Observe(c, s.Connect.Reader(ctx))
+	if err != nil {
+		return objects.Plan{}, err
+	}
+	stale, problems := map[string]bool{}, []string(nil)
+	for _, r := range c.Roles {
+		if !r.HasPassword() {
+			continue
+		}
+		if password, err := s.Password(r); err != nil {
+			problems = append(problems, fmt.Sprintf("%s: %v", spec.RolePath(r.Name), err))
+		} else {
+			stale[r.Name] = !s.Verifies(catalog.Verifier(r), password)
+		}
+	}
+	plan := objects.Diff(objects.Input{Spec: c, Catalog: catalog, Pending: pending, StalePasswords: stale})
+	plan.Problems = append(plan.Problems, problems...)
+	return plan, nil
+}
+
+// maxPasses limits the plans that Converge executes. More than one are needed if a statement has effects that the plan
+// does not model, such as REASSIGN OWNED, or if clients change the catalog meanwhile.
+const maxPasses = 4
+
+// Converge executes plans until one has no statement that can run. It returns that plan and the committed statements.
+// Failures of statements are among the plan's Problems; the error is for a server that cannot be observed.
+// It can be interrupted at any point and called again.
+func (s Server) Converge(ctx context.Context, c *spec.Cluster, pending []string) (rest objects.Plan, done []objects.Statement, err error) {
+	run := &execution{Server: s, spec: c}
+	for pass := 0; ; pass++ {
+		if rest, err = s.Plan(ctx, c, pending); err != nil {
+			return rest, run.done, err
+		}
+		statements := rest.Runnable()
+		switch {
+		case len(statements) == 0:
+		case len(run.problems) > 0:
+			rest.Problems = append(rest.Problems, run.problems...)
+		case pass == maxPasses:
+			rest.Problems = append(rest.Problems, statements[0].Path+": the statements succeed, but the object still differs from the spec")
+		default:
+			run.execute(ctx, statements)
+			continue
+		}
+		return rest, run.done, nil
+	}
+}
+
+// execution is the state of one Converge.
+type execution struct {
+	Server
+	spec     *spec.Cluster
+	done     []objects.Statement
+	problems []string
+}
+
+// execute runs each transaction whose prerequisites have succeeded. A failure in one database does not stop the others.
+func (e *execution) execute(ctx context.Context, statements []objects.Statement) {
+	failed := map[string]bool{} // by database, or by the path of a database
+	for len(statements) > 0 {
+		first, n := statements[0], 1
+		for !first.Phase.Standalone() && n < len(statements) && statements[n].Phase == first.Phase && statements[n].Database == first.Database {
+			n++
+		}
+		batch := statements[:n]
+		statements = statements[n:]
+		if len(failed) > 0 && first.Phase.NeedsAllEarlier() || first.Database != "" && failed[spec.DatabasePath(first.Database)] {
+			continue
+		}
+		if err := e.retry(ctx, batch); err == nil {
+			e.done = append(e.done, batch...)
+		} else if e.problems = append(e.problems, err.Error()); first.Phase == objects.PhaseRoles {
+			return
+		} else if first.Database == "" {
+			failed[first.Path] = true
+		} else {
+			failed[spec.DatabasePath(first.Database)] = true
+		}
+	}
+}
+
+// transient has the SQLSTATEs after which a transaction is retried: internal_error, which is the code of "tuple
+// concurrently updated", lock_not_available, deadlock_detected and serialization_failure.
+var transient = []string{"XX000", "55P03", "40P01", "40001"}
+
+const maxAttempts = 5
+
+func (e *execution) retry(ctx context.Context, batch []objects.Statement) error {
+	if e.BeforeDrop != nil && slices.ContainsFunc(batch, func(s objects.Statement) bool { return s.Destructive }) {
+		if err := e.BeforeDrop(ctx); err != nil {
+			return err
+		}
+		e.BeforeDrop = nil
+	}
+	for attempt := 1; ; attempt++ {
+		at := batch[0]
+		err := e.Connect.with(ctx, at.Database, func(conn *pgx.Conn) error { return e.run(ctx, conn, batch, &at) })
+		server, fromServer := errors.AsType[*pgconn.PgError](err)
+		switch {
+		case err == nil:
+			return nil
+		case fromServer && slices.Contains(transient, server.Code) && attempt < maxAttempts && clock.Sleep(ctx, time.Duration(attempt)*100*time.Millisecond):
+			continue
+		case fromServer && server.Detail != "" && at.PasswordOf == "":
+			err = fmt.Errorf("%w: %.300s", err, server.Detail)
+		}
+		return fmt.Errorf("%s: %.200s: %w", at.Path, at.SQL, err)
+	}
+}
+
+// hideStatements keeps the text of a session's statements out of the server log, pg_stat_activity, pg_stat_statements
+// and pgaudit, in addition to pg.SessionSettings.
+const hideStatements = `SET log_min_error_statement = panic; SET track_activities = off;
+	SET debug_print_parse = off; SET debug_print_rewritten = off; SET debug_print_plan = off; SET log_min_messages = warning;
+	SET pg_stat_statements.track = 'none'; SET pg_stat_monitor.pgsm_track = 'none'; SET pgaudit.log = 'none'`
+
+// slotTimeout limits the creation of a logical slot, which waits for all running transactions without blocking any.
+const slotTimeout = `SET lock_timeout = '1min'`
+
+// run executes a batch, and sets *at to each statement that it begins.
+func (e *execution) run(ctx context.Context, conn *pgx.Conn, batch []objects.Statement, at *objects.Statement) error {
+	var before []string
+	if slices.ContainsFunc(batch, func(s objects.Statement) bool { return s.PasswordOf != "" }) {
+		before = append(before, hideStatements)
+	}
+	if at.Phase == objects.PhaseSlots {
+		before = append(before, slotTimeout)
+	}
+	if !at.Phase.Standalone() {
+		before = append(before, "BEGIN") // closing the session rolls it back
+	}
+	for _, sql := range before {
+		if _, err := conn.Exec(ctx, sql); err != nil {
+			return err
+		}
+	}
+	for _, *at = range batch {
+		sql, err := e.withVerifier(*at)
+		if err == nil {
+			_, err = conn.PgConn().ExecParams(ctx, sql, nil, nil, nil, nil).Close() // this protocol accepts only one statement
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if at.Phase.Standalone() {
+		return nil
+	}
+	_, err := conn.Exec(ctx, "COMMIT")
+	return err
+}
+
+func (e *execution) withVerifier(s objects.Statement) (string, error) {
+	if s.PasswordOf == "" {
+		return s.SQL, nil
+	}
+	password, err := e.Password(e.spec.Roles[slices.IndexFunc(e.spec.Roles, func(r spec.Role) bool { return r.Name == s.PasswordOf })])
+	if err != nil {
+		return "", err
+	}
+	verifier, err := session.Verifier(password)
+	return strings.TrimSuffix(s.SQL, objects.VerifierPlaceholder) + "'" + verifier + "'", err
+}

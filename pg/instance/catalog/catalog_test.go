@@ -1,0 +1,400 @@
+package catalog_test
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/ramhq/ram/pg/instance/catalog"
+	"github.com/ramhq/ram/pg/instance/session"
+	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/reconcile/objects"
+	"github.com/ramhq/ram/spec"
+	"github.com/ramhq/ram/spec/hclspec"
+)
+
+func TestMain(m *testing.M) { pgtest.Main(m) }
+
+// marker is part of every password.
+const marker = "zq7marker"
+
+// server is one PostgreSQL server, with the spec that was applied last.
+type server struct {
+	catalog.Server
+	t     *testing.T
+	node  *pgtest.Node
+	major int
+	spec  *spec.Cluster
+}
+
+func start(t *testing.T, settings ...string) *server {
+	node := pgtest.NewPrimary(t, settings...).MustStart(t)
+	s := &server{t: t, node: node, major: node.Config.Major, spec: spec.NewCluster("test")}
+	login := node.Session()
+	s.Server = catalog.Server{
+		Connect: login.ConnectTo, Verifies: new(session.Comparisons).Verifies,
+		Password: func(r spec.Role) (string, error) { return marker + r.PasswordFile, nil },
+	}
+	return s
+}
+
+// part runs a subtest on the same server.
+func (s *server) part(name string, test func(t *testing.T, s *server)) {
+	s.t.Run(name, func(t *testing.T) {
+		part := *s
+		part.t = t
+		test(t, &part)
+	})
+}
+
+func (s *server) parse(blocks string) *spec.Cluster {
+	s.t.Helper()
+	text := fmt.Sprintf("cluster \"test\" {\npostgres { version = %d }\nnode \"a\" { host = \"127.0.0.1\" }\n%s\n}\n", s.major, blocks)
+	parsed, findings := hclspec.Parse([]hclspec.Source{{Name: "test.hcl", Text: []byte(text)}}, hclspec.Options{})
+	if findings.HasErrors() {
+		s.t.Fatalf("%v\n%s", findings.Error(), text)
+	}
+	return parsed
+}
+
+func script(statements []objects.Statement) string {
+	var text strings.Builder
+	for _, s := range statements {
+		fmt.Fprintf(&text, "%s: %s %q\n", s.Database, s.SQL, s.Details)
+	}
+	return text.String()
+}
+
+func (s *server) plan(c *spec.Cluster) objects.Plan {
+	s.t.Helper()
+	plan, err := s.Plan(s.t.Context(), c, spec.PendingObjects(s.spec, c, nil))
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return plan
+}
+
+// apply converges to a spec, requires the next plan to be empty, and returns the executed statements.
+func (s *server) apply(c *spec.Cluster) string {
+	s.t.Helper()
+	rest, done, err := s.Converge(s.t.Context(), c, spec.PendingObjects(s.spec, c, nil))
+	if err != nil || len(rest.Statements)+len(rest.Problems)+len(rest.Conflicts) > 0 {
+		s.t.Fatalf("%v %q %v\nexecuted:\n%sleft:\n%s", err, rest.Problems, rest.Conflicts, script(done), script(rest.Statements))
+	}
+	s.spec = c
+	return script(done)
+}
+
+// applyAsPlanned also requires the executed statements to be exactly those of the plan.
+func (s *server) applyAsPlanned(c *spec.Cluster) string {
+	s.t.Helper()
+	planned := script(s.plan(c).Statements)
+	if done := s.apply(c); done != planned {
+		s.t.Fatalf("planned:\n%sexecuted:\n%s", planned, done)
+	}
+	return planned
+}
+
+func (s *server) session(database string) *pgx.Conn {
+	s.t.Helper()
+	conn, err := s.Connect(s.t.Context(), database)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	s.t.Cleanup(func() { session.Close(conn) })
+	return conn
+}
+
+func (s *server) exec(database, sql string) {
+	s.t.Helper()
+	conn := s.session(database)
+	defer conn.Close(s.t.Context())
+	if _, err := conn.Exec(s.t.Context(), sql); err != nil {
+		s.t.Fatalf("%s: %v", sql, err)
+	}
+}
+
+// holds requires boolean expressions to be true.
+func (s *server) holds(database string, claims ...string) {
+	s.t.Helper()
+	conn := s.session(database)
+	defer conn.Close(s.t.Context())
+	for _, claim := range claims {
+		var ok bool
+		if err := conn.QueryRow(s.t.Context(), "SELECT "+claim).Scan(&ok); err != nil || !ok {
+			s.t.Errorf("%s: %v, %v", claim, ok, err)
+		}
+	}
+}
+
+func contains(t *testing.T, text string, parts ...string) {
+	t.Helper()
+	for _, part := range parts {
+		if !strings.Contains(text, part) {
+			t.Errorf("%q is missing from:\n%s", part, text)
+		}
+	}
+}
+
+func role(name string, attributes ...string) string {
+	return fmt.Sprintf("role %q {\n%s\n}\n", name, strings.Join(attributes, "\n"))
+}
+
+func database(name string, contents ...string) string {
+	return fmt.Sprintf("database %q {\n%s\n}\n", name, strings.Join(contents, "\n"))
+}
+
+// grant returns a block for the schema public, or for the database.
+func grant(role, on string, privileges ...string) string {
+	schema, list := `schema = "public"`, strings.ReplaceAll(fmt.Sprintf("%q", privileges), " ", ", ")
+	if on == spec.OnDatabase {
+		schema = ""
+	}
+	return fmt.Sprintf("grant {\nrole = %q\non = %q\n%s\nprivileges = %s\n}\n", role, on, schema, list)
+}
+
+// Each part is a class of bug that users of other tools have reported, or a workflow.
+func TestObjectsOnARealServer(t *testing.T) {
+	s := start(t, "shared_preload_libraries = 'pg_stat_statements'", "wal_level = logical")
+	s.apply(s.parse(database("d")))
+	s.part("a concurrent GRANT is retried", concurrentGrant)
+	s.part("clients see no gap while their grants change", noGapForClients)
+	s.part("grants settle", grantsSettle)
+	s.part("memberships of other grantors and automatic ones", membershipRows)
+	s.part("passwords leave no trace", passwordsLeaveNoTrace)
+	s.part("drops", drops)
+	s.part("a new owner keeps its privileges", newOwner)
+	s.part("the owner of a database cannot redirect the session", pinnedSession)
+	s.part("unusual names, renames, publications and slots", unusualNames)
+	s.part("import has an empty plan", importRoundTrip)
+}
+
+func concurrentGrant(t *testing.T, s *server) {
+	s.exec("d", "CREATE TABLE public.busy (); CREATE ROLE migration")
+	other := s.session("d")
+	if _, err := other.Exec(t.Context(), "BEGIN; GRANT SELECT ON public.busy TO migration"); err != nil {
+		t.Fatal(err)
+	}
+	c, result := s.parse(role("c1")+database("d", grant("c1", "tables", "select"))), make(chan error, 1)
+	go func() {
+		rest, _, err := s.Converge(t.Context(), c, nil)
+		if err == nil && len(rest.Statements) > 0 {
+			err = fmt.Errorf("%q", rest.Problems)
+		}
+		result <- err
+	}()
+	pgtest.WaitFor(t, "the statement waits", func() bool { return s.node.SQL(t, "SELECT count(*)::text FROM pg_locks WHERE NOT granted") != "0" })
+	if _, err := other.Exec(t.Context(), "COMMIT"); err != nil {
+		t.Fatal(err)
+	}
+	if err := <-result; err != nil {
+		t.Error(err)
+	}
+	s.holds("d", "has_table_privilege('c1', 'public.busy', 'select')", "has_table_privilege('migration', 'public.busy', 'select')")
+}
+
+// The client always has SELECT, but from alternating groups and among other privileges.
+func noGapForClients(t *testing.T, s *server) {
+	s.exec("d", "CREATE TABLE public.hot ()")
+	version := func(i int) *spec.Cluster {
+		group, other := fmt.Sprint("g", i/2%2), []string{"insert", "update", "all"}[i%3]
+		return s.parse(role("g0") + role("g1") + role("client", `member_of = ["`+group+`"]`) +
+			database("d", grant(group, "tables", "select", other), grant(fmt.Sprint("g", 1-i/2%2), "tables")))
+	}
+	s.apply(version(0))
+	client, ctx := s.session("d"), t.Context()
+	if _, err := client.Exec(ctx, "SET ROLE client"); err != nil {
+		t.Fatal(err)
+	}
+	var stop atomic.Bool
+	var queries atomic.Int64
+	result := make(chan error, 1)
+	go func() {
+		var err error
+		for ; err == nil && !stop.Load(); queries.Add(1) {
+			_, err = client.Exec(ctx, "SELECT pg_sleep(0.001), count(*) FROM public.hot")
+		}
+		result <- err
+	}()
+	changes := 100
+	if testing.Short() {
+		changes = 12
+	}
+	for i := 1; i <= changes; i++ {
+		if s.apply(version(i)) == "" {
+			t.Errorf("change %d executed nothing", i)
+		}
+	}
+	stop.Store(true)
+	if err := <-result; err != nil || queries.Load() == 0 {
+		t.Errorf("after %d queries: %v", queries.Load(), err)
+	}
+}
+
+func grantsSettle(t *testing.T, s *server) {
+	c := s.parse(role("r") + role("w") + database("settle", `owner = "w"`, `schema "empty" {}`, `extension "pgcrypto" {}`,
+		grant("r", "tables", "select"), grant("r", "tables", "insert"), grant("w", "sequences", "all"), grant("r", "functions", "execute"),
+		grant("pg_monitor", "tables", "all"), strings.ReplaceAll(grant("r", "tables", "select"), "public", "empty"),
+		grant("w", "schema", "all"), grant("public", "database"), grant("public", "functions"), grant("public", "schema")))
+	s.applyAsPlanned(c)
+	s.exec("settle", `SET ROLE w; CREATE TABLE public.later (id serial); CREATE PROCEDURE public.p(int) LANGUAGE sql AS 'SELECT'`)
+	if plan := s.plan(c); len(plan.Statements) > 0 {
+		t.Errorf("default privileges do not cover new objects:\n%s", script(plan.Statements))
+	}
+	s.exec("settle", `CREATE TABLE public.of_another (); CREATE PROCEDURE public.q(public.later) LANGUAGE sql AS 'SELECT'`)
+	contains(t, s.applyAsPlanned(c), `GRANT INSERT, SELECT ON TABLE "public".of_another TO "r"`)
+	s.holds("settle", "has_table_privilege('r', 'public.later', 'select')", "has_table_privilege('r', 'public.later', 'insert')",
+		"has_table_privilege('pg_monitor', 'public.of_another', 'trigger')", "NOT has_database_privilege('r', 'settle', 'connect')",
+		"NOT has_function_privilege('public', 'public.p(int)', 'execute')", "NOT has_schema_privilege('r', 'public', 'usage')",
+		"has_function_privilege('r', 'public.q(public.later)', 'execute')",
+		"(SELECT proacl IS NULL FROM pg_proc WHERE proname = 'gen_random_bytes')")
+}
+
+func membershipRows(_ *testing.T, s *server) {
+	s.exec("", `CREATE ROLE team; CREATE ROLE lead CREATEROLE; CREATE ROLE dev; GRANT team TO lead WITH ADMIN OPTION;
+		SET ROLE lead; GRANT team TO dev; CREATE ROLE made`)
+	options := ""
+	if s.major >= 16 {
+		options = "inherit = false"
+	}
+	s.applyAsPlanned(s.parse(role("team") + role("dev") + role("lead", "createrole = true", "membership \"team\" {\nadmin = true\n"+options+"\n}")))
+	s.holds("", "NOT pg_has_role('dev', 'team', 'member')", "pg_has_role('lead', 'team', 'member with admin option')")
+	if s.major >= 16 {
+		s.holds("", "pg_has_role('lead', 'made', 'member with admin option')", "NOT pg_has_role('lead', 'team', 'usage')")
+	}
+	s.applyAsPlanned(s.parse(role("team", `member_of = ["lead"]`) + role("lead"))) // the reverse must not fail as a cycle
+}
+
+func passwordsLeaveNoTrace(t *testing.T, s *server) {
+	version := func(file, more string) *spec.Cluster {
+		return s.parse(role("secret", "login = true", `password_file = "`+file+`"`, more) + database("d", `extension "pg_stat_statements" {}`))
+	}
+	outputs := s.applyAsPlanned(version("/1", "")) + s.applyAsPlanned(version("/2", ""))
+	contains(t, outputs, `ALTER ROLE "secret" PASSWORD '(sensitive)'`)
+	conn, err := pgx.Connect(t.Context(), fmt.Sprintf("host=127.0.0.1 port=%d dbname=d user=secret password=%s/2", s.node.Config.Port, marker))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close(t.Context())
+
+	// The server logs a statement that fails, unless the session prevents it.
+	failing := s.Server
+	failing.Connect = func(ctx context.Context, database string) (*pgx.Conn, error) {
+		conn, err := s.Connect(ctx, database)
+		if err == nil {
+			_, err = conn.Exec(ctx, "SET default_transaction_read_only = on")
+		}
+		return conn, err
+	}
+	rest, _, err := failing.Converge(t.Context(), version("/3", ""), nil)
+	if err != nil || len(rest.Problems) != 1 {
+		t.Fatalf("%v, %q", err, rest.Problems)
+	}
+	s.holds("d", "NOT EXISTS (SELECT FROM public.pg_stat_statements WHERE query ~* 'ALTER ROLE.*PASSWORD')")
+	log, err := os.ReadFile(s.node.LogFile())
+	if err != nil {
+		t.Fatal(err)
+	}
+	outputs += string(log)
+	contains(t, outputs, "cannot execute ALTER ROLE in a read-only transaction")
+	if outputs += rest.Problems[0]; strings.Contains(outputs, marker) || strings.Contains(outputs, "SCRAM-SHA-256$") {
+		t.Errorf("a password or verifier is in:\n%s", outputs)
+	}
+}
+
+func drops(t *testing.T, s *server) {
+	s.exec("", "CREATE DATABASE undeclared")
+	s.exec("", "CREATE DATABASE doomed")
+	s.exec("undeclared", `CREATE ROLE leaver; CREATE ROLE friend; CREATE TABLE public.owned (); ALTER TABLE public.owned OWNER TO leaver;
+		CREATE TABLE public.shared (); GRANT SELECT ON public.shared TO leaver WITH GRANT OPTION;
+		SET ROLE leaver; GRANT SELECT ON public.shared TO friend`)
+	s.exec("d", `CREATE SCHEMA old; CREATE TABLE old.t AS SELECT 1 AS n; CREATE VIEW public.outside AS TABLE old.t; CREATE EXTENSION citext SCHEMA public`)
+	const absent = `ensure = "absent"`
+	contains(t, fmt.Sprint(s.plan(s.parse(role("leaver", absent))).Problems), "owns 1 object in database undeclared", "reassign_to")
+
+	c := s.parse(role("heir") + role("leaver", absent, `reassign_to = "heir"`) + database("doomed", absent) +
+		database("d", `schema "old" { `+absent+` }`, `extension "citext" { `+absent+` }`))
+	points := 0
+	s.BeforeDrop = func(context.Context) error {
+		points++
+		s.holds("d", "to_regclass('old.t') IS NOT NULL")
+		return nil
+	}
+	contains(t, script(s.plan(c).Statements), "friend loses the privileges", "heir receives 1 object", "the database has ",
+		"view public.outside", "table old.t", `DROP EXTENSION "citext" ["no dependent objects"]`)
+	s.apply(c)
+	s.holds("undeclared", "to_regrole('leaver') IS NULL", "has_table_privilege('heir', 'public.owned', 'select')",
+		"NOT EXISTS (SELECT FROM pg_database WHERE datname = 'doomed')")
+
+	s.exec("d", "CREATE SCHEMA old")
+	if done := s.apply(c); done != "" || points != 1 {
+		t.Errorf("%d restore points; an object that reappeared was dropped without approval:\n%s", points, done)
+	}
+}
+
+func newOwner(_ *testing.T, s *server) {
+	version := func(owner, other string) *spec.Cluster {
+		return s.parse(role("o1") + role("o2") + database("d", `schema "public" { owner = "`+owner+`" }`, grant(owner, "schema"), grant(other, "schema", "usage")))
+	}
+	s.applyAsPlanned(version("o1", "o2"))
+	s.applyAsPlanned(version("o2", "o1"))
+	s.holds("d", "has_schema_privilege('o2', 'public', 'create')", "NOT has_schema_privilege('o1', 'public', 'create')",
+		"(SELECT nspacl @> 'o1=U/o2'::aclitem FROM pg_namespace WHERE nspname = 'public')")
+}
+
+func pinnedSession(_ *testing.T, s *server) {
+	s.exec("", "CREATE ROLE tenant")
+	s.exec("", "CREATE DATABASE tenant OWNER tenant")
+	s.exec("tenant", `SET ROLE tenant; CREATE TABLE public.pg_namespace (); ALTER DATABASE tenant SET search_path = public, pg_catalog;
+		ALTER DATABASE tenant SET default_transaction_read_only = on; ALTER DATABASE tenant SET role = tenant`)
+	s.applyAsPlanned(s.parse(role("guest") + database("tenant", `schema "s" {}`, grant("guest", "tables", "select"))))
+	s.holds("tenant", "has_table_privilege('guest', 'public.pg_namespace', 'select')", "to_regnamespace('s') IS NOT NULL")
+}
+
+func unusualNames(t *testing.T, s *server) {
+	version := func(name, former string) *spec.Cluster {
+		c := s.parse("")
+		c.Roles = []spec.Role{{
+			Name: name, RenamedFrom: former, ValidUntil: "2031-02-03T04:05:06+01:00", ConnectionLimit: new(0),
+			Parameters: map[string]string{"search_path": `"$user", "a, b"`, "TimeZone": "utc", "my.text": `it's \ 100%`},
+		}}
+		c.Databases = []spec.Database{{
+			Name: name, RenamedFrom: former, Owner: name, Encoding: "UTF8", Locale: "C", Parameters: map[string]string{"search_path": ""},
+			Schemas:      []spec.Schema{{Name: name, RenamedFrom: former}},
+			Extensions:   []spec.Extension{{Name: "hstore", Schema: name, Version: map[bool]string{true: "1.5", false: "1.7"}[former == ""]}},
+			Grants:       []spec.Grant{{Role: "pg_monitor", On: spec.OnTables, Schema: name, Privileges: []string{"select"}}},
+			Publications: []spec.Publication{{Name: "p", Tables: []string{"public.t"}, Publish: []string{"update", "insert"}}},
+		}}
+		if s.major >= 15 {
+			c.Databases[0].Publications[0].Schemas = []string{name}
+		}
+		return c
+	}
+	const first, second = `a "B" 'c' \d %s`, "Größe; --"
+	s.applyAsPlanned(version(first, ""))
+	s.exec(first, "CREATE TABLE public.t (n int PRIMARY KEY)")
+	renamed := version(second, first)
+	renamed.Slots = []spec.Slot{{Name: "cdc", Plugin: "pgoutput", Database: second}}
+	contains(t, s.applyAsPlanned(renamed), `ADD TABLE ONLY "public"."t"`, "ALTER ROLE", "ALTER SCHEMA", "RENAME TO", "UPDATE TO '1.7'")
+	s.holds(second, "(SELECT database = current_database() FROM pg_replication_slots WHERE slot_name = 'cdc')")
+	renamed.Databases[0].Encoding = "LATIN1"
+	contains(t, fmt.Sprint(s.plan(renamed).Conflicts), `encoding is "UTF8" and cannot change`)
+}
+
+func importRoundTrip(t *testing.T, s *server) {
+	imported, notes, err := objects.Import(s.major, s.Connect.Reader(t.Context()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	text := string(hclspec.EncodeObjects(imported))
+	contains(t, text, `role "heir"`, `database "settle"`, `extension "pgcrypto"`, `publication "p"`, `["select", "insert"]`, `["w"]`)
+	contains(t, fmt.Sprint(notes), "the privileges of migration on tables public are omitted")
+	if plan := s.plan(s.parse(text)); len(plan.Statements)+len(plan.Conflicts) > 0 {
+		t.Errorf("%v\n%s\n%s", plan.Conflicts, script(plan.Statements), text)
+	}
+}

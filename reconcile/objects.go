@@ -1,0 +1,235 @@
+package reconcile
+
+import (
+	"cmp"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// The primary compares and changes the declared SQL objects by itself (package objects). The planner only shows that
+// work as steps, and tracks it until the primary reports that it is done.
+
+// objectChanges compares the role and database blocks of two specs. before is nil for a cluster without a spec, and
+// revision is the number that after will have.
+func objectChanges(before, after *spec.Cluster, revision uint64) (changes []Change, warnings []string) {
+	old, declared := map[string]spec.Object{}, map[string]bool{}
+	for _, o := range before.Objects() {
+		old[o.Path] = o
+	}
+	for _, o := range after.Objects() {
+		was, existed := old[o.Path]
+		declared[o.Path] = true
+		c := Change{Action: ActionCreate, Object: o.Title, Attributes: []Attribute{}}
+		switch {
+		case reflect.DeepEqual(was.Declaration, o.Declaration), o.Absent && before == nil:
+			continue
+		case o.Absent && !was.Absent:
+			c.Action, c.Destroys = ActionDestroy, o.Title+", if it exists"
+			if after.Archive != nil {
+				c.Destroys += " (after restore point " + state.DropRestorePoint(revision) + ")"
+			}
+			changes = append(changes, c)
+			continue
+		case existed && was.Absent == o.Absent:
+			c.Action = ActionUpdate
+		default:
+			was = spec.Object{}
+		}
+		for _, a := range attributeChanges(flatten(was.Declaration), flatten(o.Declaration), nil, nil) {
+			a.mask(nil, nil)
+			c.Attributes = append(c.Attributes, a)
+		}
+		changes = append(changes, c)
+	}
+	for _, o := range before.Objects() {
+		if !declared[o.Path] && !o.Absent && !superseded(o, after) {
+			managed := Attribute{Action: ActionUpdate, Name: "managed", Old: "true", New: "false"}
+			changes = append(changes, Change{Action: ActionUpdate, Object: o.Title, Attributes: []Attribute{managed}})
+			remedy := `to drop it, keep the block with ensure = "absent"`
+			if strings.HasPrefix(o.Title, "grant ") {
+				remedy = "to revoke it, keep the block with privileges = []"
+			}
+			warnings = append(warnings, fmt.Sprintf("%s is no longer managed, and stays as it is; %s", o.Title, remedy))
+		}
+	}
+	if before != nil {
+		for _, library := range before.PreloadedLibraries() {
+			if !slices.Contains(after.PreloadedLibraries(), library) {
+				warnings = append(warnings, fmt.Sprintf("no extension block needs library %s any more: "+
+					"it is no longer preloaded, unless postgres.parameters lists it in shared_preload_libraries", library))
+			}
+		}
+	}
+	return changes, warnings
+}
+
+// superseded reports whether an object has lost its block because it is renamed, or its database is renamed or dropped.
+func superseded(o spec.Object, after *spec.Cluster) bool {
+	within := func(path string) bool { return o.Path == path || strings.HasPrefix(o.Path, path+".") }
+	return slices.ContainsFunc(after.Roles, func(r spec.Role) bool {
+		return r.RenamedFrom != "" && (o.Path == spec.RolePath(r.RenamedFrom) || strings.HasSuffix(o.Path, ".grant."+r.RenamedFrom))
+	}) || slices.ContainsFunc(after.Databases, func(db spec.Database) bool {
+		return within(spec.DatabasePath(db.RenamedFrom)) || db.Ensure == spec.Absent && within(spec.DatabasePath(db.Name)) ||
+			slices.ContainsFunc(db.Schemas, func(s spec.Schema) bool { return o.Path == db.Path("schema", s.RenamedFrom) })
+	})
+}
+
+// pendingObjects returns Record.PendingObjects as it is once the desired spec is accepted.
+func (d *builder) pendingObjects() []string {
+	if !d.isPreview() {
+		return d.rec.PendingObjects
+	}
+	return spec.PendingObjects(d.rec.Spec, d.accepted, d.rec.PendingObjects)
+}
+
+// objectReport returns the primary's comparison with the desired spec, or nil if there is none. For an operator's plan
+// it has just been made; the leader's own plans use the latest report.
+func (d *builder) objectReport() *state.ObjectReport {
+	if checked := d.obs.HostChecks[d.rec.Primary].Objects; checked != nil {
+		return checked
+	}
+	if d.isPreview() {
+		return nil
+	}
+	return currentObjects(d.rec, d.obs)
+}
+
+// currentObjects returns the primary's latest report of its objects, unless it predates the revision or the run.
+func currentObjects(rec *state.Record, obs state.Observed) *state.ObjectReport {
+	r := obs.Nodes[rec.Primary].Report.Objects
+	if r == nil || r.Revision != rec.Revision || awaitsObjects(rec) && r.Run < rec.Run.ID {
+		return nil
+	}
+	return r
+}
+
+// awaitsObjects reports whether the current run has a step for objects that is not done.
+func awaitsObjects(rec *state.Record) bool {
+	return rec.Run != nil && slices.ContainsFunc(rec.Run.Steps, func(s state.RunStep) bool {
+		return s.Kind == state.StepObjects && s.State != state.StepDone
+	})
+}
+
+// refusedObjects rejects a spec with a new declaration that the primary cannot bring about.
+func (d *builder) refusedObjects() (refused []Obstacle) {
+	r := d.objectReport()
+	if r == nil || !d.isPreview() {
+		return nil
+	}
+	for _, c := range r.Conflicts {
+		if slices.Contains(d.pendingObjects(), c.Path) {
+			refused = append(refused, Obstacle{Code: state.CodeUnsupportedChange, Refused: true, Reason: c.Path + ": " + c.Text})
+		}
+	}
+	return refused
+}
+
+// planObjects adds the steps for SQL objects, and then the one for logical slots.
+func (d *builder) planObjects() {
+	if d.desired.ReleaseTo != "" {
+		return
+	}
+	node, r := d.primary.Name, d.objectReport()
+	step := Step{
+		ID: state.StepObjects.ID(node), Kind: state.StepObjects, Node: node,
+		Summary: "update roles and databases on " + node, Reason: "the spec declares them",
+		After: d.planned(state.StepInit.ID(node), state.StepAdopt.ID(node), state.StepRestore.ID(node), state.StepStart.ID(node)),
+	}
+	later := Step{
+		ID: step.ID + "/preloaded", Kind: state.StepObjects, Node: node,
+		Summary: "create extensions on " + node, Reason: "their libraries must be preloaded first",
+		After: d.planned(state.StepConfigure.ID(node), state.StepRestart.ID(node)),
+	}
+	if r == nil {
+		d.planUncompared(step, later)
+		d.planLogicalSlots(nil)
+		return
+	}
+	var slots []state.ObjectChange
+	for _, c := range r.Changes {
+		switch {
+		case strings.HasPrefix(c.Path, spec.SlotsPath):
+			slots = append(slots, c)
+		case c.AfterRestart:
+			later.SQL = append(later.SQL, c)
+		default:
+			step.SQL = append(step.SQL, c)
+		}
+	}
+	if r.Omitted > 0 {
+		step.Details = []string{state.Count(r.Omitted, "further statement") + " not shown"}
+	}
+	for _, s := range []Step{step, later} {
+		if len(s.SQL) > 0 {
+			d.addStep(s)
+		}
+	}
+	d.planLogicalSlots(slots)
+	d.addObjectFindings(r)
+}
+
+// planUncompared adds steps without SQL while the primary has not compared its catalog with the spec: the unfinished
+// ones of the current run or, if objects are pending, the first.
+func (d *builder) planUncompared(first, later Step) {
+	steps := slices.DeleteFunc([]Step{first, later}, func(s Step) bool {
+		if d.isPreview() || d.rec.Run == nil || !d.desired.HasObjects() {
+			return true
+		}
+		i := d.rec.Run.Step(s.ID)
+		return i < 0 || d.rec.Run.Steps[i].State == state.StepDone
+	})
+	if len(steps) == 0 && len(d.pendingObjects()) > 0 {
+		steps = append(steps, first)
+	}
+	for _, s := range steps {
+		s.Details = []string{"the SQL is not known until the primary has compared its catalog with this spec"}
+		d.addStep(s)
+	}
+}
+
+func (d *builder) addObjectFindings(r *state.ObjectReport) {
+	drifted := map[string]bool{}
+	for _, c := range r.Changes {
+		if c.Drift && !drifted[c.Path] {
+			drifted[c.Path] = true
+			d.plan.Changes = append(d.plan.Changes, Change{Action: ActionUpdate, Object: c.Path, Drift: true, Attributes: []Attribute{}})
+		}
+	}
+	for _, c := range r.Conflicts {
+		d.block(state.CodeUnsupportedChange, d.primary.Name, "%s: %s", c.Path, c.Text)
+	}
+	problems := r.Problems
+	if len(r.Changes) > 0 && !d.isPreview() { // only the report has the failures of statements
+		problems = slices.Concat(problems, cmp.Or(currentObjects(d.rec, d.obs), r).Problems)
+	}
+	for _, problem := range slices.Compact(slices.Sorted(slices.Values(problems))) {
+		d.block(state.CodeActionFailed, d.primary.Name, "node %s: %s", d.primary.Name, problem)
+	}
+	d.plan.Warnings, d.plan.Undeclared = append(d.plan.Warnings, r.Warnings...), r.Undeclared
+}
+
+// planLogicalSlots shows the logical slots that the primary lacks, with their statements if those are known.
+func (d *builder) planLogicalSlots(sql []state.ObjectChange) {
+	node := d.primary.Name
+	view, target := d.obs.Nodes[node], state.Assignment{Role: state.RolePrimary}
+	target.LogicalSlots = slices.DeleteFunc(slices.Clone(d.desired.Slots), func(s spec.Slot) bool { return !s.Logical() })
+	missing := target.MissingLogicalSlots(view.Report.Server)
+	if !view.Reachable || len(missing) == 0 || d.rec.Assignments[node].Role != state.RolePrimary {
+		return
+	}
+	names := make([]string, len(missing))
+	for i, s := range missing {
+		names[i] = s.Name
+	}
+	d.addStep(Step{
+		ID: state.StepSlots.ID(node), Kind: state.StepSlots, Node: node, SQL: sql,
+		Summary: fmt.Sprintf("create %s on %s: %s", state.Count(len(names), "logical slot"), node, strings.Join(names, ", ")),
+		Reason:  "the spec declares them, and every primary has them",
+		After:   d.planned(state.StepConfigure.ID(node), state.StepRestart.ID(node), state.StepObjects.ID(node)),
+	})
+}

@@ -1,0 +1,166 @@
+package objects
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+type databases struct{}
+
+type database struct {
+	Name, Owner, Encoding, LCCollate, LCCtype, Tablespace string
+	// ICULocale and BuiltinLocale are empty unless the database has that locale provider.
+	ICULocale, BuiltinLocale string
+	ConnectionLimit          int
+	Connectable              bool
+	Settings                 []string
+	// Size and Sessions are observed only for a database that is declared absent.
+	Size     int64
+	Sessions int
+}
+
+func (d database) objectName() string { return d.Name }
+
+func (c *Catalog) database(want spec.Database) (database, bool) {
+	return find(c.Databases, want.Name, want.RenamedFrom)
+}
+
+func (databases) observe(s *scope) []Query {
+	absent := []string{}
+	for _, db := range s.Spec.Databases {
+		if db.Ensure == spec.Absent {
+			absent = append(absent, db.Name)
+		}
+	}
+	// The columns of locale providers differ between versions, so they are read from JSON.
+	return []Query{{Into: &s.Catalog.Databases, Args: []any{absent}, SQL: `SELECT datname AS name, pg_get_userbyid(datdba) AS owner,
+			pg_encoding_to_char(encoding) AS encoding, datcollate AS lccollate, datctype AS lcctype, spcname AS tablespace,
+			CASE j->>'datlocprovider' WHEN 'i' THEN coalesce(j->>'datlocale', j->>'daticulocale') END AS iculocale,
+			CASE j->>'datlocprovider' WHEN 'b' THEN j->>'datlocale' END AS builtinlocale,
+			datconnlimit AS connectionlimit, datallowconn AS connectable, setconfig AS settings,
+			CASE WHEN absent THEN pg_database_size(d.oid) END AS size,
+			CASE WHEN absent THEN (SELECT count(*) FROM pg_stat_activity WHERE datid = d.oid) END AS sessions
+		FROM pg_database d JOIN pg_tablespace t ON t.oid = dattablespace
+		LEFT JOIN pg_db_role_setting ON setdatabase = d.oid AND setrole = 0,
+		LATERAL (SELECT to_jsonb(d) AS j, datname = ANY($1::text[]::name[]) AS absent) more ORDER BY 1`}}
+}
+
+func (databases) diff(s *scope) {
+	known := map[string]bool{pg.Database: true, "template0": true, "template1": true}
+	for _, want := range s.Spec.Databases {
+		path := spec.DatabasePath(want.Name)
+		have, exists := s.Catalog.database(want)
+		known[have.Name] = true
+		switch {
+		case want.Ensure == spec.Absent:
+			if exists && s.mayDrop(path) {
+				s.add(destructive(s.statement(PhaseDropDatabases, path, "DROP DATABASE %s WITH (FORCE)", ident(want.Name)),
+					fmt.Sprintf("the database has %s and %s", pg.Bytes(have.Size).Human(), state.Count(have.Sessions, "session"))))
+			}
+		case exists:
+			s.checkImmutable(want, have)
+			s.diffDatabase(want, have, s.Catalog.Contents[have.Name])
+		default:
+			have = database{Name: want.Name, Owner: cmp.Or(s.role(want.Owner), s.server().Superuser), ConnectionLimit: -1}
+			if s.emit(PhaseCreateDatabases, path, "%s", createDatabase(want, have.Owner)) {
+				s.diffDatabase(want, have, s.template(have.Owner))
+			}
+		}
+	}
+	listUndeclared(s.differ, s.Catalog.Databases, known, spec.DatabasePath)
+}
+
+// createDatabase copies template0, because any session in template1 would make the statement fail.
+func createDatabase(want spec.Database, owner string) string {
+	sql := "CREATE DATABASE " + ident(want.Name) + " OWNER " + ident(owner) + " TEMPLATE template0"
+	for _, option := range [][2]string{
+		{"ENCODING", want.Encoding},
+		{"LC_COLLATE", cmp.Or(want.LCCollate, want.Locale)},
+		{"LC_CTYPE", cmp.Or(want.LCCtype, want.Locale)},
+		{"LOCALE_PROVIDER icu ICU_LOCALE", want.ICULocale},
+		{"LOCALE_PROVIDER builtin BUILTIN_LOCALE", want.BuiltinLocale},
+	} {
+		if option[1] != "" {
+			sql += " " + option[0] + " " + literal(option[1])
+		}
+	}
+	if want.Tablespace != "" {
+		sql += " TABLESPACE " + ident(want.Tablespace)
+	}
+	return sql
+}
+
+// template returns the contents of a new database.
+func (s *scope) template(owner string) *contents {
+	toPublic := func(on, schema, owner string, privileges ...string) aclGroup {
+		g := aclGroup{On: on, Schema: schema, Owner: owner}
+		for _, p := range privileges {
+			g.Items = append(g.Items, aclItem{Grantor: owner, Grantee: spec.Public, Privilege: p})
+		}
+		return g
+	}
+	public := toPublic(spec.OnSchema, "public", databaseOwnerRole, "usage")
+	if s.major() < 15 {
+		public = toPublic(spec.OnSchema, "public", s.server().Superuser, "usage", "create")
+	}
+	return &contents{
+		Schemas:    []schema{{Name: "public", Owner: public.Owner}},
+		Extensions: []extension{{Name: "plpgsql", Version: "1.0", Schema: "pg_catalog"}},
+		ACLs:       []aclGroup{toPublic(spec.OnDatabase, "", owner, "connect", "temporary"), public},
+	}
+}
+
+// databaseOwnerRole is the predefined role whose only member is the owner of the current database.
+const databaseOwnerRole = "pg_database_owner"
+
+func (s *scope) checkImmutable(want spec.Database, have database) {
+	// PostgreSQL stores "en_US.utf8" as written, but canonicalizes the locales of other providers.
+	plain := strings.NewReplacer("-", "", "_", "")
+	for _, a := range []struct{ name, want, have string }{
+		{"encoding", want.Encoding, have.Encoding},
+		{"lc_collate", cmp.Or(want.LCCollate, want.Locale), have.LCCollate},
+		{"lc_ctype", cmp.Or(want.LCCtype, want.Locale), have.LCCtype},
+		{"icu_locale", want.ICULocale, have.ICULocale},
+		{"builtin_locale", want.BuiltinLocale, have.BuiltinLocale},
+		{"tablespace", want.Tablespace, have.Tablespace},
+	} {
+		same := a.want == a.have || a.name != "tablespace" && strings.EqualFold(plain.Replace(a.want), plain.Replace(a.have))
+		if a.want != "" && !same {
+			s.conflict(spec.DatabasePath(want.Name), "%s is %q and cannot change to %q; declare the present value, or a new database", a.name, a.have, a.want)
+		}
+	}
+}
+
+// diffDatabase adds the transaction of one database.
+func (d *differ) diffDatabase(want spec.Database, have database, inside *contents) {
+	path, name := spec.DatabasePath(want.Name), ident(have.Name)
+	if inside.Error != "" {
+		d.problem(path, "%s", inside.Error)
+		for pending := range d.pending {
+			d.unfinished[pending] = d.unfinished[pending] || strings.HasPrefix(pending, path+".")
+		}
+		return
+	}
+	s := &scope{differ: d, db: want, name: have.Name, owner: have.Owner, have: inside}
+	if owner := s.role(want.Owner); owner != "" && owner != have.Owner && s.emit(PhaseContents, path, "ALTER DATABASE %s OWNER TO %s", name, ident(owner)) {
+		s.owner = owner
+	}
+	if limit := valueOr(want.ConnectionLimit, -1); limit != have.ConnectionLimit {
+		s.emit(PhaseContents, path, "ALTER DATABASE %s CONNECTION LIMIT %d", name, limit)
+	}
+	for _, clause := range settingChanges(want.Parameters, have.Settings) {
+		s.emit(PhaseContents, path, "ALTER DATABASE %s %s", name, clause)
+	}
+	for _, r := range databaseResources {
+		r.diff(s)
+	}
+	d.plan.Statements = append(d.plan.Statements, s.last...)
+	if have.Name != want.Name {
+		(&scope{differ: d}).emit(PhaseRenames, path, "ALTER DATABASE %s RENAME TO %s", name, ident(want.Name))
+	}
+}

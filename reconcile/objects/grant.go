@@ -1,0 +1,387 @@
+package objects
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/ramhq/ram/spec"
+)
+
+// grants manages privileges. It compares sets of privileges, and grants or revokes only the difference.
+//
+// See https://www.postgresql.org/docs/current/ddl-priv.html.
+type grants struct{}
+
+// aclGroup is all objects of one kind and schema that have the same owner and ACL, or one row of pg_default_acl.
+type aclGroup struct {
+	// On is a value of spec.Grant.On. Schema is empty for the database, and for global default privileges.
+	On, Schema, Owner string
+	OfExtension       bool
+	// Names are quoted but not qualified, and have the argument types of a function.
+	Names []string
+	Items []aclItem
+}
+
+// aclItem is one privilege, in lower case. The grantee can be spec.Public.
+type aclItem struct {
+	Grantor, Grantee, Privilege string
+	Grantable                   bool
+}
+
+// Fragments of queries with a column acl.
+const (
+	explodedACL = `aclexplode(CASE WHEN cardinality(acl) > 0 THEN acl END) WITH ORDINALITY a`
+	granteeName = `CASE a.grantee WHEN 0 THEN 'public' ELSE pg_get_userbyid(a.grantee) END`
+	aclItems    = `(SELECT json_agg(json_build_object('grantor', pg_get_userbyid(a.grantor), 'grantee', ` + granteeName + `,
+		'privilege', lower(a.privilege_type COLLATE "C"), 'grantable', a.is_grantable) ORDER BY a.ordinality) FROM ` + explodedACL + `) AS items`
+)
+
+// aclQuery groups objects before it expands their ACLs, so its cost for each table is small. A null ACL stands for the
+// built-in default, which includes privileges of PUBLIC.
+const aclQuery = `WITH n AS (SELECT * FROM pg_namespace WHERE nspname = ANY($1::text[]::name[])),
+	members AS (SELECT classid, objid FROM pg_depend WHERE refclassid = 'pg_extension'::regclass AND deptype = 'e'),
+	objects("on", schema, owner, ofextension, acl, name) AS (
+		SELECT 'database', ''::name, datdba, false, coalesce(datacl, acldefault('d', datdba)), NULL::text
+			FROM pg_database WHERE datname = current_database()
+		UNION ALL SELECT 'schema', nspname, nspowner, false, coalesce(nspacl, acldefault('n', nspowner)), NULL FROM n
+		UNION ALL SELECT CASE relkind WHEN 'S' THEN 'sequences' ELSE 'tables' END, nspname, relowner,
+				(c.tableoid, c.oid) IN (TABLE members),
+				coalesce(relacl, acldefault(CASE relkind WHEN 'S' THEN 's' ELSE 'r' END::"char", relowner)), quote_ident(relname)
+			FROM pg_class c JOIN n ON n.oid = relnamespace WHERE relkind IN ('r', 'p', 'v', 'm', 'f', 'S')
+		UNION ALL SELECT 'functions', nspname, proowner, (p.tableoid, p.oid) IN (TABLE members),
+				coalesce(proacl, acldefault('f', proowner)), quote_ident(proname) || '(' || oidvectortypes(proargtypes) || ')'
+			FROM pg_proc p JOIN n ON n.oid = pronamespace),
+	grouped AS (SELECT "on", schema, owner, ofextension, acl, array_agg(name) AS names FROM objects GROUP BY 1, 2, 3, 4, 5)
+	SELECT "on", schema, pg_get_userbyid(owner) AS owner, ofextension, names, ` + aclItems + ` FROM grouped ORDER BY 1, 2, 3, acl::text`
+
+const defaultACLQuery = `SELECT CASE defaclobjtype WHEN 'r' THEN 'tables' WHEN 'S' THEN 'sequences' ELSE 'functions' END AS "on",
+		nspname AS schema, pg_get_userbyid(defaclrole) AS owner, ` + aclItems + `
+	FROM (SELECT *, defaclacl AS acl FROM pg_default_acl) d LEFT JOIN pg_namespace n ON n.oid = defaclnamespace
+	WHERE defaclobjtype IN ('r', 'S', 'f') ORDER BY 1, 2, 3`
+
+func (grants) observe(s *scope) []Query {
+	if len(s.db.Grants) == 0 {
+		return nil
+	}
+	names := map[string]bool{}
+	for _, g := range s.db.Grants {
+		names[g.Schema] = true
+	}
+	for _, schema := range s.db.Schemas {
+		names[schema.RenamedFrom] = names[schema.RenamedFrom] || names[schema.Name]
+	}
+	maps.DeleteFunc(names, func(_ string, wanted bool) bool { return !wanted })
+	return []Query{
+		{Into: &s.have.ACLs, SQL: aclQuery, Args: []any{slices.Sorted(maps.Keys(names))}},
+		{Into: &s.have.DefaultACLs, SQL: defaultACLQuery},
+	}
+}
+
+// privileges maps each privilege that a role has to whether it has the grant option.
+type privileges map[string]bool
+
+func (p privileges) add(g spec.Grant, major int) {
+	for _, name := range spec.Privileges(g.On, major) {
+		if slices.Contains(g.Privileges, name) || slices.Contains(g.Privileges, "all") {
+			p[name] = p[name] || g.GrantOption
+		}
+	}
+}
+
+// target is the sum of the grant blocks for one role on one kind of object in one schema, with observed names.
+type target struct {
+	path, role, on, schema string
+	want                   privileges
+	// creators are the roles whose default privileges are managed.
+	creators []string
+}
+
+func (s *scope) targets() (targets []*target) {
+	byKey := map[[3]string]*target{}
+	for _, g := range s.db.Grants {
+		path, key := s.db.Path("grant", g.Role), [3]string{g.Role, g.On, g.Schema}
+		schema, exists := s.schemas[g.Schema]
+		if !exists && g.On != spec.OnDatabase {
+			s.warn("%s has no effect, because schema %s does not exist", path, g.Schema)
+			continue
+		}
+		t := byKey[key]
+		if t == nil {
+			t = &target{path: path, role: s.role(g.Role), on: g.On, schema: schema.Name, want: privileges{}}
+			byKey[key], targets = t, append(targets, t)
+		}
+		t.want.add(g, s.major())
+		switch {
+		case g.NoDefaults || g.On == spec.OnDatabase || g.On == spec.OnSchema:
+		case len(g.Creators) == 0:
+			t.creators = append(t.creators, schema.Owner, s.owner)
+		default:
+			for _, name := range g.Creators {
+				t.creators = append(t.creators, s.role(name))
+			}
+		}
+	}
+	return targets
+}
+
+// aclsAfterOwnerChanges returns the ACLs as they are once the plan has created schemas and changed owners. A new owner
+// takes the place of the old one in every item.
+func (s *scope) aclsAfterOwnerChanges() []aclGroup {
+	owners := map[string]string{"": s.owner}
+	for _, name := range slices.Sorted(maps.Keys(s.schemas)) {
+		if schema := s.schemas[name]; owners[schema.Name] == "" || name != schema.Name { // the declared name has the new owner
+			owners[schema.Name] = schema.Owner
+		}
+	}
+	groups := slices.Clone(s.have.ACLs)
+	for i, g := range groups {
+		if g.On != spec.OnDatabase && g.On != spec.OnSchema {
+			continue
+		}
+		groups[i].Owner, groups[i].Items = owners[g.Schema], slices.Clone(g.Items)
+		for j := range g.Items {
+			for _, name := range []*string{&groups[i].Items[j].Grantor, &groups[i].Items[j].Grantee} {
+				if *name == g.Owner {
+					*name = owners[g.Schema]
+				}
+			}
+		}
+		delete(owners, g.Schema)
+	}
+	for name, owner := range owners {
+		groups = append(groups, aclGroup{On: spec.OnSchema, Schema: name, Owner: owner})
+	}
+	return groups
+}
+
+// aclChange is a GRANT or REVOKE without its objects.
+type aclChange struct {
+	// grantor is set if the privileges were granted by another role than the owner. Only that role can revoke them.
+	grantor string
+	// The statement is "verb privileges ON objects after".
+	verb, privileges, after string
+}
+
+// changes returns what turns the privileges of a role in an ACL into the wanted ones. Wanted privileges always come
+// from the owner, so that they survive a cascading revocation.
+func (g aclGroup) changes(role string, want privileges) (changes []aclChange) {
+	grantee := ident(role)
+	if role == spec.Public {
+		grantee = "PUBLIC"
+	}
+	lists, have := map[aclChange][]string{}, privileges{}
+	add := func(c aclChange, privilege string) {
+		if lists[c] == nil {
+			changes = append(changes, c)
+		}
+		lists[c] = append(lists[c], strings.ToUpper(privilege))
+	}
+	for _, item := range g.Items {
+		if item.Grantee != role {
+			continue
+		}
+		revoke := aclChange{verb: "REVOKE", after: "FROM " + grantee}
+		if item.Grantor == g.Owner {
+			have[item.Privilege] = have[item.Privilege] || item.Grantable
+		} else {
+			revoke.grantor = item.Grantor
+		}
+		if item.Grantable {
+			revoke.after += " CASCADE"
+		}
+		if grantable, wanted := want[item.Privilege]; !wanted {
+			add(revoke, item.Privilege)
+		} else if item.Grantable && !grantable {
+			revoke.verb += " GRANT OPTION FOR"
+			add(revoke, item.Privilege)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(want)) {
+		if grantable, has := have[name]; want[name] && !grantable {
+			add(aclChange{verb: "GRANT", after: "TO " + grantee + " WITH GRANT OPTION"}, name)
+		} else if !has {
+			add(aclChange{verb: "GRANT", after: "TO " + grantee}, name)
+		}
+	}
+	for i, c := range changes {
+		changes[i].privileges = strings.Join(lists[c], ", ")
+	}
+	return changes
+}
+
+// aclStatement is an aclChange with the groups of objects that need it.
+type aclStatement struct {
+	aclChange
+	*target
+	groups []aclGroup
+	// all is set if these are all objects of the target.
+	all bool
+}
+
+func (t *target) statements(acls []aclGroup) (list []aclStatement) {
+	total := 0
+	for _, g := range acls {
+		if g.On != t.on || g.Schema != t.schema {
+			continue
+		}
+		total++
+		if g.OfExtension || g.Owner == t.role {
+			continue
+		}
+		for _, c := range g.changes(t.role, t.want) {
+			i := slices.IndexFunc(list, func(s aclStatement) bool { return s.aclChange == c })
+			if i < 0 {
+				i, list = len(list), append(list, aclStatement{aclChange: c, target: t})
+			}
+			list[i].groups = append(list[i].groups, g)
+		}
+	}
+	for i := range list {
+		list[i].all = len(list[i].groups) == total
+	}
+	return list
+}
+
+func (a aclStatement) sql(database string) string {
+	kind := map[string]string{spec.OnTables: "TABLE", spec.OnSequences: "SEQUENCE", spec.OnFunctions: "ROUTINE"}[a.on]
+	var objects string
+	switch {
+	case a.on == spec.OnDatabase:
+		objects = "DATABASE " + ident(database)
+	case a.on == spec.OnSchema:
+		objects = "SCHEMA " + ident(a.schema)
+	case a.all:
+		objects = fmt.Sprintf("ALL %sS IN SCHEMA %s", kind, ident(a.schema))
+	default:
+		var names []string
+		for _, g := range a.groups {
+			for _, name := range g.Names {
+				names = append(names, ident(a.schema)+"."+name)
+			}
+		}
+		slices.Sort(names)
+		objects = kind + " " + strings.Join(names, ", ")
+	}
+	return a.verb + " " + a.privileges + " ON " + objects + " " + a.after
+}
+
+// depth returns the number of grantors between the owner and the statement's grantee, at most. Revoking in the order
+// of decreasing depth lets each grantor act while it still has its grant option.
+func (a aclStatement) depth() (depth int) {
+	for _, g := range a.groups {
+		seen := map[string]bool{"": true, g.Owner: true}
+		var visit func(role string)
+		visit = func(role string) {
+			if seen[role] {
+				return
+			}
+			seen[role] = true
+			for _, item := range g.Items {
+				if item.Grantee == role && item.Grantable {
+					visit(item.Grantor)
+				}
+			}
+		}
+		visit(a.grantor)
+		depth = max(depth, len(seen)-2)
+	}
+	return depth
+}
+
+func (grants) diff(s *scope) {
+	acls, targets := s.aclsAfterOwnerChanges(), s.targets()
+	var list []aclStatement
+	for _, t := range targets {
+		list = append(list, t.statements(acls)...)
+	}
+	slices.SortStableFunc(list, func(a, b aclStatement) int { return cmp.Compare(b.depth(), a.depth()) })
+	for _, a := range list {
+		if a.grantor == "" {
+			s.emit(PhaseContents, a.path, "%s", a.sql(s.name))
+		} else {
+			s.revokeAsGrantor(a, acls)
+		}
+	}
+	lostExecute := map[string]bool{} // by creator
+	for _, t := range targets {
+		s.diffDefaults(t, lostExecute)
+	}
+}
+
+// revokeAsGrantor revokes under the grantor's role; a superuser's REVOKE would succeed without effect. The grantor needs
+// USAGE on the schema and the grant option, and gets them for the duration of the statement if it has lost them.
+func (s *scope) revokeAsGrantor(a aclStatement, acls []aclGroup) {
+	var lend, restore []string
+	borrow := func(g aclGroup, privilege string, grantable bool) {
+		has := func(match func(aclItem) bool) bool {
+			return slices.ContainsFunc(g.Items, func(i aclItem) bool {
+				return i.Grantee == a.grantor && strings.EqualFold(i.Privilege, privilege) && match(i)
+			})
+		}
+		fromOwner := has(func(i aclItem) bool { return i.Grantor == g.Owner })
+		if grantable && has(func(i aclItem) bool { return i.Grantable }) || !grantable && fromOwner {
+			return
+		}
+		sql := func(verb, after string) string {
+			on := &target{on: g.On, schema: g.Schema}
+			return aclStatement{aclChange: aclChange{verb: verb, privileges: privilege, after: after}, target: on, groups: []aclGroup{g}}.sql(s.name)
+		}
+		to, from, revoke := "TO "+ident(a.grantor), "FROM "+ident(a.grantor), "REVOKE"
+		if grantable {
+			to, from = to+" WITH GRANT OPTION", from+" CASCADE"
+		}
+		if fromOwner {
+			revoke += " GRANT OPTION FOR"
+		}
+		lend, restore = append(lend, sql("GRANT", to)), append(restore, sql(revoke, from))
+	}
+	for _, g := range acls {
+		if g.On == spec.OnSchema && g.Schema == a.schema && a.on != spec.OnSchema {
+			borrow(g, "USAGE", false)
+		}
+	}
+	for _, g := range a.groups {
+		for privilege := range strings.SplitSeq(a.privileges, ", ") {
+			borrow(g, privilege, true)
+		}
+	}
+	revoke := []string{"SET LOCAL ROLE " + ident(a.grantor), a.sql(s.name), "SET LOCAL ROLE " + ident(s.server().Superuser)}
+	for _, sql := range slices.Concat(lend, revoke, restore) {
+		s.emit(PhaseContents, a.path, "%s", sql)
+	}
+}
+
+// defaults returns one row of pg_default_acl. A missing row has no items.
+func (c *contents) defaults(on, schema, creator string) (g aclGroup, exists bool) {
+	i := slices.IndexFunc(c.DefaultACLs, func(g aclGroup) bool { return g.On == on && g.Schema == schema && g.Owner == creator })
+	if i < 0 {
+		return aclGroup{Owner: creator}, false
+	}
+	return c.DefaultACLs[i], true
+}
+
+// diffDefaults makes the future objects of the target's creators get its privileges.
+//
+// See https://www.postgresql.org/docs/current/sql-alterdefaultprivileges.html.
+func (s *scope) diffDefaults(t *target, lostExecute map[string]bool) {
+	for _, creator := range slices.Compact(slices.Sorted(slices.Values(t.creators))) {
+		if creator == t.role || creator == databaseOwnerRole {
+			continue
+		}
+		alter := "ALTER DEFAULT PRIVILEGES FOR ROLE " + ident(creator)
+		have, _ := s.have.defaults(t.on, t.schema, creator)
+		for _, c := range have.changes(t.role, t.want) {
+			s.emit(PhaseContents, t.path, "%s IN SCHEMA %s %s %s ON %s %s", alter, ident(t.schema), c.verb, c.privileges, strings.ToUpper(t.on), c.after)
+		}
+		if t.role != spec.Public || t.on != spec.OnFunctions || len(t.want) > 0 || lostExecute[creator] {
+			continue
+		}
+		// Default privileges of a schema only add to the global ones, in which PUBLIC has EXECUTE.
+		if global, exists := s.have.defaults(t.on, "", creator); !exists || len(global.changes(spec.Public, nil)) > 0 {
+			lostExecute[creator] = s.emit(PhaseContents, t.path, "%s REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC", alter)
+		}
+	}
+}

@@ -1,0 +1,111 @@
+package objects
+
+import (
+	"slices"
+
+	"github.com/ramhq/ram/spec"
+)
+
+// membershipOptionsVersion is the first major version with the options INHERIT and SET, and with one row for each grantor.
+const membershipOptionsVersion = 16
+
+// memberships manages the roles of which a declared role is a member. Other members of those roles are left alone.
+type memberships struct{}
+
+type membership struct {
+	Role, Member, Grantor string
+	Admin, Inherit, Set   bool
+	// Primary marks the row that a superuser's GRANT and REVOKE affect.
+	Primary bool
+}
+
+func (memberships) observe(s *scope) []Query {
+	options := `true AS inherit, true AS set, true AS "primary"`
+	if s.major() >= membershipOptionsVersion {
+		options = `inherit_option AS inherit, set_option AS set, grantor = 10 AS "primary"`
+	}
+	return []Query{{Into: &s.Catalog.Memberships, SQL: `SELECT pg_get_userbyid(roleid) AS role, pg_get_userbyid(member) AS member,
+		pg_get_userbyid(grantor) AS grantor, admin_option AS admin, ` + options + ` FROM pg_auth_members ORDER BY 2, 1, 3`}}
+}
+
+// automatic reports whether the row looks like the one that a CREATEROLE role gets in each role that it creates.
+func (m membership) automatic(member spec.Role) bool {
+	return member.CreateRole && m.Primary && m.Admin && !m.Inherit && !m.Set
+}
+
+func (memberships) diff(s *scope) {
+	rows, graph := map[string][]membership{}, map[string][]string{} // by member; graph has observed and declared memberships
+	for _, m := range s.Catalog.Memberships {
+		rows[m.Member], graph[m.Member] = append(rows[m.Member], m), append(graph[m.Member], m.Role)
+	}
+	members := slices.DeleteFunc(slices.Clone(s.Spec.Roles), func(r spec.Role) bool { return r.Ensure == spec.Absent })
+	for _, member := range members {
+		for _, m := range member.AllMemberships() {
+			graph[s.role(member.Name)] = append(graph[s.role(member.Name)], s.role(m.Name))
+		}
+	}
+	for _, member := range members {
+		for _, row := range rows[s.role(member.Name)] {
+			declared := slices.ContainsFunc(member.AllMemberships(), func(m spec.Membership) bool { return s.role(m.Name) == row.Role })
+			if declared && row.Primary || row.automatic(member) {
+				continue
+			}
+			phase := PhaseRevokeMemberships
+			if reaches(graph, row.Role, row.Member, map[string]bool{}) {
+				phase = PhaseRoles // PostgreSQL would reject a new membership as a cycle
+			}
+			s.emit(phase, spec.RolePath(member.Name), "REVOKE %s", s.revokeTarget(row))
+		}
+	}
+	for _, member := range members {
+		for _, want := range member.AllMemberships() {
+			s.grantMembership(member, want, rows[s.role(member.Name)])
+		}
+	}
+}
+
+// revokeTarget names one row. Without GRANTED BY, REVOKE succeeds and leaves the rows of other grantors.
+func (s *scope) revokeTarget(row membership) string {
+	target := ident(row.Role) + " FROM " + ident(row.Member)
+	if !row.Primary {
+		target += " GRANTED BY " + ident(row.Grantor)
+	}
+	if row.Admin && s.major() >= membershipOptionsVersion {
+		target += " CASCADE"
+	}
+	return target
+}
+
+func (s *scope) grantMembership(member spec.Role, want spec.Membership, rows []membership) {
+	path, granted := spec.RolePath(member.Name), s.role(want.Name)
+	var have membership
+	i := slices.IndexFunc(rows, func(m membership) bool { return m.Role == granted && m.Primary })
+	if i >= 0 {
+		have = rows[i]
+	}
+	hasOptions := s.major() >= membershipOptionsVersion
+	if hasOptions && member.CreateRole && slices.Contains(member.MemberOf, want.Name) {
+		want.Admin = have.Admin // the automatic membership shares this row
+	}
+	if have.Admin && !want.Admin {
+		s.emit(PhaseRevokeMemberships, path, "REVOKE ADMIN OPTION FOR %s", s.revokeTarget(have))
+	}
+	grant := "GRANT " + ident(granted) + " TO " + ident(s.role(member.Name))
+	inherit, set := valueOr(want.Inherit, valueOr(member.Inherit, true)), valueOr(want.Set, true)
+	switch missing := i < 0 || want.Admin && !have.Admin; {
+	case hasOptions && (missing || have.Inherit != inherit || have.Set != set):
+		s.emit(PhaseRoles, path, "%s WITH ADMIN %t, INHERIT %t, SET %t", grant, want.Admin || have.Admin, inherit, set)
+	case missing && want.Admin:
+		s.emit(PhaseRoles, path, "%s WITH ADMIN OPTION", grant)
+	case missing:
+		s.emit(PhaseRoles, path, "%s", grant)
+	}
+}
+
+func reaches(graph map[string][]string, from, to string, seen map[string]bool) bool {
+	if from == to || seen[from] {
+		return from == to
+	}
+	seen[from] = true
+	return slices.ContainsFunc(graph[from], func(next string) bool { return reaches(graph, next, to, seen) })
+}

@@ -1,0 +1,366 @@
+// Package objects computes the SQL that makes a server's roles, databases and their contents match a spec.
+//
+// Each type of object is a [resource] in a file of its own, with the queries that observe it and the comparison that
+// yields statements. [Observe] runs the queries through a function of the caller, [Diff] is pure, and
+// pg/instance/catalog applies the statements of all types in the same way.
+//
+// Statements run as a superuser with search_path set to pg_catalog, and qualify and quote every name. Renames come last,
+// so all other statements use the name that an object has when it is observed.
+package objects
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// resource is one type of object.
+type resource interface {
+	// observe returns the queries that fill the resource's part of the catalog.
+	observe(s *scope) []Query
+	// diff adds the statements that turn the observed objects into the declared ones.
+	diff(s *scope)
+}
+
+// The resources of the whole server, and of each database, in the order of their dependencies.
+var (
+	clusterResources  = []resource{roles{}, memberships{}, databases{}, slots{}}
+	databaseResources = []resource{schemas{}, extensions{}, grants{}, publications{}}
+)
+
+// Query reads a part of the catalog.
+type Query struct {
+	SQL  string
+	Args []any
+	// Into points to a slice of structs. It receives the rows as JSON objects, whose keys are the column names.
+	Into any
+}
+
+// Reader runs queries in a database. An empty name stands for any database.
+type Reader func(database string, queries []Query) error
+
+// Catalog is the observed state of a server. Its size does not depend on the number of tables, except in schemas with
+// declared grants, for which it has their names.
+type Catalog struct {
+	Server       []server // one row
+	Roles        []role
+	Memberships  []membership
+	Dependencies []dependency
+	Databases    []database
+	Slots        []struct{ Name string }
+	// Available has the extensions of the declared databases that do not exist.
+	Available []availableExtension
+	// Contents has the declared databases that exist, by their observed name.
+	Contents map[string]*contents
+}
+
+type server struct {
+	// Superuser is the role that runs the statements.
+	Superuser string
+	// Preloaded is shared_preload_libraries.
+	Preloaded string
+	WALLevel  string
+}
+
+// contents is the observed state of one database.
+type contents struct {
+	// Error is why the database could not be observed.
+	Error        string
+	Schemas      []schema
+	Extensions   []extension
+	Available    []availableExtension
+	Dependents   []dependents
+	ACLs         []aclGroup
+	DefaultACLs  []aclGroup
+	Publications []publication
+	Tables       []tableName // those that publications may name
+}
+
+// Observe reads what Diff needs for a spec. A database that cannot be read is not an error; Diff reports it.
+func Observe(c *spec.Cluster, read Reader) (*Catalog, error) {
+	catalog := &Catalog{Contents: map[string]*contents{}}
+	s := &scope{differ: &differ{Input: Input{Spec: c, Catalog: catalog}}}
+	queries := append(s.queries(clusterResources), Query{Into: &catalog.Server, SQL: `SELECT current_user AS superuser,
+		current_setting('shared_preload_libraries') AS preloaded, current_setting('wal_level') AS wallevel`})
+	if err := read("", queries); err != nil {
+		return nil, err
+	}
+	for i := range catalog.Dependencies {
+		// If this fails, so does the DROP OWNED that it explains.
+		_ = read(catalog.Dependencies[i].Database, catalog.Dependencies[i].observeGrantees())
+	}
+	var uncreated []spec.Extension
+	for _, db := range c.Databases {
+		found, exists := catalog.database(db)
+		if !exists && db.Ensure != spec.Absent {
+			uncreated = append(uncreated, db.Extensions...)
+		}
+		if !exists || db.Ensure == spec.Absent {
+			continue
+		}
+		s.db, s.have = db, &contents{}
+		catalog.Contents[found.Name] = s.have
+		if err := read(found.Name, s.queries(databaseResources)); err != nil {
+			*s.have = contents{Error: err.Error()}
+		}
+	}
+	if len(uncreated) > 0 {
+		return catalog, read("", []Query{observeAvailable(&catalog.Available, uncreated, "'{}'")})
+	}
+	return catalog, nil
+}
+
+func (s *scope) queries(resources []resource) (queries []Query) {
+	for _, r := range resources {
+		queries = append(queries, r.observe(s)...)
+	}
+	return queries
+}
+
+// Input is the argument of Diff.
+type Input struct {
+	// Spec is valid, and Catalog was observed for it.
+	Spec    *spec.Cluster
+	Catalog *Catalog
+	// Pending has the paths of the objects whose declaration has yet to be applied; see spec.PendingObjects. Any other
+	// difference is drift, and no other object is dropped.
+	Pending []string
+	// StalePasswords has the declared names of the roles that lack their declared password.
+	StalePasswords map[string]bool
+}
+
+// Phase orders statements. Privileges are granted in earlier phases than memberships are revoked, so a role that moves
+// from one group to another never lacks a privilege that it has before and after.
+type Phase int
+
+// The phases. Consecutive statements with the same phase and database form one transaction, unless the phase is Standalone.
+const (
+	PhaseRoles Phase = iota
+	PhaseCreateDatabases
+	PhaseContents
+	PhaseRevokeMemberships
+	PhaseDropDatabases
+	PhaseDisown
+	PhaseDropRoles
+	PhaseRenames
+	PhaseSlots
+)
+
+// Standalone reports whether each statement of the phase runs by itself.
+func (p Phase) Standalone() bool {
+	return p == PhaseCreateDatabases || p == PhaseDropDatabases || p >= PhaseRenames
+}
+
+// NeedsAllEarlier reports whether the phase must be skipped after any failure, because it removes something that
+// earlier statements replace.
+func (p Phase) NeedsAllEarlier() bool { return p >= PhaseRevokeMemberships && p <= PhaseDropRoles }
+
+// Statement is one SQL statement of a plan.
+type Statement struct {
+	state.ObjectChange
+	Phase Phase
+	// PasswordOf is the declared name of a role if SQL ends with VerifierPlaceholder, which the executor replaces.
+	PasswordOf string
+	// Destructive statements are preceded by a restore point.
+	Destructive bool
+}
+
+// Plan is the result of Diff. Its messages are for operators.
+type Plan struct {
+	Statements []Statement
+	// Conflicts are declarations that no statement can bring about, and Problems are obstacles that may pass.
+	Conflicts []state.ObjectConflict
+	Problems  []string
+	Warnings  []string
+	// Kept is the drift that the drift policy leaves in place.
+	Kept []state.Drift
+	// Unfinished has the paths of Input.Pending for which work remains.
+	Unfinished []string
+	// Undeclared has the paths of objects that exist without a block, in the server and in declared databases.
+	Undeclared []string
+}
+
+// Diff returns the plan that makes the catalog match the spec. It does not modify its input.
+func Diff(in Input) Plan {
+	d := &differ{Input: in, pending: map[string]bool{}, unfinished: map[string]bool{}, oldRoles: renamedRoles(in)}
+	for _, path := range in.Pending {
+		d.pending[path] = true
+	}
+	for _, r := range clusterResources {
+		r.diff(&scope{differ: d})
+	}
+	slices.SortStableFunc(d.plan.Statements, func(a, b Statement) int { return cmp.Compare(a.Phase, b.Phase) })
+	for _, path := range in.Pending {
+		if d.unfinished[path] {
+			d.plan.Unfinished = append(d.plan.Unfinished, path)
+		}
+	}
+	return d.plan
+}
+
+// Runnable returns the statements that do not wait for a restart.
+func (p Plan) Runnable() []Statement {
+	return slices.DeleteFunc(slices.Clone(p.Statements), func(s Statement) bool { return s.AfterRestart })
+}
+
+// Report returns the plan with at most limit statements, each shortened to about a thousand bytes.
+func (p Plan) Report(limit int) state.ObjectReport {
+	const maxSQL = 1000
+	r := state.ObjectReport{
+		Conflicts: p.Conflicts, Problems: p.Problems, Warnings: p.Warnings, Unfinished: p.Unfinished,
+		Omitted: max(len(p.Statements)-limit, 0),
+	}
+	for _, s := range p.Statements[:len(p.Statements)-r.Omitted] {
+		if extra := len(s.SQL) - maxSQL; extra > 0 {
+			s.SQL = strings.ToValidUTF8(fmt.Sprintf("%s /* %d more bytes */ %s", s.SQL[:maxSQL-200], extra, s.SQL[len(s.SQL)-200:]), "")
+		}
+		r.Changes = append(r.Changes, s.ObjectChange)
+	}
+	return r
+}
+
+// ManualChange returns the drift that the statement reverts.
+func (s Statement) ManualChange() state.Drift {
+	return state.Drift{Path: s.Path, Where: "SQL", Name: s.Path, Have: "changed", Want: "as declared"}
+}
+
+// differ holds the state of one call of Diff.
+type differ struct {
+	Input
+	plan                Plan
+	pending, unfinished map[string]bool
+	// oldRoles has the observed names of the roles that are yet to be renamed, by their declared name.
+	oldRoles map[string]string
+}
+
+// scope is the server or, if db is set, one database.
+type scope struct {
+	*differ
+	db spec.Database
+	// name is the observed name of db, and owner its owner after the plan.
+	name, owner string
+	have        *contents
+	// schemas has the schemas that exist after the plan's statements so far, by their declared name. It is filled by the
+	// resource schemas.
+	schemas map[string]schema
+	// last are the statements that end the database's transaction.
+	last []Statement
+}
+
+func (d *differ) major() int     { return d.Spec.Postgres.Version }
+func (d *differ) server() server { return d.Catalog.Server[0] }
+
+// role returns the observed name of a declared role.
+func (d *differ) role(name string) string { return cmp.Or(d.oldRoles[name], name) }
+
+// statement returns a statement for the scope's database.
+func (s *scope) statement(phase Phase, path, format string, args ...any) Statement {
+	return Statement{Phase: phase, ObjectChange: state.ObjectChange{
+		Path: path, Database: s.name, SQL: fmt.Sprintf(format, args...), Drift: !s.pending[path],
+	}}
+}
+
+// admit reports whether a statement belongs in the plan, and otherwise records the drift that the policy keeps.
+func (d *differ) admit(s Statement) bool {
+	if s.Drift && d.Spec.Drift.Keeps(s.Path, d.major()) {
+		if !slices.Contains(d.plan.Kept, s.ManualChange()) {
+			d.plan.Kept = append(d.plan.Kept, s.ManualChange())
+		}
+		return false
+	}
+	d.unfinished[s.Path] = true
+	return true
+}
+
+// add adds a statement, and reports whether the drift policy admits it.
+func (d *differ) add(s Statement) bool {
+	admitted := d.admit(s)
+	if admitted {
+		d.plan.Statements = append(d.plan.Statements, s)
+	}
+	return admitted
+}
+
+func (s *scope) emit(phase Phase, path, format string, args ...any) bool {
+	return s.add(s.statement(phase, path, format, args...))
+}
+
+// addLast adds a statement to the end of the database's transaction, before those that were added this way earlier.
+func (s *scope) addLast(statement Statement) {
+	if s.admit(statement) {
+		s.last = slices.Insert(s.last, 0, statement)
+	}
+}
+
+// mayDrop reports whether an existing object that is declared absent is dropped. One that reappears after the approved
+// drop, manually or by a restore, is not.
+func (d *differ) mayDrop(path string) bool {
+	if !d.pending[path] {
+		d.warn(`%s is declared absent but exists; to drop it, remove its block, apply, and declare it absent again`, path)
+	}
+	return d.pending[path]
+}
+
+func destructive(s Statement, details ...string) Statement {
+	s.Destructive, s.Details = true, details
+	return s
+}
+
+func (d *differ) warn(format string, args ...any) {
+	d.plan.Warnings = append(d.plan.Warnings, fmt.Sprintf(format, args...))
+}
+
+func (d *differ) problem(path, format string, args ...any) {
+	d.unfinished[path] = true
+	d.plan.Problems = append(d.plan.Problems, path+": "+fmt.Sprintf(format, args...))
+}
+
+func (d *differ) conflict(path, format string, args ...any) {
+	d.plan.Conflicts = append(d.plan.Conflicts, state.ObjectConflict{Path: path, Text: fmt.Sprintf(format, args...)})
+}
+
+// named is an observed object.
+type named interface{ objectName() string }
+
+// find returns the object with a name or, failing that, with the former name, which may be empty.
+func find[T named](objects []T, name, former string) (found T, ok bool) {
+	for _, want := range []string{name, former} {
+		if i := slices.IndexFunc(objects, func(o T) bool { return o.objectName() == want }); i >= 0 {
+			return objects[i], true
+		}
+	}
+	return found, false
+}
+
+// listUndeclared records the objects whose name is not known.
+func listUndeclared[T named](d *differ, objects []T, known map[string]bool, path func(name string) string) {
+	for _, o := range objects {
+		if !known[o.objectName()] {
+			d.plan.Undeclared = append(d.plan.Undeclared, path(o.objectName()))
+		}
+	}
+}
+
+// ident quotes an identifier.
+func ident(name string) string { return `"` + strings.ReplaceAll(name, `"`, `""`) + `"` }
+
+// literal quotes a string, for any value of standard_conforming_strings.
+func literal(text string) string {
+	text = strings.ReplaceAll(text, "'", "''")
+	if strings.Contains(text, `\`) {
+		return "E'" + strings.ReplaceAll(text, `\`, `\\`) + "'"
+	}
+	return "'" + text + "'"
+}
+
+// valueOr returns *p, or a default for nil.
+func valueOr[T any](p *T, byDefault T) T {
+	if p == nil {
+		return byDefault
+	}
+	return *p
+}

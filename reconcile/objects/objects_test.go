@@ -1,0 +1,93 @@
+package objects_test
+
+import (
+	"encoding/json"
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/rogpeppe/go-internal/txtar"
+
+	"github.com/ramhq/ram/reconcile/objects"
+	"github.com/ramhq/ram/spec"
+	"github.com/ramhq/ram/spec/hclspec"
+)
+
+var update = flag.Bool("update", false, "write the golden files again")
+
+// Each file of testdata has three parts: the inside of a cluster block, the rest of an objects.Input as JSON, and the
+// plan. Without Pending in the JSON, all declared objects are pending.
+func TestGoldenPlans(t *testing.T) {
+	paths, _ := filepath.Glob("testdata/*.txtar")
+	if len(paths) == 0 {
+		t.Fatal("no golden files")
+	}
+	for _, path := range paths {
+		t.Run(filepath.Base(path), func(t *testing.T) {
+			archive, err := txtar.ParseFile(path)
+			if err != nil {
+				t.Fatal(err)
+			}
+			text := fmt.Appendf(nil, "cluster \"test\" {\nnode \"a\" { host = \"127.0.0.1\" }\n%s}\n", archive.Files[0].Data)
+			c, findings := hclspec.Parse([]hclspec.Source{{Name: path, Text: text}}, hclspec.Options{})
+			if findings.HasErrors() {
+				t.Fatal(findings.Error())
+			}
+			in := objects.Input{Spec: c, Pending: spec.PendingObjects(spec.NewCluster(""), c, nil)}
+			if err := json.Unmarshal(archive.Files[1].Data, &in); err != nil {
+				t.Fatal(err)
+			}
+			got := describe(objects.Diff(in))
+			if again := describe(objects.Diff(in)); again != got {
+				t.Errorf("the same input gives another plan:\n%s", cmp.Diff(got, again))
+			}
+			if *update {
+				archive.Files[2].Data = []byte(got)
+				if err := os.WriteFile(path, txtar.Format(archive), 0o644); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if diff := cmp.Diff(string(archive.Files[2].Data), got); diff != "" {
+				t.Errorf("run go test ./reconcile/objects -update (-want +got):\n%s", diff)
+			}
+		})
+	}
+}
+
+func describe(p objects.Plan) string {
+	var out strings.Builder
+	for _, s := range p.Statements {
+		fmt.Fprintf(&out, "%d %s: %s", s.Phase, s.Database, s.SQL)
+		for i, set := range []bool{s.Drift, s.AfterRestart, s.Destructive} {
+			if set {
+				out.WriteString([]string{" [drift]", " [after restart]", " [destructive]"}[i])
+			}
+		}
+		out.WriteString(strings.Join(append([]string{""}, s.Details...), "\n    ") + "\n")
+	}
+	for _, c := range p.Conflicts {
+		fmt.Fprintf(&out, "conflict: %s: %s\n", c.Path, c.Text)
+	}
+	for _, d := range p.Kept {
+		fmt.Fprintf(&out, "kept: %s\n", d.Path)
+	}
+	for i, list := range [][]string{p.Problems, p.Warnings, p.Undeclared} {
+		for _, text := range list {
+			fmt.Fprintf(&out, "%s: %s\n", []string{"problem", "warning", "undeclared"}[i], text)
+		}
+	}
+	return out.String()
+}
+
+func TestReportsAreBounded(t *testing.T) {
+	var statement objects.Statement
+	statement.SQL = "GRANT SELECT ON TABLE " + strings.Repeat("s.t, ", 10_000) + "s.u TO r"
+	r := objects.Plan{Statements: []objects.Statement{statement, statement, statement}}.Report(2)
+	if sql := r.Changes[1].SQL; len(r.Changes) != 2 || r.Omitted != 1 || len(sql) > 1100 || !strings.HasSuffix(sql, "s.u TO r") {
+		t.Errorf("%+v", r)
+	}
+}

@@ -1,0 +1,125 @@
+package objects
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/ramhq/ram/spec"
+)
+
+type publications struct{}
+
+type publication struct {
+	Name                        string
+	AllTables, ViaPartitionRoot bool
+	// Publish is in the order of spec.PublishedOperations.
+	Publish []string
+	Schemas []string
+	Tables  []tableName
+}
+
+func (p publication) objectName() string { return p.Name }
+
+type tableName struct{ Schema, Name string }
+
+func (publications) observe(s *scope) []Query {
+	schemas := "NULL"
+	if s.major() >= 15 {
+		schemas = `ARRAY(SELECT nspname FROM pg_publication_namespace JOIN pg_namespace n ON n.oid = pnnspid WHERE pnpubid = p.oid ORDER BY 1)`
+	}
+	names := []string{}
+	for _, p := range s.db.Publications {
+		for _, table := range p.Tables {
+			_, name, _ := strings.Cut(table, ".")
+			names = append(names, name)
+		}
+	}
+	const tables = `SELECT nspname AS schema, relname AS name FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE `
+	return []Query{{
+		Into: &s.have.Publications, SQL: `SELECT pubname AS name, puballtables AS alltables, pubviaroot AS viapartitionroot,
+			array_remove(ARRAY[CASE WHEN pubinsert THEN 'insert' END, CASE WHEN pubupdate THEN 'update' END,
+				CASE WHEN pubdelete THEN 'delete' END, CASE WHEN pubtruncate THEN 'truncate' END], NULL) AS publish,
+			` + schemas + ` AS schemas,
+			(SELECT json_agg(t) FROM (` + tables + `c.oid IN (SELECT prrelid FROM pg_publication_rel WHERE prpubid = p.oid) ORDER BY 1, 2) t) AS tables
+		FROM pg_publication p ORDER BY 1`,
+	}, {Into: &s.have.Tables, Args: []any{names}, SQL: tables + `relname = ANY($1::text[]::name[]) AND relkind IN ('r', 'p')`}}
+}
+
+func (publications) diff(s *scope) {
+	known := map[string]bool{}
+	for _, want := range s.db.Publications {
+		path := s.db.Path("publication", want.Name)
+		have, exists := find(s.have.Publications, want.Name, "")
+		known[want.Name] = true
+		switch {
+		case want.Ensure == spec.Absent:
+			if exists && s.mayDrop(path) {
+				drop := s.statement(PhaseContents, path, "DROP PUBLICATION %s", ident(want.Name))
+				s.addLast(destructive(drop, "its subscribers stop receiving changes"))
+			}
+		case exists && have.AllTables != want.AllTables:
+			s.conflict(path, "all_tables is %t and cannot change; declare a publication with another name", have.AllTables)
+		default:
+			s.diffPublication(path, s.resolve(path, want), have, exists)
+		}
+	}
+	listUndeclared(s.differ, s.have.Publications, known, func(name string) string { return s.db.Path("publication", name) })
+}
+
+// resolve returns a declared publication with observed names, and without the tables that do not exist.
+func (s *scope) resolve(path string, want spec.Publication) publication {
+	p := publication{Name: want.Name, AllTables: want.AllTables, ViaPartitionRoot: want.ViaPartitionRoot}
+	p.Publish = slices.DeleteFunc(spec.PublishedOperations(), func(op string) bool {
+		return len(want.Publish) > 0 && !slices.Contains(want.Publish, op)
+	})
+	for _, name := range want.Schemas {
+		p.Schemas = append(p.Schemas, s.schema(name))
+	}
+	for _, qualified := range want.Tables {
+		schema, name, _ := strings.Cut(qualified, ".")
+		if table := (tableName{s.schema(schema), name}); slices.Contains(s.have.Tables, table) {
+			p.Tables = append(p.Tables, table)
+		} else {
+			s.warn("%s: table %s does not exist, and is added when it does", path, qualified)
+		}
+	}
+	return p
+}
+
+// members returns the schemas and tables as ALTER PUBLICATION names them.
+func (p publication) members() (members []string) {
+	for _, name := range p.Schemas {
+		members = append(members, "TABLES IN SCHEMA "+ident(name))
+	}
+	for _, t := range p.Tables {
+		members = append(members, "TABLE ONLY "+ident(t.Schema)+"."+ident(t.Name))
+	}
+	slices.Sort(members)
+	return slices.Compact(members)
+}
+
+// diffPublication adds and drops single members, because SET would discard the row filters and column lists of others.
+func (s *scope) diffPublication(path string, want, have publication, exists bool) {
+	name := ident(want.Name)
+	options := fmt.Sprintf("(publish = %s, publish_via_partition_root = %t)", literal(strings.Join(want.Publish, ", ")), want.ViaPartitionRoot)
+	switch {
+	case !exists && want.AllTables:
+		s.emit(PhaseContents, path, "CREATE PUBLICATION %s FOR ALL TABLES WITH %s", name, options)
+	case !exists:
+		s.emit(PhaseContents, path, "CREATE PUBLICATION %s WITH %s", name, options)
+	case !slices.Equal(want.Publish, have.Publish) || want.ViaPartitionRoot != have.ViaPartitionRoot:
+		s.emit(PhaseContents, path, "ALTER PUBLICATION %s SET %s", name, options)
+	}
+	wanted, present := want.members(), have.members()
+	for _, member := range present {
+		if _, found := slices.BinarySearch(wanted, member); !found {
+			s.emit(PhaseContents, path, "ALTER PUBLICATION %s DROP %s", name, member)
+		}
+	}
+	for _, member := range wanted {
+		if _, found := slices.BinarySearch(present, member); !found {
+			s.emit(PhaseContents, path, "ALTER PUBLICATION %s ADD %s", name, member)
+		}
+	}
+}

@@ -1,0 +1,214 @@
+package objects
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// VerifierPlaceholder stands for the SCRAM verifier in a statement that sets a password.
+const VerifierPlaceholder = "'(sensitive)'"
+
+type roles struct{}
+
+type role struct {
+	Name                                                                    string
+	Login, Superuser, CreateDB, CreateRole, Replication, BypassRLS, Inherit bool
+	ConnectionLimit                                                         int
+	// ValidUntil is in seconds since 1970; nil for never.
+	ValidUntil *int64
+	Verifier   string
+	Settings   []string
+}
+
+func (r role) objectName() string { return r.Name }
+
+// dependency counts the objects of one database that refer to an absent role. Database is empty for shared objects.
+type dependency struct {
+	Role, Database string
+	Owned          int
+	// Grantees are the roles to which the role has granted privileges on objects of others.
+	Grantees []struct{ Name string }
+}
+
+func (roles) observe(s *scope) []Query {
+	absent := []string{}
+	for _, r := range s.Spec.Roles {
+		if r.Ensure == spec.Absent {
+			absent = append(absent, r.Name)
+		}
+	}
+	return []Query{{
+		Into: &s.Catalog.Roles, SQL: `SELECT rolname AS name, rolcanlogin AS login, rolsuper AS superuser,
+			rolcreatedb AS createdb, rolcreaterole AS createrole, rolreplication AS replication, rolbypassrls AS bypassrls,
+			rolinherit AS inherit, rolconnlimit AS connectionlimit, rolpassword AS verifier, setconfig AS settings,
+			CASE WHEN rolvaliduntil < 'infinity' THEN extract(epoch FROM greatest(rolvaliduntil, 'epoch'))::bigint END AS validuntil
+		FROM pg_authid r LEFT JOIN pg_db_role_setting ON setrole = r.oid AND setdatabase = 0 ORDER BY 1`,
+	}, {Into: &s.Catalog.Dependencies, Args: []any{absent}, SQL: `SELECT rolname AS role, coalesce(datname, '') AS database,
+			count(*) FILTER (WHERE deptype = 'o' AND classid <> 'pg_default_acl'::regclass) AS owned
+		FROM pg_authid r JOIN pg_shdepend ON refclassid = 'pg_authid'::regclass AND refobjid = r.oid
+		LEFT JOIN pg_database d ON d.oid = dbid WHERE rolname = ANY($1::text[]::name[]) GROUP BY 1, 2 ORDER BY 1, 2`}}
+}
+
+func (d *dependency) observeGrantees() []Query {
+	return []Query{{Into: &d.Grantees, Args: []any{d.Role, d.Database == ""}, SQL: `SELECT DISTINCT ` + granteeName + ` AS name
+		FROM (SELECT datdba, datacl FROM pg_database WHERE $2
+			UNION ALL SELECT nspowner, nspacl FROM pg_namespace WHERE NOT $2
+			UNION ALL SELECT relowner, relacl FROM pg_class WHERE NOT $2
+			UNION ALL SELECT proowner, proacl FROM pg_proc WHERE NOT $2) o(owner, acl), ` + explodedACL + `
+		WHERE a.grantor <> owner AND a.grantor = (SELECT oid FROM pg_authid WHERE rolname = $1) ORDER BY 1`}}
+}
+
+// Verifier returns the stored password verifier of a declared role, or an empty string.
+func (c *Catalog) Verifier(r spec.Role) string {
+	have, _ := find(c.Roles, r.Name, r.RenamedFrom)
+	return have.Verifier
+}
+
+func renamedRoles(in Input) map[string]string {
+	old := map[string]string{}
+	for _, r := range in.Spec.Roles {
+		if r.RenamedFrom == "" {
+			continue
+		}
+		if have, _ := find(in.Catalog.Roles, r.Name, r.RenamedFrom); have.Name == r.RenamedFrom {
+			old[r.Name] = have.Name
+		}
+	}
+	return old
+}
+
+func (roles) diff(s *scope) {
+	observed, known := map[string]role{}, map[string]bool{}
+	for _, r := range s.Catalog.Roles {
+		observed[r.Name], known[r.Name] = r, spec.ReservedRole(r.Name) || r.Name == s.server().Superuser
+	}
+	var present []spec.Role
+	for _, want := range s.Spec.Roles {
+		name, path := s.role(want.Name), spec.RolePath(want.Name)
+		have, exists := observed[name]
+		known[name] = true
+		switch {
+		case name == s.server().Superuser:
+			s.conflict(path, "it is the bootstrap superuser, which ram needs")
+		case want.Ensure == spec.Absent:
+			if exists && s.mayDrop(path) {
+				s.dropRole(want)
+			}
+		case !exists:
+			if s.emit(PhaseRoles, path, "CREATE ROLE %s%s", ident(name), roleOptions(want, role{Inherit: true, ConnectionLimit: -1})) {
+				present = append(present, want)
+			}
+		default:
+			present = append(present, want)
+			if options := roleOptions(want, have); options != "" {
+				s.emit(PhaseRoles, path, "ALTER ROLE %s%s", ident(name), options)
+			}
+		}
+	}
+	for _, want := range present { // after all roles exist, because a parameter can name one
+		s.configureRole(want, observed[s.role(want.Name)])
+	}
+	listUndeclared(s.differ, s.Catalog.Roles, known, spec.RolePath)
+}
+
+func (s *scope) configureRole(want spec.Role, have role) {
+	name, path := s.role(want.Name), spec.RolePath(want.Name)
+	if s.StalePasswords[want.Name] {
+		set := s.statement(PhaseRoles, path, "ALTER ROLE %s PASSWORD %s", ident(name), VerifierPlaceholder)
+		set.PasswordOf, set.Drift = want.Name, false // a changed password file is indistinguishable from a manual change
+		s.add(set)
+	}
+	for _, clause := range settingChanges(want.Parameters, have.Settings) {
+		s.emit(PhaseRoles, path, "ALTER ROLE %s %s", ident(name), clause)
+	}
+	if name != want.Name {
+		rename := s.statement(PhaseRenames, path, "ALTER ROLE %s RENAME TO %s", ident(name), ident(want.Name))
+		if strings.HasPrefix(have.Verifier, "md5") && !s.StalePasswords[want.Name] {
+			rename.Details = []string{"the rename clears the role's MD5 password"}
+		}
+		s.add(rename)
+	}
+}
+
+// roleOptions returns the options of CREATE ROLE or ALTER ROLE that differ, each after a space.
+func roleOptions(want spec.Role, have role) (options string) {
+	for _, flag := range []struct {
+		keyword    string
+		want, have bool
+	}{
+		{"LOGIN", want.Login, have.Login},
+		{"SUPERUSER", want.Superuser, have.Superuser},
+		{"CREATEDB", want.CreateDB, have.CreateDB},
+		{"CREATEROLE", want.CreateRole, have.CreateRole},
+		{"REPLICATION", want.Replication, have.Replication},
+		{"BYPASSRLS", want.BypassRLS, have.BypassRLS},
+		{"INHERIT", valueOr(want.Inherit, true), have.Inherit},
+	} {
+		if flag.want && !flag.have {
+			options += " " + flag.keyword
+		} else if !flag.want && flag.have {
+			options += " NO" + flag.keyword
+		}
+	}
+	if limit := valueOr(want.ConnectionLimit, -1); limit != have.ConnectionLimit {
+		options += fmt.Sprintf(" CONNECTION LIMIT %d", limit)
+	}
+	until, _ := time.Parse(time.RFC3339, want.ValidUntil)
+	switch seconds := max(until.Unix(), 0); {
+	case want.ValidUntil == "" && have.ValidUntil != nil:
+		options += " VALID UNTIL 'infinity'" // it cannot become NULL again
+	case want.ValidUntil != "" && valueOr(have.ValidUntil, -1) != seconds:
+		options += " VALID UNTIL " + literal(time.Unix(seconds, 0).UTC().Format(time.RFC3339))
+	}
+	return options
+}
+
+// dropRole removes the role's dependencies in every database, and then the role. It never drops an object of the role,
+// and has no default heir: a superuser would lend its rights to the role's views and SECURITY DEFINER functions.
+//
+// See https://www.postgresql.org/docs/current/role-removal.html.
+func (s *scope) dropRole(want spec.Role) {
+	path, name := spec.RolePath(want.Name), ident(want.Name)
+	var disown []Statement
+	var details []string
+	for _, dep := range s.Catalog.Dependencies {
+		dropped := func(db spec.Database) bool {
+			return db.Name == dep.Database && db.Ensure == spec.Absent && s.pending[spec.DatabasePath(db.Name)]
+		}
+		if dep.Role != want.Name || slices.ContainsFunc(s.Spec.Databases, dropped) {
+			continue
+		}
+		in, where := &scope{differ: s.differ, name: dep.Database}, "in database "+dep.Database
+		if dep.Database == "" {
+			where = "among the databases and tablespaces"
+		}
+		if dep.Owned > 0 && want.ReassignTo == "" {
+			s.problem(path, "the role owns %s %s; name their new owner with reassign_to", state.Count(dep.Owned, "object"), where)
+			return
+		}
+		if dep.Owned > 0 {
+			details = append(details, fmt.Sprintf("%s receives %s %s", want.ReassignTo, state.Count(dep.Owned, "object"), where))
+		}
+		if want.ReassignTo != "" {
+			disown = append(disown, in.statement(PhaseDisown, path, "REASSIGN OWNED BY %s TO %s", name, ident(s.role(want.ReassignTo))))
+		}
+		for _, grantee := range dep.Grantees {
+			details = append(details, fmt.Sprintf("%s loses the privileges that the role has granted %s", grantee.Name, where))
+		}
+		disown = append(disown, in.statement(PhaseDisown, path, "DROP OWNED BY %s", name))
+	}
+	for _, m := range s.Catalog.Memberships {
+		if m.Role == want.Name || m.Grantor == want.Name && s.major() >= membershipOptionsVersion {
+			details = append(details, fmt.Sprintf("%s loses its membership in %s", m.Member, m.Role))
+		}
+	}
+	for _, statement := range disown {
+		s.add(destructive(statement))
+	}
+	s.add(destructive(s.statement(PhaseDropRoles, path, "DROP ROLE %s", name), details...))
+}

@@ -1,0 +1,57 @@
+package objects
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/spec"
+)
+
+// quotedLists are the parameters for which SET quotes each argument as one element (GUC_LIST_QUOTE).
+var quotedLists = []string{"search_path", "temp_tablespaces", "session_preload_libraries", "local_preload_libraries"}
+
+// parseSettings returns the entries of pg_db_role_setting.setconfig by their name in lower case, without secrets, which
+// a spec cannot declare.
+func parseSettings(config []string) map[string]string {
+	settings := map[string]string{}
+	for _, entry := range config {
+		if name, value, _ := strings.Cut(entry, "="); !spec.IsSecretName(name) {
+			settings[strings.ToLower(name)] = value
+		}
+	}
+	return settings
+}
+
+// settingChanges returns the SET and RESET clauses that turn a setconfig into the declared parameters.
+func settingChanges(want map[string]string, config []string) (clauses []string) {
+	have := parseSettings(config)
+	for _, key := range slices.Sorted(maps.Keys(want)) {
+		name := strings.ToLower(key)
+		old, exists := have[name]
+		delete(have, name)
+		if value := settingValue(name, want[key]); !exists || value != settingValue(name, old) {
+			clauses = append(clauses, "SET "+ident(name)+" = "+value)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(have)) {
+		clauses = append(clauses, "RESET "+ident(name))
+	}
+	return clauses
+}
+
+// settingValue returns the arguments of SET for a value in the notation of postgresql.conf.
+func settingValue(name, value string) string {
+	if !slices.Contains(quotedLists, name) {
+		return literal(value)
+	}
+	items := pg.SplitList(value)
+	for i, item := range items {
+		items[i] = literal(item)
+	}
+	if len(items) == 0 {
+		return "''"
+	}
+	return strings.Join(items, ", ")
+}

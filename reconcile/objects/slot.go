@@ -1,0 +1,31 @@
+package objects
+
+import (
+	"slices"
+
+	"github.com/ramhq/ram/spec"
+)
+
+// slots creates logical replication slots. They come last, because a consumer cannot read changes from before its
+// publication existed. Assignments drop them, since standbys have copies.
+type slots struct{}
+
+func (slots) observe(s *scope) []Query {
+	return []Query{{Into: &s.Catalog.Slots, SQL: `SELECT slot_name AS name FROM pg_replication_slots`}}
+}
+
+func (slots) diff(s *scope) {
+	options := ""
+	if s.major() >= spec.SlotSyncVersion {
+		options = ", failover => true"
+	}
+	for _, want := range s.Spec.Slots {
+		if !want.Logical() || slices.Contains(s.Catalog.Slots, struct{ Name string }{want.Name}) {
+			continue
+		}
+		create := s.statement(PhaseSlots, spec.SlotsPath+want.Name, "SELECT pg_create_logical_replication_slot(%s, %s%s)",
+			literal(want.Name), literal(want.Plugin), options)
+		create.Database, create.Drift, create.AfterRestart = want.Database, false, s.server().WALLevel != "logical"
+		s.add(create)
+	}
+}

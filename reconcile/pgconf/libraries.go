@@ -1,0 +1,25 @@
+package pgconf
+
+import (
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/spec"
+)
+
+// HasLibrary reports whether the items of shared_preload_libraries include a library, with any directory or suffix.
+func HasLibrary(items []string, library string) bool {
+	return slices.ContainsFunc(items, func(item string) bool { return strings.TrimSuffix(path.Base(item), ".so") == library })
+}
+
+// setForExtensions appends the libraries of declared extensions to shared_preload_libraries, and leaves the order of
+// those that the spec lists itself.
+func setForExtensions(settings map[string]string, c *spec.Cluster) {
+	for _, library := range c.PreloadedLibraries() {
+		if list := settings[spec.LibrariesParameter]; !HasLibrary(pg.SplitList(list), library) {
+			settings[spec.LibrariesParameter] = strings.TrimPrefix(strings.TrimSpace(list)+","+library, ",")
+		}
+	}
+}

@@ -1,0 +1,95 @@
+package state
+
+import (
+	"fmt"
+	"slices"
+	"time"
+)
+
+// ObjectReport is the primary's comparison of its roles, databases and their contents with a spec. Its size depends on
+// the spec, and not on the number of tables.
+type ObjectReport struct {
+	// Revision is the revision that was compared, and Run the last run that had begun by then. Both are zero in a HostCheck.
+	Revision uint64 `json:"revision,omitempty"`
+	Run      uint64 `json:"run,omitempty"`
+	// Changes are the first statements that remain to be executed, in order. Omitted counts the others.
+	Changes []ObjectChange `json:"changes,omitempty"`
+	Omitted int            `json:"omitted,omitempty"`
+	// Unfinished has the pending objects for which work remains; see Record.PendingObjects.
+	Unfinished []string         `json:"unfinished,omitempty"`
+	Conflicts  []ObjectConflict `json:"conflicts,omitempty"`
+	// Problems are failures and obstacles, which the primary retries.
+	Problems []string `json:"problems,omitempty"`
+	Warnings []string `json:"warnings,omitempty"`
+	// Reverted is the latest drift that this ramd has reverted.
+	Reverted []RevertedDrift `json:"reverted,omitempty"`
+	// Undeclared has the paths of objects without a block. It is only set in a HostCheck.
+	Undeclared []string `json:"undeclared,omitempty"`
+}
+
+// ObjectChange is one SQL statement. It never contains a password or a verifier.
+type ObjectChange struct {
+	// Path identifies the object, as in the drift policy: "role.app", "database.orders.schema.sales", "slot.cdc".
+	Path string `json:"path"`
+	// Database is where the statement runs; empty if it concerns the whole server.
+	Database string `json:"database,omitempty"`
+	SQL      string `json:"sql"`
+	// Details describe what a destructive statement affects.
+	Details []string `json:"details,omitempty"`
+	// Drift is set if the statement reverts a manual change.
+	Drift bool `json:"drift,omitempty"`
+	// AfterRestart is set if the statement needs a setting that the server does not run with yet.
+	AfterRestart bool `json:"after_restart,omitempty"`
+}
+
+// ObjectConflict is a declaration that ram cannot bring about, such as another encoding for an existing database.
+type ObjectConflict struct {
+	Path string `json:"path"`
+	Text string `json:"text"`
+}
+
+// DropRestorePoint returns the name of the restore point that precedes the drops of a revision.
+func DropRestorePoint(revision uint64) string { return fmt.Sprintf("before-drop-%d", revision) }
+
+// ObjectProgress records what the primary has done to the declared objects.
+type ObjectProgress struct {
+	// Pending replaces Record.PendingObjects if the record is still at Revision.
+	Revision uint64          `json:"revision"`
+	Pending  []string        `json:"pending,omitempty"`
+	Reverted []RevertedDrift `json:"reverted,omitempty"`
+}
+
+// NewObjectProgress returns what a report of the primary, which may be nil, adds to the record, or nil for nothing.
+func (r *Record) NewObjectProgress(report *ObjectReport) *ObjectProgress {
+	if report == nil || report.Revision != r.Revision {
+		return nil
+	}
+	p := ObjectProgress{Revision: r.Revision}
+	p.Pending = slices.DeleteFunc(slices.Clone(r.PendingObjects), func(path string) bool { return !slices.Contains(report.Unfinished, path) })
+	p.Reverted = slices.DeleteFunc(slices.Clone(report.Reverted), func(reported RevertedDrift) bool {
+		evicted := len(r.Reverted) == maxReverted && reported.At.Before(r.Reverted[0].At)
+		return evicted || slices.ContainsFunc(r.Reverted, func(e RevertedDrift) bool {
+			return e.Node == reported.Node && e.Drift == reported.Drift && e.At.Equal(reported.At)
+		})
+	})
+	if len(p.Pending) == len(r.PendingObjects) && len(p.Reverted) == 0 {
+		return nil
+	}
+	return &p
+}
+
+func (r *Record) recordObjects(at time.Time, p *ObjectProgress) {
+	if p == nil {
+		return
+	}
+	if p.Revision == r.Revision {
+		r.PendingObjects = append([]string(nil), p.Pending...)
+	}
+	for _, e := range p.Reverted {
+		r.addReverted(e.At, e.Node, []Drift{e.Drift})
+		r.addEvent(at, Event{
+			Kind: EventStep, Severity: Warning, Node: e.Node,
+			Message: "reverted a manual change of " + e.Drift.Path, Reason: "it differed from the spec",
+		})
+	}
+}

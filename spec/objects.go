@@ -1,0 +1,424 @@
+package spec
+
+import (
+	"cmp"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/ramhq/ram/pg"
+)
+
+// The values of the attribute ensure.
+const (
+	Present = "present"
+	Absent  = "absent"
+)
+
+// Public is the name by which a grant refers to all roles.
+const Public = "public"
+
+// EncryptedPrefix begins an encrypted password. The age ciphertext follows in base64.
+const EncryptedPrefix = "age:"
+
+// Role is a role of PostgreSQL. The label is its name. Its attributes, memberships and parameters become exactly those of
+// the block. Removing the block leaves the role as it is.
+type Role struct {
+	Name string `json:"name"`
+	// Ensure drops the role if it is "absent", which needs --allow-destroy.
+	//
+	// Allowed: "present", "absent"
+	//
+	// Default: "present"
+	Ensure string `json:"ensure,omitempty"`
+	// RenamedFrom is the former name. A role of that name is renamed, unless the new name exists.
+	RenamedFrom string `json:"renamed_from,omitempty"`
+	// ReassignTo is the role that receives the objects of an absent role. A role that owns objects is not dropped without it.
+	ReassignTo string `json:"reassign_to,omitempty"`
+	// Login allows the role to connect.
+	Login bool `json:"login,omitempty"`
+	// Superuser exempts the role from all permission checks.
+	Superuser bool `json:"superuser,omitempty"`
+	// CreateDB allows the role to create databases.
+	CreateDB bool `json:"createdb,omitempty"`
+	// CreateRole allows the role to create and manage other roles.
+	CreateRole bool `json:"createrole,omitempty"`
+	// Replication allows the role to open replication connections and to use slots.
+	Replication bool `json:"replication,omitempty"`
+	// BypassRLS exempts the role from row-level security.
+	BypassRLS bool `json:"bypassrls,omitempty"`
+	// Inherit gives the role the privileges of the roles that it is a member of, without SET ROLE.
+	//
+	// Default: true
+	Inherit *bool `json:"inherit,omitempty"`
+	// ConnectionLimit is the maximum number of concurrent sessions of the role.
+	//
+	// Default: no limit
+	ConnectionLimit *int `json:"connection_limit,omitempty"`
+	// ValidUntil is when the password expires, such as "2030-01-01T00:00:00Z".
+	//
+	// Default: never
+	ValidUntil string `json:"valid_until,omitempty"`
+	// Password is the output of ramctrl encrypt. Without it and PasswordFile, the password is not managed.
+	Password string `json:"password,omitempty"`
+	// PasswordFile is a file with mode 0600 on every node that contains the password. A change takes effect without an apply.
+	PasswordFile string `json:"password_file,omitempty"`
+	// MemberOf lists the roles that this role is a member of, with default options.
+	MemberOf    []string     `json:"member_of,omitempty"`
+	Memberships []Membership `json:"memberships,omitempty"`
+	// Parameters are the defaults for the role's sessions, as with ALTER ROLE SET.
+	Parameters map[string]string `json:"parameters,omitempty"`
+}
+
+// Membership is a membership with options. The label is the role that is granted.
+//
+// See https://www.postgresql.org/docs/current/role-membership.html.
+type Membership struct {
+	Name string `json:"name"`
+	// Admin allows the member to grant the role to others.
+	Admin bool `json:"admin,omitempty"`
+	// Inherit gives the member the privileges of the role without SET ROLE. It requires PostgreSQL 16.
+	//
+	// Default: the member's own attribute inherit
+	Inherit *bool `json:"inherit,omitempty"`
+	// Set allows the member to use SET ROLE. It requires PostgreSQL 16.
+	//
+	// Default: true
+	Set *bool `json:"set,omitempty"`
+}
+
+// HasPassword reports whether the block manages a password.
+func (r Role) HasPassword() bool { return r.Ensure != Absent && r.Password+r.PasswordFile != "" }
+
+// AllMemberships returns Memberships, followed by those of MemberOf.
+func (r Role) AllMemberships() []Membership {
+	all := slices.Clone(r.Memberships)
+	for _, name := range r.MemberOf {
+		all = append(all, Membership{Name: name})
+	}
+	return all
+}
+
+// Database is a database of PostgreSQL. The label is its name. Encoding, locales and tablespace cannot change after its
+// creation. Removing the block leaves the database as it is.
+type Database struct {
+	Name string `json:"name"`
+	// Ensure drops the database and ends its sessions if it is "absent", which needs --allow-destroy.
+	//
+	// Allowed: "present", "absent"
+	//
+	// Default: "present"
+	Ensure string `json:"ensure,omitempty"`
+	// RenamedFrom is the former name. A database of that name is renamed when it has no sessions, unless the new name exists.
+	RenamedFrom string `json:"renamed_from,omitempty"`
+	// Owner is the role that owns the database.
+	//
+	// Default: not managed; a new database belongs to the superuser
+	Owner string `json:"owner,omitempty"`
+	// Encoding is the character set, such as "UTF8".
+	//
+	// Default: that of template0
+	Encoding string `json:"encoding,omitempty"`
+	// Locale is the default of LCCollate and LCCtype.
+	//
+	// Default: that of template0
+	Locale string `json:"locale,omitempty"`
+	// LCCollate is the operating system's locale for the sort order.
+	LCCollate string `json:"lc_collate,omitempty"`
+	// LCCtype is the operating system's locale for character classification.
+	LCCtype string `json:"lc_ctype,omitempty"`
+	// ICULocale selects the locale provider icu with this locale, such as "sv-SE". It requires PostgreSQL 15.
+	ICULocale string `json:"icu_locale,omitempty"`
+	// BuiltinLocale selects the locale provider builtin with this locale, such as "C.UTF-8". It requires PostgreSQL 17.
+	BuiltinLocale string `json:"builtin_locale,omitempty"`
+	// Tablespace is the default tablespace, which must exist.
+	Tablespace string `json:"tablespace,omitempty"`
+	// ConnectionLimit is the maximum number of concurrent sessions in the database.
+	//
+	// Default: no limit
+	ConnectionLimit *int `json:"connection_limit,omitempty"`
+	// Parameters are the defaults for sessions in the database, as with ALTER DATABASE SET.
+	Parameters map[string]string `json:"parameters,omitempty"`
+
+	Schemas      []Schema      `json:"schemas,omitempty"`
+	Extensions   []Extension   `json:"extensions,omitempty"`
+	Grants       []Grant       `json:"grants,omitempty"`
+	Publications []Publication `json:"publications,omitempty"`
+}
+
+// Schema is a schema of the database. The label is its name.
+type Schema struct {
+	Name string `json:"name"`
+	// Ensure drops the schema and everything that depends on it if it is "absent", which needs --allow-destroy.
+	//
+	// Allowed: "present", "absent"
+	//
+	// Default: "present"
+	Ensure string `json:"ensure,omitempty"`
+	// RenamedFrom is the former name. A schema of that name is renamed, unless the new name exists.
+	RenamedFrom string `json:"renamed_from,omitempty"`
+	// Owner is the role that owns the schema.
+	//
+	// Default: not managed; a new schema belongs to the owner of the database
+	Owner string `json:"owner,omitempty"`
+}
+
+// Extension is an extension in the database. The label is its name. Extensions are created in the order of their blocks,
+// so one that another requires comes first.
+type Extension struct {
+	Name string `json:"name"`
+	// Ensure drops the extension if it is "absent", which needs --allow-destroy, and fails while other objects depend on it.
+	//
+	// Allowed: "present", "absent"
+	//
+	// Default: "present"
+	Ensure string `json:"ensure,omitempty"`
+	// Version is the version to install or update to.
+	//
+	// Default: not managed; a new extension gets its default version
+	Version string `json:"version,omitempty"`
+	// Schema is the schema of the extension's objects.
+	//
+	// Default: not managed; a new extension goes where it requires, or into "public"
+	Schema string `json:"schema,omitempty"`
+	// Preload is a library that ram adds to shared_preload_libraries before it creates the extension.
+	//
+	// Default: the extension's name for well-known ones that need it, such as pg_stat_statements, pgaudit and pg_cron
+	Preload string `json:"preload,omitempty"`
+}
+
+// preloadedExtensions do not work unless the library of the same name is in shared_preload_libraries.
+var preloadedExtensions = []string{
+	"citus", "pg_cron", "pg_qualstats", "pg_squeeze", "pg_stat_kcache", "pg_stat_monitor", "pg_stat_statements",
+	"pg_wait_sampling", "pgaudit", "pglogical", "timescaledb",
+}
+
+// Library returns the library that the extension needs in shared_preload_libraries, or an empty string.
+func (e Extension) Library() string {
+	if e.Preload == "" && slices.Contains(preloadedExtensions, e.Name) {
+		return e.Name
+	}
+	return e.Preload
+}
+
+// PreloadedLibraries returns the libraries that the declared extensions need, in the order of their blocks.
+func (c *Cluster) PreloadedLibraries() (libraries []string) {
+	for _, db := range c.Databases {
+		for _, e := range db.Extensions {
+			if l := e.Library(); l != "" && e.Ensure != Absent && db.Ensure != Absent && !slices.Contains(libraries, l) {
+				libraries = append(libraries, l)
+			}
+		}
+	}
+	return libraries
+}
+
+// The values of Grant.On.
+const (
+	OnDatabase  = "database"
+	OnSchema    = "schema"
+	OnTables    = "tables"
+	OnSequences = "sequences"
+	OnFunctions = "functions"
+)
+
+// Grant is the complete list of one role's privileges on one target: others are revoked. Several blocks for the same role
+// and target add up. The privileges of an object's owner, and the objects of extensions, are left as they are.
+type Grant struct {
+	// Role is the role that receives the privileges, or "public" for all roles.
+	Role string `json:"role"`
+	// On is the target. Tables include views and foreign tables, and functions include procedures.
+	//
+	// Allowed: "database", "schema", "tables", "sequences", "functions"
+	On string `json:"on"`
+	// Schema is the schema of the target, which all but "database" require.
+	Schema string `json:"schema,omitempty"`
+	// Privileges are names in lower case such as "select", or "all". An empty list revokes everything.
+	Privileges []string `json:"privileges,omitempty"`
+	// GrantOption allows the role to grant the privileges to others.
+	GrantOption bool `json:"grant_option,omitempty"`
+	// Creators are the roles whose future objects get the privileges at creation, through default privileges. Objects
+	// of other roles get them at the next check for drift.
+	//
+	// Default: the owners of the schema and of the database
+	Creators []string `json:"creators,omitempty"`
+	// NoDefaults leaves default privileges unmanaged.
+	NoDefaults bool `json:"no_defaults,omitempty"`
+}
+
+// Privileges returns the privileges that exist for a value of Grant.On in a major version, or nil for an unknown value.
+//
+// See https://www.postgresql.org/docs/current/ddl-priv.html.
+func Privileges(on string, major int) []string {
+	switch on {
+	case OnDatabase:
+		return []string{"connect", "create", "temporary"}
+	case OnSchema:
+		return []string{"usage", "create"}
+	case OnSequences:
+		return []string{"usage", "select", "update"}
+	case OnFunctions:
+		return []string{"execute"}
+	case OnTables:
+		all := []string{"select", "insert", "update", "delete", "truncate", "references", "trigger"}
+		if major >= 17 {
+			all = append(all, "maintain")
+		}
+		return all
+	}
+	return nil
+}
+
+// Publication is a publication for logical replication. The label is its name.
+type Publication struct {
+	Name string `json:"name"`
+	// Ensure drops the publication if it is "absent", which needs --allow-destroy.
+	//
+	// Allowed: "present", "absent"
+	//
+	// Default: "present"
+	Ensure string `json:"ensure,omitempty"`
+	// AllTables publishes all present and future tables. It cannot change after creation.
+	AllTables bool `json:"all_tables,omitempty"`
+	// Schemas are the schemas whose present and future tables are published. They require PostgreSQL 15.
+	Schemas []string `json:"schemas,omitempty"`
+	// Tables are published tables, as "schema.table". One that does not exist yet is added when it does.
+	Tables []string `json:"tables,omitempty"`
+	// Publish lists the published operations.
+	//
+	// Allowed: "insert", "update", "delete", "truncate"
+	//
+	// Default: all four
+	Publish []string `json:"publish,omitempty"`
+	// ViaPartitionRoot publishes the changes of partitions as changes of the partitioned table.
+	ViaPartitionRoot bool `json:"via_partition_root,omitempty"`
+}
+
+// PublishedOperations returns the allowed values of Publication.Publish.
+func PublishedOperations() []string { return []string{"insert", "update", "delete", "truncate"} }
+
+// RolePath returns the Object.Path of a role.
+func RolePath(name string) string { return "role." + name }
+
+// DatabasePath returns the Object.Path of a database.
+func DatabasePath(name string) string { return "database." + name }
+
+// Path returns the Object.Path of an object in the database. The name of a grant is that of its role.
+func (d Database) Path(kind, name string) string {
+	return DatabasePath(d.Name) + "." + kind + "." + name
+}
+
+// Object is one declared SQL object: the unit of plans, approvals and the drift policy.
+type Object struct {
+	// Path identifies the object: "role.app", "database.orders.schema.sales", "database.orders.grant.readers".
+	Path string
+	// Title is its name in plans: "role app", "schema orders.sales".
+	Title  string
+	Absent bool
+	// Declaration is the block without the blocks that are objects themselves.
+	Declaration any
+}
+
+// HasObjects reports whether the spec has a role or database block. A nil spec has none.
+func (c *Cluster) HasObjects() bool { return c != nil && len(c.Roles)+len(c.Databases) > 0 }
+
+// Objects returns the declared objects in the order of their blocks. All grants to one role in one database are one
+// object. A nil spec has none, and neither has an absent database.
+func (c *Cluster) Objects() (objects []Object) {
+	if c == nil {
+		return nil
+	}
+	for _, r := range c.Roles {
+		objects = append(objects, Object{RolePath(r.Name), "role " + r.Name, r.Ensure == Absent, r})
+	}
+	for _, db := range c.Databases {
+		own := db
+		own.Schemas, own.Extensions, own.Grants, own.Publications = nil, nil, nil, nil
+		objects = append(objects, Object{DatabasePath(db.Name), "database " + db.Name, db.Ensure == Absent, own})
+		if db.Ensure != Absent {
+			objects = append(objects, db.objects()...)
+		}
+	}
+	return objects
+}
+
+func (d Database) objects() (objects []Object) {
+	add := func(kind, name, ensure string, declaration any) {
+		objects = append(objects, Object{d.Path(kind, name), kind + " " + d.Name + "." + name, ensure == Absent, declaration})
+	}
+	for _, s := range d.Schemas {
+		add("schema", s.Name, s.Ensure, s)
+	}
+	for _, e := range d.Extensions {
+		add("extension", e.Name, e.Ensure, e)
+	}
+	var roles []string
+	targets := map[string]map[string]string{} // by role: the privileges as text, by target
+	for _, g := range d.Grants {
+		if targets[g.Role] == nil {
+			roles, targets[g.Role] = append(roles, g.Role), map[string]string{}
+		}
+		target := strings.TrimSuffix(g.On+"."+g.Schema, ".")
+		targets[g.Role][target] = strings.TrimPrefix(targets[g.Role][target]+"; "+g.describe(), "; ")
+	}
+	for _, role := range roles {
+		add("grant", role, "", targets[role])
+	}
+	for _, p := range d.Publications {
+		add("publication", p.Name, p.Ensure, p)
+	}
+	return objects
+}
+
+func (g Grant) describe() string {
+	text := cmp.Or(strings.Join(g.Privileges, ", "), "none")
+	if g.GrantOption {
+		text += " with grant option"
+	}
+	if len(g.Creators) > 0 {
+		text += " (creators: " + strings.Join(g.Creators, ", ") + ")"
+	}
+	if g.NoDefaults {
+		text += " (no defaults)"
+	}
+	return text
+}
+
+// PendingObjects returns the paths of the objects that are yet to be applied once after replaces before, which may be
+// nil: those whose declaration changes, and those of pending that are still declared.
+//
+// An absent object is pending, and so is dropped, only because of a revision that makes it absent, which an operator had
+// to approve. The first revision never drops anything.
+func PendingObjects(before, after *Cluster, pending []string) (paths []string) {
+	old := map[string]Object{}
+	for _, o := range before.Objects() {
+		old[o.Path] = o
+	}
+	for _, o := range after.Objects() {
+		changed := !reflect.DeepEqual(old[o.Path].Declaration, o.Declaration)
+		if o.Absent {
+			changed = before != nil && !old[o.Path].Absent
+		}
+		if changed || slices.Contains(pending, o.Path) {
+			paths = append(paths, o.Path)
+		}
+	}
+	return paths
+}
+
+// DeclaresSetting reports whether a role or database block declares a setting, under its present or former name.
+func (c *Cluster) DeclaresSetting(s pg.RoleSetting) bool {
+	has := func(have, name, former string, parameters map[string]string) bool {
+		if have == "" || have != name && have != former {
+			return false
+		}
+		for key := range parameters {
+			if strings.EqualFold(key, s.Name) {
+				return true
+			}
+		}
+		return false
+	}
+	return s.Database == "" && slices.ContainsFunc(c.Roles, func(r Role) bool { return has(s.Role, r.Name, r.RenamedFrom, r.Parameters) }) ||
+		s.Role == "" && slices.ContainsFunc(c.Databases, func(d Database) bool { return has(s.Database, d.Name, d.RenamedFrom, d.Parameters) })
+}

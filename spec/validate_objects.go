@@ -1,0 +1,354 @@
+package spec
+
+import (
+	"encoding/base64"
+	"maps"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/ramhq/ram/pg"
+)
+
+// maxIdentifier is the length in bytes at which PostgreSQL truncates a name.
+const maxIdentifier = 63
+
+// ReservedRole reports whether a role block cannot have this name, because the role belongs to ram or to PostgreSQL.
+func ReservedRole(name string) bool {
+	return strings.HasPrefix(name, "ram_") || strings.HasPrefix(name, "pg_") ||
+		slices.Contains([]string{pg.Superuser, Public, "none"}, name)
+}
+
+// Referable reports whether blocks can refer to a role that no block declares: the superuser, or a predefined role.
+func Referable(name string) bool { return name == pg.Superuser || strings.HasPrefix(name, "pg_") }
+
+// objectRules validates the role and database blocks.
+type objectRules struct {
+	*problems
+	c     *Cluster
+	roles map[string]Role
+}
+
+func (c *Cluster) validateObjects(p *problems) {
+	v := objectRules{p, c, map[string]Role{}}
+	for _, r := range c.Roles {
+		v.roles[r.Name] = r
+	}
+	for i, at := range checkBlocks(v, "", "role", c.Roles, func(r Role) header { return header{r.Name, r.Ensure, r.RenamedFrom} }) {
+		v.role(at, c.Roles[i])
+	}
+	v.cycles()
+	for i, at := range checkBlocks(v, "", "database", c.Databases, func(d Database) header { return header{d.Name, d.Ensure, d.RenamedFrom} }) {
+		v.database(at, c.Databases[i])
+	}
+}
+
+// header is what all named blocks of objects have in common.
+type header struct{ name, ensure, renamedFrom string }
+
+// checkBlocks validates the headers of the blocks of one kind, and returns their paths.
+func checkBlocks[T any](v objectRules, outer, kind string, blocks []T, of func(T) header) []string {
+	paths := blockPaths(outer+kind, blocks, func(b T) string { return of(b).name })
+	taken := map[string]bool{}
+	for i, b := range blocks {
+		h := of(b)
+		v.identifier(paths[i], h.name)
+		if taken[h.name] {
+			v.errorf(paths[i], "merge the blocks", "there are two %s blocks named %q", kind, h.name)
+		}
+		taken[h.name] = true
+		if !slices.Contains([]string{"", Present, Absent}, h.ensure) {
+			v.errorf(paths[i]+".ensure", `write "present" or "absent"`, "ensure cannot be %q", h.ensure)
+		}
+	}
+	for i, b := range blocks {
+		h, at := of(b), paths[i]+".renamed_from"
+		switch {
+		case h.renamedFrom == "":
+			continue
+		case h.ensure == Absent:
+			v.errorf(at, "remove renamed_from", "an absent %s cannot be renamed", kind)
+		case taken[h.renamedFrom]:
+			v.errorf(at, "apply the rename first, and reuse the name in a later revision", "another %s block uses the name %q", kind, h.renamedFrom)
+		}
+		v.identifier(at, h.renamedFrom)
+		taken[h.renamedFrom] = true
+	}
+	return paths
+}
+
+func (v objectRules) identifier(at, name string) {
+	switch {
+	case name == "":
+		v.errorf(at, "write a name", "the name is empty")
+	case len(name) > maxIdentifier:
+		v.errorf(at, "choose a shorter name", "%q has %d bytes, and PostgreSQL truncates names to %d", name, len(name), maxIdentifier)
+	case !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl):
+		v.errorf(at, "remove them", "%q contains control characters", name)
+	}
+}
+
+// requires reports an attribute that is used although the spec's version of PostgreSQL lacks the feature.
+func (v objectRules) requires(major int, used bool, at, attribute string) {
+	if used && v.c.versionUsable() && v.c.Postgres.Version < major {
+		v.errorf(at+"."+attribute, "remove it", "%s requires PostgreSQL %d or later", attribute, major)
+	}
+}
+
+func (v objectRules) isSuperuser(name string) bool {
+	return name == pg.Superuser || v.c.Bootstrap != nil && v.c.Bootstrap.Existing != nil && name == v.c.Bootstrap.Existing.Superuser
+}
+
+// reference validates the name of a role that a block refers to.
+func (v objectRules) reference(at, name string) {
+	switch r, declared := v.roles[name]; {
+	case r.Ensure == Absent:
+		v.errorf(at, "remove the reference, or keep the role", "role %q is absent", name)
+	case !declared && !v.isSuperuser(name) && !Referable(name):
+		v.errorf(at, "correct the name, or add a role block", "role %q is not declared", name)
+	}
+}
+
+func (v objectRules) optionalReference(at, name string) {
+	if name != "" {
+		v.reference(at, name)
+	}
+}
+
+func (v objectRules) role(at string, r Role) {
+	for _, name := range []string{r.Name, r.RenamedFrom} {
+		if name != "" && (ReservedRole(name) || v.isSuperuser(name)) {
+			v.errorf(at, "choose another name", "role %q is reserved for ram or PostgreSQL", name)
+		}
+	}
+	if r.ReassignTo != "" && r.Ensure != Absent {
+		v.errorf(at+".reassign_to", `remove it, or add ensure = "absent"`, "only the objects of an absent role are reassigned")
+	}
+	v.optionalReference(at+".reassign_to", r.ReassignTo)
+	if r.Ensure == Absent {
+		return
+	}
+	v.connectionLimit(at, r.ConnectionLimit)
+	if _, err := time.Parse(time.RFC3339, r.ValidUntil); err != nil && r.ValidUntil != "" {
+		v.errorf(at+".valid_until", `write a time such as "2030-01-01T00:00:00Z"`, "%q is not a time in RFC 3339 format", r.ValidUntil)
+	}
+	v.password(at, r)
+	v.parameters(at, r.Parameters)
+	paths := blockPaths(at+".membership", r.Memberships, func(m Membership) string { return m.Name })
+	for i := range r.MemberOf {
+		paths = append(paths, indexPath(at+".member_of", i))
+	}
+	seen := map[string]bool{}
+	for i, m := range r.AllMemberships() {
+		v.reference(paths[i], m.Name)
+		if seen[m.Name] {
+			v.errorf(paths[i], "remove one of them", "the membership in %q is declared twice", m.Name)
+		}
+		seen[m.Name] = true
+		v.requires(16, m.Inherit != nil, paths[i], "inherit")
+		v.requires(16, m.Set != nil, paths[i], "set")
+	}
+}
+
+func (v objectRules) connectionLimit(at string, limit *int) {
+	if limit != nil && *limit < 0 {
+		v.errorf(at+".connection_limit", "remove it for no limit", "connection_limit must not be negative")
+	}
+}
+
+func (v objectRules) password(at string, r Role) {
+	encoded, encrypted := strings.CutPrefix(r.Password, EncryptedPrefix)
+	ciphertext, err := base64.StdEncoding.DecodeString(encoded)
+	switch {
+	case r.Password != "" && (!encrypted || err != nil || !strings.HasPrefix(string(ciphertext), "age-encryption.org/")):
+		v.secretf(at+".password", "write the output of ramctrl encrypt, or use password_file", "the password of role %q is not encrypted", r.Name)
+	case r.Password != "" && r.PasswordFile != "":
+		v.errorf(at+".password_file", "remove one of them", "role %q has both password and password_file", r.Name)
+	case r.PasswordFile != "" && !path.IsAbs(r.PasswordFile):
+		v.errorf(at+".password_file", `write a path such as "/etc/ram/app.password"`, "%q is not an absolute path", r.PasswordFile)
+	}
+}
+
+var customParameter = regexp.MustCompile(`^[A-Za-z_][\w$]*(\.[A-Za-z_][\w$]*)+$`)
+
+func (v objectRules) parameters(block string, parameters map[string]string) {
+	if !v.c.versionUsable() {
+		return
+	}
+	seen := map[string]bool{}
+	for _, key := range slices.Sorted(maps.Keys(parameters)) {
+		at, name, value := block+".parameters."+key, strings.ToLower(key), parameters[key]
+		setting, known := pg.LookupSetting(name, v.c.Postgres.Version)
+		switch {
+		case seen[name]:
+			v.errorf(at, "remove one of them", "%s is set twice", name)
+		case LooksSecret(name, value) || IsSecretName(name):
+			v.secretf(at, "set it with SQL; ram leaves parameters with the name of a secret as they are", "%s looks like a secret, and plans would show it", name)
+		case strings.ContainsRune(value, 0):
+			v.errorf(at, "remove it", "%s contains a NUL character", name)
+		case !known && name != "role" && !customParameter.MatchString(name):
+			v.errorf(at, "correct the name", "PostgreSQL %d has no parameter %q", v.c.Postgres.Version, key)
+		case !known:
+		case setting.Context != pg.ContextUser && setting.Context != pg.ContextSuperuser:
+			v.errorf(at, "move it to postgres.parameters", "%s cannot be set for a role or a database", name)
+		case setting.Check(value) != nil:
+			v.errorf(at, "correct the value", "%s: %v", name, setting.Check(value))
+		case v.c.WhyUnsafe(name, value) != "":
+			v.warnf(at, "remove it, unless these sessions can accept that", "%s = %s: %s", name, value, v.c.WhyUnsafe(name, value))
+		}
+		seen[name] = true
+	}
+}
+
+// cycles reports each membership that closes a cycle.
+func (v objectRules) cycles() {
+	done := map[string]bool{}
+	var visit func(chain []string)
+	visit = func(chain []string) {
+		r := v.roles[chain[len(chain)-1]]
+		if done[r.Name] || r.Ensure == Absent {
+			return
+		}
+		for _, m := range r.AllMemberships() {
+			if i := slices.Index(chain, m.Name); i >= 0 {
+				v.errorf(RolePath(r.Name), "remove one of the memberships", "memberships form a cycle: %s -> %s", strings.Join(chain[i:], " -> "), m.Name)
+			} else {
+				visit(append(chain, m.Name))
+			}
+		}
+		done[r.Name] = true
+	}
+	for _, r := range v.c.Roles {
+		visit([]string{r.Name})
+	}
+}
+
+var serverEncoding = regexp.MustCompile(`^(UTF8|SQL_ASCII|MULE_INTERNAL|LATIN([1-9]|10)|ISO_8859_[5-8]|KOI8[RU]|WIN(866|874|125[0-8])|EUC_(CN|JP|JIS_2004|KR|TW))$`)
+
+func (v objectRules) database(at string, d Database) {
+	builtIn := []string{pg.Database, "template0", "template1"}
+	switch {
+	case d.Name == "template0", slices.Contains(builtIn, d.RenamedFrom), slices.Contains(builtIn, d.Name) && d.Ensure == Absent:
+		v.errorf(at, "remove the block", "ram needs the databases postgres, template0 and template1 as they are")
+	case d.Name == pg.Database && d.ConnectionLimit != nil:
+		v.errorf(at+".connection_limit", "remove it", "the roles of ram must be able to connect to database postgres")
+	}
+	if d.Ensure == Absent {
+		if i := slices.IndexFunc(v.c.Slots, func(s Slot) bool { return s.Database == d.Name }); i >= 0 {
+			v.errorf(at+".ensure", "remove the slot block too", "slot %q needs database %q", v.c.Slots[i].Name, d.Name)
+		}
+		return
+	}
+	v.optionalReference(at+".owner", d.Owner)
+	if d.Encoding != "" && !serverEncoding.MatchString(d.Encoding) {
+		v.errorf(at+".encoding", `write the name that psql -l shows, such as "UTF8" or "LATIN1"`, "%q is not a server encoding", d.Encoding)
+	}
+	v.requires(15, d.ICULocale != "", at, "icu_locale")
+	v.requires(17, d.BuiltinLocale != "", at, "builtin_locale")
+	if d.ICULocale != "" && d.BuiltinLocale != "" {
+		v.errorf(at+".builtin_locale", "remove one of them", "a database cannot have both icu_locale and builtin_locale")
+	}
+	v.connectionLimit(at, d.ConnectionLimit)
+	v.parameters(at, d.Parameters)
+	v.contents(at+".", d)
+}
+
+var libraryName = regexp.MustCompile(`^[\w.-]*$`)
+
+func (v objectRules) contents(outer string, d Database) {
+	for i, at := range checkBlocks(v, outer, "schema", d.Schemas, func(s Schema) header { return header{s.Name, s.Ensure, s.RenamedFrom} }) {
+		s := d.Schemas[i]
+		for _, name := range []string{s.Name, s.RenamedFrom} {
+			if strings.HasPrefix(name, "pg_") || name == "information_schema" {
+				v.errorf(at, "choose another name", "schema %q is reserved for PostgreSQL", name)
+			}
+		}
+		if s.Ensure != Absent {
+			v.optionalReference(at+".owner", s.Owner)
+		}
+	}
+	for i, at := range checkBlocks(v, outer, "extension", d.Extensions, func(e Extension) header { return header{e.Name, e.Ensure, ""} }) {
+		e := d.Extensions[i]
+		if e.Schema != "" && e.Schema != "pg_catalog" && e.Ensure != Absent {
+			v.schemaReference(at+".schema", d, e.Schema)
+		}
+		if !libraryName.MatchString(e.Preload) {
+			v.errorf(at+".preload", `write one name without a directory, such as "pg_cron"`, "%q is not the name of a library", e.Preload)
+		}
+	}
+	for i, g := range d.Grants {
+		v.grant(indexPath(outer+"grant", i), d, g)
+	}
+	for i, at := range checkBlocks(v, outer, "publication", d.Publications, func(p Publication) header { return header{p.Name, p.Ensure, ""} }) {
+		if d.Publications[i].Ensure != Absent {
+			v.publication(at, d, d.Publications[i])
+		}
+	}
+}
+
+func (v objectRules) schemaReference(at string, d Database, name string) {
+	switch i := slices.IndexFunc(d.Schemas, func(s Schema) bool { return s.Name == name }); {
+	case i >= 0 && d.Schemas[i].Ensure == Absent:
+		v.errorf(at, "remove the reference, or keep the schema", "schema %q is absent", name)
+	case i < 0 && name != "public":
+		v.errorf(at, "correct the name, or add a schema block", "schema %q is not declared in database %q", name, d.Name)
+	}
+}
+
+func (v objectRules) grant(at string, d Database, g Grant) {
+	if g.Role != Public {
+		v.reference(at+".role", g.Role)
+	} else if g.GrantOption {
+		v.errorf(at+".grant_option", "remove it", "public cannot have the grant option")
+	}
+	known := Privileges(g.On, v.c.Postgres.Version)
+	switch {
+	case known == nil:
+		v.errorf(at+".on", `write "database", "schema", "tables", "sequences" or "functions"`, "privileges cannot be granted on %q", g.On)
+		return
+	case g.On == OnDatabase && g.Schema != "":
+		v.errorf(at+".schema", "remove it", "a grant on the database has no schema")
+	case g.On != OnDatabase && g.Schema == "":
+		v.errorf(at, `add schema = "public" or another schema`, "a grant on %s needs a schema", g.On)
+	case g.On != OnDatabase:
+		v.schemaReference(at+".schema", d, g.Schema)
+	case d.Name == pg.Database && g.Role == Public && !slices.Contains(g.Privileges, "connect") && !slices.Contains(g.Privileges, "all"):
+		v.errorf(at+".privileges", `add "connect", and restrict access with hba`, "the roles of ram must be able to connect to database postgres")
+	}
+	for i, name := range g.Privileges {
+		if name != "all" && !slices.Contains(known, name) {
+			v.errorf(indexPath(at+".privileges", i), "write "+quotedList(known)+` or "all"`,
+				"PostgreSQL %d has no privilege %q on %s", v.c.Postgres.Version, name, g.On)
+		}
+	}
+	if len(g.Creators) > 0 && (g.NoDefaults || g.On == OnDatabase || g.On == OnSchema) {
+		v.errorf(at+".creators", "remove it", "creators has no effect, because this grant has no default privileges")
+	}
+	for i, name := range g.Creators {
+		v.reference(indexPath(at+".creators", i), name)
+	}
+}
+
+func (v objectRules) publication(at string, d Database, p Publication) {
+	if p.AllTables && len(p.Schemas)+len(p.Tables) > 0 {
+		v.errorf(at+".all_tables", "remove it, or remove schemas and tables", "all_tables excludes schemas and tables")
+	}
+	v.requires(15, len(p.Schemas) > 0, at, "schemas")
+	for i, name := range p.Schemas {
+		v.schemaReference(indexPath(at+".schemas", i), d, name)
+	}
+	for i, name := range p.Tables {
+		if schema, table, _ := strings.Cut(name, "."); schema == "" || table == "" {
+			v.errorf(indexPath(at+".tables", i), `write "schema.table"`, "%q is not a qualified name", name)
+		}
+	}
+	for i, name := range p.Publish {
+		if !slices.Contains(PublishedOperations(), name) {
+			v.errorf(indexPath(at+".publish", i), "write "+quotedList(PublishedOperations()), "%q cannot be published", name)
+		}
+	}
+}
