@@ -1,7 +1,6 @@
 package reconcile
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 	"strconv"
@@ -307,28 +306,6 @@ func (d *assigner) formerSlots(node string) (names []string) {
 		}
 	}
 	return names
-}
-
-// planLogicalSlots adds a step for the logical slots that the primary lacks. Its agent creates them as soon as the
-// server runs with the required settings.
-func (d *serverPlanner) planLogicalSlots(n spec.Node, view state.NodeView, target state.Assignment) {
-	missing := target.MissingLogicalSlots(view.Report.Server)
-	if !view.Reachable || len(missing) == 0 {
-		return
-	}
-	names := make([]string, len(missing))
-	for i, s := range missing {
-		names[i] = s.Name
-	}
-	d.out.addStep(Step{
-		ID: state.StepSlots.ID(n.Name), Kind: state.StepSlots, Node: n.Name,
-		Summary: fmt.Sprintf("create %s on node %s: %s", state.Count(len(names), "logical slot"), n.Name, strings.Join(names, ", ")),
-		Reason:  "they are declared in the spec and missing on the primary",
-		After:   d.out.planned(state.StepConfigure.ID(n.Name), state.StepRestart.ID(n.Name)),
-	})
-	if problem := view.Report.SlotProblem; problem != "" {
-		d.out.block(state.CodeActionFailed, n.Name, "node %s: %s", n.Name, problem)
-	}
 }
 
 // slotsToDrop returns the DropSlots of an assignment that may still exist.

@@ -171,7 +171,6 @@ func (d *serverPlanner) planExisting(n spec.Node) {
 	d.restarts.planRestart(n, view, current, target)
 	d.planFollow(n, view, current)
 	d.planCatchUp(n, view, current)
-	d.planLogicalSlots(n, view, target)
 }
 
 // blockUnreachable adds the blocker for an unreachable node. After a change of leader, nodes have

@@ -29,6 +29,8 @@ type Plan struct {
 	// Blocked lists the problems that prevent progress, with reasons for the operator.
 	Blocked  []Obstacle `json:"blocked"`
 	Warnings []string   `json:"warnings"`
+	// Undeclared has the paths of the roles and databases without a block, and of such objects in declared databases.
+	Undeclared []string `json:"undeclared,omitempty"`
 	// Window is the maintenance window for which the deferred steps wait; nil if no step is deferred.
 	Window *state.WindowWait `json:"window,omitempty"`
 	// NotSurviving lists the state that a planned restart of the primary loses. Diff does not set it, because that
@@ -143,6 +145,8 @@ type Step struct {
 	Destroys string `json:"destroys,omitempty"`
 	// Details are additional notes for the operator.
 	Details []string `json:"details,omitempty"`
+	// SQL are the statements of a step for roles, databases or logical slots, in order.
+	SQL []state.ObjectChange `json:"sql,omitempty"`
 	// After has the IDs of the steps that have to be done first.
 	After []string `json:"after,omitempty"`
 	// WaitingFor is any other condition that the step waits for. It completes the sentence "The step waits for ...".

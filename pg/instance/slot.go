@@ -57,31 +57,6 @@ func (sl *Slots) createSlot(ctx context.Context, name string, keepsWAL bool) err
 	})
 }
 
-// LogicalSlot describes a logical replication slot to create.
-type LogicalSlot struct{ Name, Plugin, Database string }
-
-// CreateLogicalSlot creates a logical replication slot on a primary, and does nothing on a standby. On PostgreSQL 17
-// and later it sets the failover option, so that standbys can synchronize the slot. It blocks until all running
-// transactions have finished or ctx is done.
-func (sl *Slots) CreateLogicalSlot(ctx context.Context, s LogicalSlot) error {
-	conn, err := sl.sessions.ConnectTo(ctx, s.Database)
-	if err != nil {
-		return fmt.Errorf("connect to database %s: %w", s.Database, err)
-	}
-	defer conn.Close(context.WithoutCancel(ctx))
-	options := ""
-	if sl.cfg.Major >= 17 {
-		options = ", failover => true"
-	}
-	// The server may have become a standby since the caller checked.
-	create := "SELECT pg_create_logical_replication_slot($1, $2" + options + ") WHERE NOT pg_is_in_recovery()"
-	if _, err := conn.Exec(ctx, create, s.Name, s.Plugin); err != nil {
-		return fmt.Errorf("create logical replication slot %s: %w", s.Name, err)
-	}
-	sl.logger.Info().Str("slot", s.Name).Msg("logical replication slot created")
-	return nil
-}
-
 // findSlot returns nil if there is no such slot.
 func findSlot(ctx context.Context, conn *pgx.Conn, name string) (*slotState, error) {
 	var s slotState

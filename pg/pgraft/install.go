@@ -24,7 +24,7 @@ var files embed.FS
 // files are modified. It returns an error if the directory cannot be found or written, or if PostgreSQL's system user
 // could redirect the path.
 func Install(ctx context.Context, postgres program.Runner) error {
-	dir, err := directory(ctx, postgres)
+	dir, err := Directory(ctx, postgres)
 	if err != nil {
 		return err
 	}
@@ -52,9 +52,9 @@ func Install(ctx context.Context, postgres program.Runner) error {
 	return nil
 }
 
-// directory returns the extension directory of an installation. It uses initdb, the only program that reports it on
+// Directory returns the extension directory of an installation. It uses initdb, the only program that reports it on
 // every distribution.
-func directory(ctx context.Context, postgres program.Runner) (string, error) {
+func Directory(ctx context.Context, postgres program.Runner) (string, error) {
 	share := ""
 	err := postgres.Run(ctx, program.Command{
 		Program: "initdb", Args: []string{"--show", "--pgdata", "/nonexistent"},

@@ -20,9 +20,6 @@ const (
 	standbySlotsSetting = "synchronized_standby_slots"
 )
 
-// AllowsLogicalSlots reports whether a running server can have logical slots.
-func AllowsLogicalSlots(s pg.Server) bool { return s.Settings[walLevelSetting] == logicalLevel }
-
 // setForSlots adds the settings that the spec's logical slots require. Slot synchronization requires
 // hot_standby_feedback.
 func setForSlots(settings map[string]string, c *spec.Cluster) {

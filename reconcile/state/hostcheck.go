@@ -17,6 +17,8 @@ type HostCheck struct {
 	Existing *pg.ExistingServer `json:"existing,omitempty"`
 	// PgBouncer is the installation that the spec's pooler block would run; nil if it runs none.
 	PgBouncer *InstalledPooler `json:"pgbouncer,omitempty"`
+	// Objects is the comparison of the SQL objects with the spec; nil except on a running primary.
+	Objects *ObjectReport `json:"objects,omitempty"`
 	// Unchecked is the reason why the host was not checked; empty if it was.
 	Unchecked string `json:"unchecked,omitempty"`
 }

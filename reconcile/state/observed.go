@@ -64,9 +64,8 @@ type Report struct {
 	// SuperuserRole is the superuser role as which operators connect with the password in Secrets. Only the primary
 	// reports it.
 	SuperuserRole string `json:"superuser_role,omitempty"`
-	// SlotProblem is why the primary could not create a logical slot that the spec declares; empty if it
-	// has all of them.
-	SlotProblem string `json:"slot_problem,omitempty"`
+	// Objects is the latest comparison of the SQL objects with the spec; nil except on a primary whose spec declares some.
+	Objects *ObjectReport `json:"objects,omitempty"`
 	// TLSVerified is set if the certificate of the running server has been verified as this node's.
 	TLSVerified bool `json:"tls_verified,omitempty"`
 	// CertificateProblem describes a current or imminent problem with an operator-supplied certificate on this node;

@@ -20,6 +20,7 @@ const (
 	StepRestart    StepKind = "restart"    // PostgreSQL is restarted
 	StepFollow     StepKind = "follow"     // a standby streams again
 	StepSlots      StepKind = "slots"      // the spec's logical slots are created on the primary
+	StepObjects    StepKind = "objects"    // the spec's roles and databases are applied on the primary
 	StepSync       StepKind = "sync"       // synchronous_standby_names changes
 	StepRetire     StepKind = "retire"     // PostgreSQL is stopped, and its data moved aside
 	StepLeave      StepKind = "leave"      // a member leaves the Raft group

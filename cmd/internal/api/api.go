@@ -106,6 +106,8 @@ type SpecAnswer struct {
 	Waiting *state.ProposedSpec `json:"waiting,omitempty"`
 	// TLS is set if every PostgreSQL server has a certificate signed by a CA in ca.crt.
 	TLS bool `json:"tls,omitempty"`
+	// PublicKey is the age recipient for which the passwords of roles are encrypted.
+	PublicKey string `json:"public_key,omitempty"`
 }
 
 // EventsAnswer lists events, oldest first.

@@ -21,8 +21,13 @@ const (
 	// guessing, which is infeasible for 256 random bits anyway. They would also take a third of the time that a standby
 	// needs to connect to a new primary, during which commits wait.
 	replicationIterations = 1
-	scramSaltSize         = 16
+	// maxIterations limits the work of Verifies, because every role can store any verifier as its own password.
+	maxIterations = 100_000
+	scramSaltSize = 16
 )
+
+// Verifier returns the SCRAM verifier of a password, with a random salt and PostgreSQL's default iteration count.
+func Verifier(password string) (string, error) { return makeVerifier(password, scramIterations) }
 
 // makeVerifier returns the verifier that PostgreSQL stores for a password:
 // SCRAM-SHA-256$iterations:salt$StoredKey:ServerKey.
@@ -71,7 +76,7 @@ func Verifies(verifier, password string) bool {
 	parameters, _, _ := strings.Cut(rest, "$")
 	count, saltText, _ := strings.Cut(parameters, ":")
 	iterations, err := strconv.Atoi(count)
-	if err != nil || iterations < 1 {
+	if err != nil || iterations < 1 || iterations > maxIterations {
 		return false
 	}
 	salt, err := base64.StdEncoding.DecodeString(saltText)

@@ -137,11 +137,12 @@ func (c Config) open(ctx context.Context, role, database string) (*pgx.Conn, err
 	return pgx.ConnectConfig(ctx, config)
 }
 
-// ConnectTo opens a superuser session in the given database. The caller must close it.
+// ConnectTo opens a superuser session in the given database, or in the same one as Connect if the name is empty. The
+// caller must close it.
 func (c Config) ConnectTo(ctx context.Context, database string) (*pgx.Conn, error) {
 	known, err := c.Connect(ctx)
-	if err != nil {
-		return nil, err
+	if err != nil || database == "" {
+		return known, err
 	}
 	defer Close(known)
 	return c.open(ctx, known.Config().User, database)

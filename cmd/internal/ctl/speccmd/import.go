@@ -17,6 +17,7 @@ import (
 type importFlags struct {
 	name, dynamic string
 	version       int
+	objects       bool
 }
 
 func (a app) importCommand() *cobra.Command {
@@ -38,9 +39,14 @@ legacy ramd.conf produces a spec for a new cluster.
 
 The spec contains the current parameters and pg_hba.conf rules. Comments record
 the origin of each, and explain anything that could not be imported. Passwords
-are never included.`,
+are never included.
+
+With --objects, ramctrl instead prints the role and database blocks of one
+server, with its schemas, extensions, grants and publications. Add them to the
+cluster block.`,
 		Example: `  ramctrl import "host=10.0.0.11 user=postgres" > orders.hcl
   ramctrl import postgresql://postgres@10.0.0.11,10.0.0.12/ --name orders
+  ramctrl import --objects "host=10.0.0.11 user=postgres"
   ramctrl import /etc/patroni/config.yml > orders.hcl
   ramctrl import a/config.yml b/config.yml --dynamic show-config.yml`,
 		Args: func(_ *cobra.Command, args []string) error {
@@ -57,7 +63,11 @@ are never included.`,
 	cmd.Flags().StringVar(&f.name, "name", "", "`NAME` of the cluster in the spec (default: derived from cluster_name)")
 	cmd.Flags().StringVar(&f.dynamic, "dynamic", "", "`FILE` with the output of patronictl show-config (default: query Patroni)")
 	cmd.Flags().IntVar(&f.version, "postgres-version", 0, "PostgreSQL major `VERSION`, if the files do not specify it")
+	cmd.Flags().BoolVar(&f.objects, "objects", false, "print the role and database blocks of a server")
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
+		if f.objects {
+			return a.importObjects(ctx, args[0])
+		}
 		if !specimport.IsConninfo(args[0]) {
 			return a.importFiles(ctx, args, f)
 		}
@@ -68,6 +78,33 @@ are never included.`,
 		return a.showDraft(draft)
 	})
 	return cmd
+}
+
+// objectsOutput is import --objects -o json.
+type objectsOutput struct {
+	Format int `json:"format"`
+	// Blocks is the text of the role and database blocks.
+	Blocks string `json:"blocks"`
+	// Notes describe what the blocks cannot express.
+	Notes []string `json:"notes"`
+}
+
+func (a app) importObjects(ctx context.Context, conninfo string) error {
+	if !specimport.IsConninfo(conninfo) {
+		return cli.Usagef("import --objects takes a connection string, such as \"host=10.0.0.11 user=postgres\"")
+	}
+	blocks, notes, err := specimport.Objects(ctx, conninfo)
+	if err != nil {
+		return err
+	}
+	if a.JSON() {
+		return a.PrintJSON(objectsOutput{cli.OutputFormat, string(blocks), append([]string{}, notes...)})
+	}
+	for _, note := range notes {
+		a.Warn("Note: %s.", note)
+	}
+	_, err = a.Sys.Stdout.Write(blocks)
+	return err
 }
 
 // importFiles generates a spec from Patroni configuration files or a legacy ramd.conf.

@@ -19,6 +19,7 @@ import (
 )
 
 type planFlags struct {
+	undeclared bool
 	specFlags
 	fleet                       fleet.Flags
 	base                        string
@@ -68,6 +69,7 @@ are changes, and 1 on error or if all changes are blocked.`,
 	cmd.Flags().StringVar(&f.observed, "observed", "", "plan offline against a `FILE` written by --save-observed")
 	cmd.Flags().StringVar(&f.saveObserved, "save-observed", "", "save the observed cluster state to `FILE`")
 	cmd.Flags().BoolVar(&f.detailed, "detailed-exitcode", false, "exit with 2 if there are changes")
+	cmd.Flags().BoolVar(&f.undeclared, "undeclared", false, "also list the roles, databases and their objects that have no block")
 	cmd.MarkFlagsMutuallyExclusive("observed", "save-observed")
 	cmd.Flags().StringVar(&f.base, "base", "", "plan offline against the specs in Git commit `REF`")
 	f.fleet.Add(cmd)
@@ -100,6 +102,11 @@ func (a app) plan(ctx context.Context, f planFlags, args []string) error {
 	answer, err := a.planOf(ctx, f, p)
 	if err != nil {
 		return err
+	}
+	if f.undeclared {
+		for _, path := range answer.Plan.Undeclared {
+			answer.Plan.Warnings = append(answer.Plan.Warnings, path+" is not declared, and is left as it is")
+		}
 	}
 	if err := a.showPlan(answer.Plan); err != nil {
 		return err

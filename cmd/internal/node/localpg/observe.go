@@ -21,7 +21,7 @@ import (
 )
 
 // Observe implements agent.Host. It also does periodic work that needs no action of its own: it advances the slots of a
-// standby, creates logical slots on the primary, and passes the server's state to the archive.
+// standby, and passes the server's state to the archive.
 func (m *Manager) Observe(ctx context.Context, a state.Assignment) (nodeplan.HostState, error) {
 	observed, err := m.observe(ctx, a)
 	if err != nil {
@@ -70,7 +70,6 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	observed.HasReplacedCopy = inst.Data.HasReplaced() || m.data.hasFormerData(a)
 	observed.AppliedSerial, observed.NoSpace = m.applied.serial(), m.Disks.full()
 	m.PrimaryWAL.advanceSlots(ctx, inst, a, observed)
-	m.createLogicalSlots(inst, a, observed)
 	rec := m.repositories.Record()
 	m.passwords.update(ctx, inst, rec, a, observed)
 	m.certificates.update(inst, rec, a, observed)
@@ -230,9 +229,7 @@ func (w *syncWatcher) syncEffectiveLSN(ctx context.Context, inst *instance.Insta
 // AddToReport adds to r the state of the archive, unusable backups, disk space, retained files, the superuser role for
 // operators, and the remains of a removed node.
 func (m *Manager) AddToReport(r *state.Report) {
-	m.mu.Lock()
-	r.SlotProblem = m.logicalSlots.problem
-	m.mu.Unlock()
+	m.Objects.addToReport(r)
 	r.SuperuserRole, r.FileSystems, r.UnusableBackups = m.needs.superuserRole(), m.Disks.latest(), m.Backups.unusable()
 	r.Diagnostics = m.diagnoser.report(r.Server)
 	m.certificates.addToReport(r)
